@@ -15,6 +15,7 @@ use journal::GroupStatus;
 use parking_lot::Mutex;
 use protocol::JournalId;
 use storage::Condition;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::detector::{Detector, DiskReport, Sample};
@@ -42,7 +43,8 @@ pub(crate) struct DiskMonitor {
 struct Abstention {
     /// When it began, or a live peer was last seen to lead.
     led_at: Instant,
-    stepped_down_at: Option<Instant>,
+    /// The last request to transfer the leadership, and the task that makes the first.
+    step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
 /// The voter to take over, if those for which `rank` is `Some` are a majority. A lower rank is better.
@@ -163,19 +165,30 @@ impl DiskMonitor {
             return None;
         };
         let now = Instant::now();
-        let mut abstention = before.unwrap_or(Abstention { led_at: now, stepped_down_at: None });
+        let mut abstention = before.unwrap_or(Abstention { led_at: now, step_down: None });
         let leader = status.leader.and_then(|leader| u32::try_from(leader).ok());
         let is_leader = leader == Some(membership.node_id());
         if !is_leader && leader.is_some_and(|leader| heartbeats.last_response(leader).is_some()) {
             abstention.led_at = now;
         }
         journals.set_may_campaign(journal, now - abstention.led_at >= ABSTENTION_LIMIT);
-        if is_leader && abstention.stepped_down_at.is_none_or(|at| now - at >= STEP_DOWN_RETRY) {
-            if abstention.stepped_down_at.replace(now).is_none() {
+        match &mut abstention.step_down {
+            _ if !is_leader => {}
+            // With the locks and the conflict history, so that a wrong verdict on the disk fails no transaction.
+            None => {
                 metrics::counter!("quorate_disk_step_downs_total").increment(1);
+                let journals = Arc::clone(journals);
+                // After an error the request is repeated below.
+                let transfer = async move { drop(journals.transfer_leader(journal, next).await) };
+                abstention.step_down = Some((now, runtime::spawn(transfer)));
             }
-            // A blocked group takes no requests, and its followers elect another leader by themselves.
-            let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
+            Some((asked_at, transfer)) => {
+                if transfer.is_finished() && now - *asked_at >= STEP_DOWN_RETRY {
+                    *asked_at = now;
+                    // A blocked group takes no requests, and its followers elect another leader by themselves.
+                    let _ = tokio::time::timeout(TICK, journals.step_down(journal, next)).await;
+                }
+            }
         }
         Some(abstention)
     }

@@ -144,4 +144,30 @@ mod needs_setup {
     fn a_leader_whose_disk_is_full_steps_down_is_drained_and_returns() {
         as_root(fill_drain_and_free);
     }
+
+    #[tokio::main]
+    async fn fill_under_a_lock() {
+        let disk = Disk::mount(600).expect("a tmpfs can be mounted");
+        let first = Options { folder: Some(disk.path().to_owned()), ..Options::adjudicators(2) };
+        let options =
+            [first.with(&["--disk-reserve", "128MiB"]), Options::default(), Options::default()]
+                .map(|one| forming::stall_tolerant(one.with(&["--concurrency", "locking"])));
+        let servers = forming::nodes_of(options.into(), None);
+        let (holder, observer) = (connect(&servers[1]).await, connect(&servers[2]).await);
+        retry(&holder, "create table if not exists t (id int primary key, n int)").await;
+        retry(&holder, "insert into t values (1, 0) on conflict do nothing").await;
+        holder.batch_execute("begin; update t set n = 1").await.expect("locked");
+        assert_eq!(forming::leaders(&servers[2]), [1, 1]);
+        disk.fill(0);
+        let has_moved = || matches!(forming::leaders(&servers[2])[..], [2.., 2..]);
+        until("other nodes lead", has_moved);
+        let unlocked = rows(&observer, "select id from t for update skip locked").await;
+        assert!(unlocked.is_empty(), "{unlocked:?}");
+        holder.batch_execute("commit").await.expect("committed");
+    }
+
+    #[test]
+    fn a_leader_whose_disk_is_full_hands_over_its_locks() {
+        as_root(fill_under_a_lock);
+    }
 }
