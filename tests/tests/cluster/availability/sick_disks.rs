@@ -159,7 +159,7 @@ mod needs_setup {
         holder.batch_execute("begin; update t set n = 1").await.expect("locked");
         assert_eq!(forming::leaders(&servers[2]), [1, 1]);
         disk.fill(0);
-        let has_moved = || matches!(forming::leaders(&servers[2])[..], [2.., 2..]);
+        let has_moved = || matches!(forming::leaders(&servers[2])[..], [2 | 3, 2 | 3]);
         until("other nodes lead", has_moved);
         let unlocked = rows(&observer, "select id from t for update skip locked").await;
         assert!(unlocked.is_empty(), "{unlocked:?}");
