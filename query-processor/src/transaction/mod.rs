@@ -290,12 +290,12 @@ impl Transaction {
     /// Changes in place the value that the transaction wrote to a system row; `None` if there is none. The change is undone
     /// only together with that write.
     pub fn update_written<T>(&self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
-        self.inner.lock().writes.newest_in_memory(key)?.write.value.as_mut().map(update)
+        self.inner.lock().writes.update(key, update)
     }
 
     /// Whether `key` was written recently enough to be in memory.
     pub fn has_written(&self, key: &[u8]) -> bool {
-        self.inner.lock().writes.newest_in_memory(key).is_some()
+        self.inner.lock().writes.class_in_memory(key).is_some()
     }
 
     /// Whether `key` has changed since the snapshot: to write it now would lose at commit.
@@ -608,7 +608,7 @@ impl Transaction {
     pub fn check(&self, Check { key, class }: Check) {
         let mut inner = self.inner.lock();
         // An earlier lock outlives every rollback that this one would.
-        if inner.checks.newest_in_memory(&key).is_none_or(|held| held.write.class > Some(class)) {
+        if inner.checks.class_in_memory(&key).is_none_or(|held| held > Some(class)) {
             self.note_claim(&inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
             inner.checks.insert(key, version);

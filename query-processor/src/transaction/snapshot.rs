@@ -49,9 +49,10 @@ impl Transaction {
     /// Checks for the system rows that were written without being read. A delete conflicts with new dependents too.
     pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
         let inner = self.inner.lock();
-        let written = inner.writes.system_writes().filter(|(_, write)| write.class.is_some());
-        let check = |(key, write): (&Bytes, BufferedWrite)| Check {
-            key: key.clone(),
+        let written =
+            inner.writes.system_writes().into_iter().filter(|(_, write)| write.class.is_some());
+        let check = |(key, write): (Bytes, BufferedWrite)| Check {
+            key,
             class: write.value.as_ref().map_or(ConflictClass::Exclusive, |_| ConflictClass::Read),
         };
         written.map(check).collect()

@@ -5,12 +5,12 @@
 //!
 //! Rows of system tables are never spilled.
 
+mod memory;
 mod run;
 mod spilled;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
 use std::path::Path;
@@ -18,9 +18,11 @@ use std::path::Path;
 use bytes::Bytes;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::storage::{Direction, ReadError};
+use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
 use types::SqlResult;
 
+use self::memory::Memory;
 use self::spilled::Spilled;
 use crate::services::claim::Claim;
 use crate::services::overlay::{Change, Changes, scan_order};
@@ -89,7 +91,7 @@ impl Sizes {
 #[derive(Default)]
 pub struct WriteSet {
     /// Newer than everything in `spilled`.
-    memory: BTreeMap<Bytes, Versions>,
+    memory: Memory,
     /// The keys of the versions in memory, in the order of their steps.
     log: Vec<(Step, Bytes)>,
     sizes: Sizes,
@@ -98,7 +100,7 @@ pub struct WriteSet {
 
 impl WriteSet {
     pub fn is_empty(&self) -> bool {
-        self.memory.is_empty() && self.spilled.is_empty()
+        self.memory.read().is_empty() && self.spilled.is_empty()
     }
 
     pub fn has_spilled(&self) -> bool {
@@ -106,7 +108,7 @@ impl WriteSet {
     }
 
     pub fn keys_in_memory(&self) -> usize {
-        self.memory.len()
+        self.memory.read().len()
     }
 
     pub fn system_size(&self) -> Size {
@@ -119,7 +121,8 @@ impl WriteSet {
 
     /// `version` is of the newest step.
     pub fn insert(&mut self, key: Bytes, mut version: Version) {
-        let versions = self.memory.entry(key.clone()).or_default();
+        let mut memory = self.memory.change(Some(&key[..]), version.step);
+        let versions = memory.entry(key.clone()).or_default();
         let replaced = versions.last().is_some_and(|last| last.step == version.step);
         if let Some(before) = replaced.then(|| versions.pop()).flatten() {
             self.sizes.remove(&key, &before);
@@ -132,14 +135,20 @@ impl WriteSet {
         versions.push(version);
     }
 
-    /// The newest version of `key`, if it is in memory.
-    pub fn newest_in_memory(&mut self, key: &[u8]) -> Option<&mut Version> {
-        self.memory.get_mut(key)?.last_mut()
+    /// The class of the newest version of `key`, if that is in memory.
+    pub fn class_in_memory(&self, key: &[u8]) -> Option<Option<ConflictClass>> {
+        Some(self.memory.read().get(key)?.last()?.write.class)
+    }
+
+    /// Changes the newest value of `key` in place, if that is in memory.
+    pub fn update<T>(&mut self, key: &[u8], update: impl FnOnce(&mut Bytes) -> T) -> Option<T> {
+        let mut memory = self.memory.change(Some(key), 0);
+        memory.get_mut(key)?.last_mut()?.write.value.as_mut().map(update)
     }
 
     /// The last write of `key` before step `before`; the inner `None` is a deletion.
     pub fn get(&self, key: &[u8], before: Step) -> SqlResult<Option<Option<Bytes>>> {
-        if let Some(version) = self.memory.get(key).and_then(|versions| visible(versions, before)) {
+        if let Some(version) = self.memory.read().get(key).and_then(|all| visible(all, before)) {
             return Ok(Some(version.write.value.clone()));
         }
         if self.spilled.is_empty() {
@@ -158,7 +167,8 @@ impl WriteSet {
         is_wanted: impl Fn(u32) -> bool,
     ) -> SqlResult<bool> {
         let decides = |version: &Version| version.step < since || is_wanted(version.depth);
-        let in_memory = self.memory.get(key).and_then(|all| all.iter().rfind(|one| decides(one)));
+        let memory = self.memory.read();
+        let in_memory = memory.get(key).and_then(|all| all.iter().rfind(|one| decides(one)));
         let step = match in_memory {
             Some(version) => Some(version.step),
             None => self.spilled.find(key, decides)?.map(|version| version.step),
@@ -173,18 +183,11 @@ impl WriteSet {
         direction: Direction,
         before: Step,
     ) -> Option<Changes> {
-        let change = |(key, versions): (&Bytes, &Versions)| {
-            Some((key.clone(), visible(versions, before)?.write.value.clone()))
-        };
-        let mut recent: Vec<Change> =
-            self.memory.range::<Bytes, _>(start..end).filter_map(change).collect();
-        if direction == Direction::Descending {
-            recent.reverse();
-        }
+        let mut recent = self.memory.scan(start.clone()..end.clone(), direction, before).peekable();
         if self.spilled.is_empty() {
-            return (!recent.is_empty()).then(|| Box::new(recent.into_iter().map(Ok)) as Changes);
+            recent.peek()?;
+            return Some(Box::new(recent.map(Ok)));
         }
-        let mut recent = recent.into_iter().peekable();
         let mut older =
             self.spilled.changes((start.clone(), end.clone()), direction, before).peekable();
         if recent.peek().is_none() && older.peek().is_none() {
@@ -204,8 +207,9 @@ impl WriteSet {
 
     /// Forgets the versions of step `step` and later.
     pub fn roll_back_to(&mut self, step: Step) {
+        let mut memory = self.memory.change(None, step);
         while let Some((_, key)) = self.log.pop_if(|(made, _)| *made >= step) {
-            let Entry::Occupied(mut entry) = self.memory.entry(key.clone()) else { continue };
+            let Entry::Occupied(mut entry) = memory.entry(key.clone()) else { continue };
             while entry.get().last().is_some_and(|last| last.step >= step) {
                 entry.get_mut().pop().inspect(|version| self.sizes.remove(&key, version));
             }
@@ -217,16 +221,18 @@ impl WriteSet {
     }
 
     fn remove(&mut self, key: &[u8]) -> Option<BufferedWrite> {
-        let versions = self.memory.remove(key)?;
+        let versions = self.memory.change(Some(key), 0).remove(key)?;
         versions.iter().for_each(|version| self.sizes.remove(key, version));
         fold(versions)
     }
 
     /// Takes back all writes under `prefix`. Returns the last values of those in memory, in key order.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
-        let from = self.memory.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let memory = self.memory.read();
+        let from = memory.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         let keys: Vec<Bytes> =
             from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix)).cloned().collect();
+        drop(memory);
         if !self.spilled.is_empty() {
             self.spilled.discard(&Bytes::copy_from_slice(prefix));
         }
@@ -253,19 +259,21 @@ impl WriteSet {
                 )
         };
         let mut taken = Vec::with_capacity(self.log.len() - first);
-        for (key, mut versions) in self.memory.extract_if(low.clone()..=high.clone(), is_new) {
+        let mut memory = self.memory.change(None, step);
+        for (key, mut versions) in memory.extract_if(low.clone()..=high.clone(), is_new) {
             self.sizes.remove(&key, &versions[0]);
             taken.extend(versions[0].write.value.take().map(|value| (key, value)));
         }
         let recent = self.log.split_off(first);
-        self.log.extend(recent.into_iter().filter(|(_, key)| self.memory.contains_key(key)));
+        self.log.extend(recent.into_iter().filter(|(_, key)| memory.contains_key(key)));
         failure.map_or(Ok(taken), Err)
     }
 
     /// The combined write of each system key.
-    pub fn system_writes(&self) -> impl Iterator<Item = (&Bytes, BufferedWrite)> {
-        let system = self.memory.iter().take_while(|(key, _)| is_system_key(key));
-        system.filter_map(|(key, versions)| Some((key, fold(versions.clone())?)))
+    pub fn system_writes(&self) -> Vec<(Bytes, BufferedWrite)> {
+        let memory = self.memory.read();
+        let system = memory.iter().take_while(|(key, _)| is_system_key(key));
+        system.filter_map(|(key, versions)| Some((key.clone(), fold(versions.clone())?))).collect()
     }
 
     /// Moves all but system rows to disk. A failure loses nothing.
@@ -273,14 +281,15 @@ impl WriteSet {
         if self.sizes.user.versions == 0 {
             return Ok(());
         }
-        let user =
-            self.memory.range::<[u8], _>((Bound::Included(FIRST_USER_KEY), Bound::Unbounded));
+        let mut memory = self.memory.change(None, 0);
+        let user = memory.range::<[u8], _>((Bound::Included(FIRST_USER_KEY), Bound::Unbounded));
         self.spilled.add(
             directory,
-            self.memory.len(),
+            memory.len(),
             user.map(|(key, versions)| (key, &versions[..])),
         )?;
-        drop(self.memory.split_off(FIRST_USER_KEY));
+        drop(memory.split_off(FIRST_USER_KEY));
+        drop(memory);
         self.log.retain(|(_, key)| is_system_key(key));
         self.sizes.user = Size::default();
         metrics::counter!("quorate_txn_spills_total").increment(1);
@@ -295,7 +304,8 @@ impl WriteSet {
     /// Takes everything, none of which is on disk: the combined write of each key, in key order.
     pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
-        let memory = std::mem::take(self).memory;
+        let memory = std::mem::take(&mut *self.memory.change(None, 0));
+        (self.log, self.sizes) = (Vec::new(), Sizes::default());
         memory.into_iter().filter_map(|(key, versions)| Some((key, fold(versions)?)))
     }
 }

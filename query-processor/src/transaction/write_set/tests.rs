@@ -1,6 +1,7 @@
 //! A write set that spills at random times against a plain list of its writes.
 
-use protocol::transaction::ConflictClass;
+use std::collections::BTreeMap;
+
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
@@ -10,7 +11,29 @@ fn key(number: u32) -> Bytes {
     [FIRST_USER_KEY, &number.to_be_bytes()].concat().into()
 }
 
-fn compare(set: &WriteSet, model: &[(Bytes, Version)], random: &mut StdRng, step: Step) {
+/// A scan, and what it has yet to return whatever happens to the write set.
+type OpenScan = (Changes, std::vec::IntoIter<Change>);
+
+/// Reads a little of one scan, and closes it at its end.
+fn advance(scans: &mut Vec<OpenScan>, random: &mut StdRng) {
+    let Some(index) = (random.next_u32() as usize).checked_rem(scans.len()) else { return };
+    for _ in 0..random.next_u32() % 8 {
+        let (changes, expected) = &mut scans[index];
+        let next = expected.next();
+        assert_eq!(changes.next().transpose().expect("readable"), next);
+        if next.is_none() {
+            drop(scans.swap_remove(index));
+            return;
+        }
+    }
+}
+
+fn compare(
+    set: &WriteSet,
+    model: &[(Bytes, Version)],
+    random: &mut StdRng,
+    step: Step,
+) -> Vec<OpenScan> {
     let before = random.next_u64() % (step + 2);
     let (start, end) = (key(random.next_u32() % 30), key(30 + random.next_u32() % 40));
     let earlier = model.iter().filter(|(_, version)| version.step < before);
@@ -24,17 +47,23 @@ fn compare(set: &WriteSet, model: &[(Bytes, Version)], random: &mut StdRng, step
     assert_eq!(was_written, model.iter().any(is_nested));
     let mut expected: Vec<Change> =
         visible.into_iter().filter(|(key, _)| (&start..&end).contains(&key)).collect();
+    let mut scans = Vec::new();
     for direction in [Direction::Ascending, Direction::Descending] {
         let changes = set.changes((&start, &end), direction, before).into_iter().flatten();
         assert_eq!(changes.collect::<Result<Vec<_>, _>>().expect("readable"), expected);
+        let open = set.changes((&start, &end), direction, before);
+        scans.extend(open.map(|changes| (changes, expected.clone().into_iter())));
         expected.reverse();
     }
+    scans
 }
 
 fn run(seed: u64) {
     let (mut random, directory) = (StdRng::seed_from_u64(seed), std::env::temp_dir());
     let (mut set, mut model, mut step) = (WriteSet::default(), Vec::<(Bytes, Version)>::new(), 0);
+    let mut scans = Vec::new();
     for round in 0..1_500u32 {
+        advance(&mut scans, &mut random);
         match random.next_u32() % 40 {
             0..=2 => set.spill(&directory).expect("writable"),
             3 => {
@@ -61,7 +90,7 @@ fn run(seed: u64) {
                 assert!(set.has_spilled() || taken.len() == newest.values().flatten().count());
                 model.retain(|one| taken.iter().all(|(key, _)| *key != one.0));
             }
-            10..=13 => compare(&set, &model, &mut random, step),
+            10..=13 => scans.extend(compare(&set, &model, &mut random, step)),
             choice => {
                 let value = (choice > 17).then(|| round.to_string().repeat(100).into());
                 let class = if choice == 20 {

@@ -1,0 +1,171 @@
+//! The versions in memory, shared with the scans that read them in growing pieces.
+//!
+//! A scan sees the versions that existed when it was opened. Writes of later steps are invisible to it anyway. Before any
+//! other change, such as a rollback or a spill, the scans that could notice it get a copy of what they have not read yet.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use protocol::storage::Direction;
+use protocol::threshold::Threshold;
+
+use super::{Step, Versions, visible};
+use crate::services::overlay::Change;
+
+const FIRST_PIECE: Threshold = Threshold::new(8, 1..=2);
+const LARGEST_PIECE: Threshold = Threshold::new(1_024, 2..=8);
+
+type Keys = BTreeMap<Bytes, Versions>;
+
+/// What a scan has not read yet.
+struct Unread {
+    range: Range<Bytes>,
+    direction: Direction,
+    before: Step,
+}
+
+impl Unread {
+    /// Takes the next `count` changes; fewer only at the end.
+    fn take(&mut self, keys: &Keys, count: usize) -> Vec<Change> {
+        let change = |(key, versions): (&Bytes, &Versions)| {
+            Some((key.clone(), visible(versions, self.before)?.write.value.clone()))
+        };
+        let changes = keys.range::<Bytes, _>(&self.range.start..&self.range.end).filter_map(change);
+        let piece: Vec<Change> = match self.direction {
+            Direction::Ascending => changes.take(count).collect(),
+            Direction::Descending => changes.rev().take(count).collect(),
+        };
+        if let Some((last, _)) = piece.last().filter(|_| piece.len() == count) {
+            match self.direction {
+                Direction::Ascending => self.range.start = [&last[..], &[0]].concat().into(),
+                Direction::Descending => self.range.end = last.clone(),
+            }
+        }
+        piece
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    keys: Keys,
+    /// By the number of the scan. An unfinished scan is either here or in `copies`.
+    unread: BTreeMap<u64, Unread>,
+    copies: BTreeMap<u64, Vec<Change>>,
+    opened: u64,
+    /// No scan in `unread` sees this step or a later one.
+    seen_below: Step,
+}
+
+#[derive(Default)]
+pub struct Memory(Arc<Mutex<Shared>>);
+
+impl Memory {
+    pub fn read(&self) -> impl std::ops::Deref<Target = Keys> {
+        MutexGuard::map(self.0.lock(), |shared| &mut shared.keys)
+    }
+
+    /// For a change to versions of step `since` or later: those of `key`, or of any key.
+    pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
+        let mut shared = self.0.lock();
+        if since < shared.seen_below {
+            let Shared { keys, unread, copies, seen_below, .. } = &mut *shared;
+            unread.retain(|number, scan| {
+                let holds = |key: &[u8]| &scan.range.start[..] <= key && key < &scan.range.end[..];
+                let is_affected = since < scan.before && key.is_none_or(holds);
+                if is_affected {
+                    copies.insert(*number, scan.take(keys, usize::MAX));
+                }
+                !is_affected
+            });
+            *seen_below = unread.values().map(|scan| scan.before).max().unwrap_or(0);
+        }
+        MutexGuard::map(shared, |shared| &mut shared.keys)
+    }
+
+    /// The last write before step `before` of each key in a range.
+    pub fn scan(&self, range: Range<Bytes>, direction: Direction, before: Step) -> Scan {
+        let (mut shared, size) = (self.0.lock(), FIRST_PIECE.get());
+        let mut unread = Unread { range, direction, before };
+        let piece = unread.take(&shared.keys, size);
+        let rest = (piece.len() == size).then(|| {
+            shared.opened += 1;
+            shared.seen_below = shared.seen_below.max(before);
+            let number = shared.opened;
+            shared.unread.insert(number, unread);
+            (Arc::clone(&self.0), number)
+        });
+        Scan { piece: piece.into_iter(), size, rest }
+    }
+}
+
+pub struct Scan {
+    piece: std::vec::IntoIter<Change>,
+    size: usize,
+    /// Where more may be, and the scan's number there.
+    rest: Option<(Arc<Mutex<Shared>>, u64)>,
+}
+
+impl Iterator for Scan {
+    type Item = Change;
+
+    fn next(&mut self) -> Option<Change> {
+        if let Some(change) = self.piece.next() {
+            return Some(change);
+        }
+        let (shared, number) = self.rest.as_ref()?;
+        let shared = &mut *shared.lock();
+        self.size = (self.size * 2).min(LARGEST_PIECE.get());
+        let piece = match shared.unread.get_mut(number) {
+            Some(unread) => unread.take(&shared.keys, self.size),
+            None => shared.copies.remove(number)?,
+        };
+        if piece.len() < self.size {
+            shared.unread.remove(number);
+        }
+        self.piece = piece.into_iter();
+        self.piece.next()
+    }
+}
+
+impl Drop for Scan {
+    fn drop(&mut self) {
+        if let Some((shared, number)) = &self.rest {
+            let mut shared = shared.lock();
+            shared.unread.remove(number);
+            shared.copies.remove(number);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smallvec::smallvec;
+
+    use super::*;
+    use crate::transaction::buffered_write::BufferedWrite;
+    use crate::transaction::write_set::Version;
+
+    #[test]
+    fn a_scan_copies_only_what_it_reads_while_later_steps_write() {
+        let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+        let memory = Memory::default();
+        let write = |number: u32, step: Step| {
+            let version = Version { step, depth: 0, write: BufferedWrite::whole(None, None) };
+            memory.change(Some(&key(number)[..]), step).insert(key(number), smallvec![version]);
+        };
+        (0..5_000).for_each(|number| write(number, 0));
+        for direction in [Direction::Ascending, Direction::Descending] {
+            let mut scan = memory.scan(key(0)..key(9_000), direction, 1);
+            write(6_000, 1);
+            drop(memory.change(None, 1));
+            assert_eq!(scan.by_ref().take(20).count(), 20);
+            assert!(scan.piece.len() < 20 && memory.0.lock().copies.is_empty());
+            assert_eq!(scan.count(), 4_980);
+        }
+        drop(memory.scan(key(0)..key(9_000), Direction::Ascending, 1));
+        assert!(memory.0.lock().unread.is_empty());
+    }
+}
