@@ -18,7 +18,7 @@ use protocol::storage::{
 };
 use protocol::threshold::Threshold;
 
-use self::tombstones::LeadingTombstones;
+use self::tombstones::{LeadingTombstones, TombstoneRun};
 use crate::engine::{EngineError, KvView, Pairs, Space};
 use crate::instant::Instant;
 use crate::layout::{history_range, split_history, split_latest};
@@ -104,6 +104,7 @@ pub struct Cursor {
     /// Rows of the engine seen by a scan that copies none yet; `None` if it never will.
     before_copy: Option<usize>,
     tombstones: Option<LeadingTombstones>,
+    run: Option<TombstoneRun>,
     direction: Direction,
     filter: Option<Arc<dyn RowFilter>>,
     /// What is left, the present source included.
@@ -134,6 +135,7 @@ impl Cursor {
             copy: None,
             before_copy: copies.then_some(after),
             tombstones,
+            run: (request.direction == Direction::Descending).then(TombstoneRun::default),
             direction: request.direction,
             filter: request.filter,
             start: request.start,
@@ -376,7 +378,7 @@ impl Cursor {
         match &mut self.source {
             Source::Unknown => Ok(true),
             Source::Span { span, at, until } => {
-                let mut last = None;
+                let (mut last, mut lower) = (None, None);
                 let result = loop {
                     if at == until {
                         break Ok(true);
@@ -412,10 +414,17 @@ impl Cursor {
                             self.left = self.left.map(|left| left - 1);
                         }
                     }
+                    lower = self.run.as_mut().and_then(|run| run.push(instant, key, stored));
+                    if lower.is_some() {
+                        break Ok(false);
+                    }
                 };
                 if let Some(index) = last {
                     self.at.clear();
                     self.at.extend_from_slice(span.row(index).0);
+                }
+                if let Some(lower) = lower {
+                    (self.end, self.source) = (lower, Source::Unknown);
                 }
                 result
             }
@@ -433,6 +442,7 @@ impl Cursor {
                         Direction::Descending => self.end = range.start.clone(),
                     }
                     (self.source, self.copy, self.tombstones) = (Source::Unknown, None, None);
+                    self.run = None;
                     return Ok(false);
                 }
                 progress.read_bytes += (key.len() + stored.len()) as u64;
@@ -454,6 +464,12 @@ impl Cursor {
                 if show(instant, superseded, key, stored, filter, visitor)? {
                     progress.taken += 1;
                     self.left = self.left.map(|left| left - 1);
+                }
+                if let Some(lower) =
+                    self.run.as_mut().and_then(|run| run.push(instant, key, stored))
+                {
+                    (self.end, self.source) = (lower, Source::Unknown);
+                    return Ok(false);
                 }
             },
         }

@@ -32,6 +32,7 @@
 //! The idea of a cache of rows that knows between which of them there is nothing else is ScyllaDB's ("continuity").
 
 mod deleted;
+mod deleted_runs;
 mod recent;
 mod rows;
 
@@ -51,6 +52,7 @@ use protocol::threshold::Threshold;
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::instant::Instant;
 use deleted::DeletedRanges;
+use deleted_runs::DeletedRuns;
 use recent::{RecentPairs, Replacements};
 use rows::Rows;
 
@@ -154,6 +156,7 @@ struct State {
     spans: BTreeMap<Bytes, Arc<Span>>,
     bytes: usize,
     deleted: DeletedRanges,
+    deleted_runs: DeletedRuns,
     /// The sequence of the last batch that wrote to an index.
     written: HashMap<Prefix, u64>,
     /// Keys written while somebody copies, with the sequence of their batch.
@@ -261,6 +264,7 @@ impl RowCache {
                     state.note(sequence, write.key);
                 }
                 state.deleted.note_write(write.key);
+                state.deleted_runs.note_write(write.key);
                 if has_spans && let Some(span) = state.holding(write.key) {
                     let start = span.start.clone();
                     state.remove(&start);
@@ -373,6 +377,23 @@ impl RowCache {
             limits::uncharged(|| {
                 state.deleted.add(&Bytes::copy_from_slice(start), successor(last), since);
             });
+        }
+        is_current
+    }
+
+    /// Where a descending scan that has reached `key` can go on instead, because all rows between were deleted by `tau`.
+    pub fn skip_deleted_run(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
+        self.state.read().deleted_runs.skip(key, tau)
+    }
+
+    /// As [`RowCache::note_deleted`], for a descending scan that found only tombstones in `start..end`.
+    pub fn note_deleted_run(&self, start: &[u8], end: &[u8], since: Timestamp, seen: u64) -> bool {
+        let prefix = prefix_of(start).filter(|prefix| end.starts_with(prefix));
+        let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
+        let mut state = self.state.write();
+        let is_current = state.written.get(&prefix).is_none_or(|written| *written < seen);
+        if is_current {
+            limits::uncharged(|| state.deleted_runs.add(start, end, since));
         }
         is_current
     }

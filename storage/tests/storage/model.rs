@@ -447,3 +447,50 @@ fn a_queue_is_scanned_correctly_and_without_its_tombstones() {
     let visited = world.storage.scan(request).and_then(|mut all| all.visit(1, &mut |_, _| Ok(())));
     assert!(visited.expect("scans").looked_at <= 1);
 }
+
+/// Rows are pushed on top, also late and lower down, and popped from the top, while old and new snapshots scan.
+#[test]
+fn a_stack_is_scanned_correctly_and_without_its_tombstones() {
+    let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
+    let mut random = StdRng::seed_from_u64(1);
+    let mut world = World::new(Arc::new(MemoryEngine::new()));
+    let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
+    let mut next = 0_u32;
+    for step in 0..1_000 {
+        let live = world.model.scan(start, end, world.tau, Direction::Descending);
+        let change = match random.random_range(0..40) {
+            0 => write(&key(random.random_range(0..=next)), Some(b"late")),
+            1..20 if !live.is_empty() => {
+                write(&live[random.random_range(0..live.len().min(3))].key, None)
+            }
+            _ if live.len() > 5 => write(&live[0].key, None),
+            _ => {
+                next += 1;
+                write(&key(next), Some(b"job"))
+            }
+        };
+        world.tau += 5;
+        let one = transaction(world.tau, vec![change]);
+        world.model.apply(&one);
+        world.journal.push(one);
+        world.deliver_from(step, &mut random);
+        if step == 300 {
+            world.collect();
+        }
+        for tau in [world.read_at(&mut random), world.tau] {
+            let found = scan(&*world.storage, start, end, tau, Direction::Descending, 4);
+            world.check(tau, found, world.model.scan(start, end, tau, Direction::Descending));
+        }
+    }
+    let request = ScanRequest {
+        start: start.into(),
+        end: end.into(),
+        tau: Timestamp(world.tau),
+        direction: Direction::Descending,
+        filter: None,
+        limit: None,
+    };
+    let mut all = world.storage.scan(request).expect("scans");
+    let visited = all.visit(usize::MAX, &mut |_, _| Ok(())).expect("scans");
+    assert!(!visited.more && visited.looked_at <= 30, "{} of {next}", visited.looked_at);
+}

@@ -1,0 +1,138 @@
+//! Runs of tombstones that descending scans have passed, so that later ones can skip them.
+//!
+//! New rows usually arrive above the deleted ones, so a write splits its run and both parts stay known. It does so before
+//! its batch is written, as with spans. Garbage collection only removes tombstones, and so leaves a run valid.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::threshold::Threshold;
+
+use super::successor;
+
+/// Beyond this all are forgotten, which also removes those whose tombstones are long collected.
+const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
+/// Adjacent runs stay apart, so that an older snapshot can use some of them. Beyond this many they are merged in pairs.
+const ADJACENT_MAX: usize = 32;
+
+/// From `start` up to the run's end, a read at `since` or later finds no row.
+struct Run {
+    start: Bytes,
+    since: Timestamp,
+}
+
+/// Runs by their exclusive ends; they do not overlap.
+#[derive(Default)]
+pub struct DeletedRuns(BTreeMap<Bytes, Run>);
+
+impl DeletedRuns {
+    /// The runs that end after `key`.
+    fn after(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Run)> {
+        self.0.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded))
+    }
+
+    fn holding(&self, key: &[u8]) -> Option<(&Bytes, &Run)> {
+        self.after(key).next().filter(|(_, run)| &run.start[..] <= key)
+    }
+
+    /// The lowest key from which up to `key` a read at `tau` is known to find no row, if that is below `key`.
+    pub fn skip(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
+        let is_usable = |run: &&Run| run.since <= tau;
+        let mut run = self.holding(key).map(|(_, run)| run).filter(is_usable)?;
+        while let Some(lower) = self.0.get(&run.start).filter(is_usable) {
+            run = lower;
+        }
+        (&run.start[..] < key).then(|| run.start.clone())
+    }
+
+    /// Records that `Latest` has only tombstones in `start..end`, none of them later than `since`.
+    pub fn add(&mut self, start: &[u8], end: &[u8], since: Timestamp) {
+        self.make_room();
+        let (mut at, mut gaps) = (Bytes::copy_from_slice(start), Vec::new());
+        for (run_end, run) in self.after(start).take_while(|(_, run)| &run.start[..] < end) {
+            gaps.push((std::mem::replace(&mut at, run_end.clone()), run.start.clone()));
+        }
+        gaps.push((at, Bytes::copy_from_slice(end)));
+        gaps.into_iter().for_each(|(start, end)| self.insert(start, end, since));
+        self.merge_around(start);
+    }
+
+    /// Takes `key` out of the run that holds it, if one does.
+    pub fn note_write(&mut self, key: &[u8]) {
+        let end = self.holding(key).map(|(end, _)| end.clone());
+        let Some((end, run)) = end.and_then(|end| self.0.remove_entry(&end)) else { return };
+        self.make_room();
+        self.insert(run.start, Bytes::copy_from_slice(key), run.since);
+        self.insert(successor(key), end, run.since);
+    }
+
+    fn insert(&mut self, start: Bytes, end: Bytes, since: Timestamp) {
+        if start < end {
+            self.0.insert(end, Run { start, since });
+        }
+    }
+
+    fn make_room(&mut self) {
+        if self.0.len() >= RUNS_MAX.get() {
+            self.0.clear();
+        }
+    }
+
+    fn merge_around(&mut self, key: &[u8]) {
+        let Some((mut top, _)) = self.holding(key) else { return };
+        while let Some((end, _)) = self.holding(top) {
+            top = end;
+        }
+        let mut ends = Vec::new();
+        while let Some(run) = self.0.get(top) {
+            ends.push(top.clone());
+            top = &run.start;
+        }
+        if ends.len() <= ADJACENT_MAX {
+            return;
+        }
+        for pair in ends.windows(2).step_by(2) {
+            if let Some(lower) = self.0.remove(&pair[1])
+                && let Some(upper) = self.0.get_mut(&pair[0])
+            {
+                *upper = Run { start: lower.start, since: lower.since.max(upper.since) };
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn skip(runs: &DeletedRuns, key: u8, tau: u64) -> Option<Vec<u8>> {
+        runs.skip(&[key], Timestamp(tau)).map(|key| key.to_vec())
+    }
+
+    #[test]
+    fn a_scan_skips_neither_later_deletions_nor_written_keys() {
+        let mut runs = DeletedRuns::default();
+        runs.add(&[20], &[30], Timestamp(5));
+        runs.add(&[10], &[25], Timestamp(9));
+        assert_eq!(
+            [4, 5, 9].map(|tau| skip(&runs, 29, tau)),
+            [None, Some(vec![20]), Some(vec![10])]
+        );
+        runs.note_write(&[25]);
+        assert_eq!(
+            [30, 29, 25, 24].map(|key| skip(&runs, key, 9)),
+            [None, Some(vec![25, 0]), None, Some(vec![10])]
+        );
+    }
+
+    #[test]
+    fn adjacent_runs_stay_few() {
+        let mut runs = DeletedRuns::default();
+        (1..200).rev().for_each(|at| runs.add(&[at], &[at + 1], Timestamp(200 - u64::from(at))));
+        assert!(runs.0.len() <= ADJACENT_MAX);
+        assert_eq!(skip(&runs, 199, 199), Some(vec![1]));
+        assert_ne!(skip(&runs, 199, 198), Some(vec![1]));
+    }
+}
