@@ -15,49 +15,65 @@ const MAXIMUM_DIMENSIONS: usize = 6;
 
 type Typed = (Datum, SqlType);
 
-/// The array with one element set; NULLs fill the gap to an element beyond the ends.
-fn with_element(
-    array: Option<&Array>,
+/// Sets one element of an array or NULL; NULLs fill the gap to an element beyond the ends. The array is copied only if it is
+/// shared, and a failure leaves it unchanged.
+fn set_element(
+    target: &mut Datum,
     element: Oid,
     subscripts: &[i32],
     value: Datum,
-) -> SqlResult<Array> {
-    let Some(array) = array.filter(|array| !array.elements.is_empty()) else {
-        let dimensions =
-            subscripts.iter().map(|lower| ArrayDimension { length: 1, lower: *lower }).collect();
-        return Ok(Array { element, dimensions, elements: vec![value] });
+) -> SqlResult<()> {
+    let array = match target {
+        Datum::Array(array) if !array.elements.is_empty() => array,
+        _ => {
+            let dimensions = subscripts
+                .iter()
+                .map(|lower| ArrayDimension { length: 1, lower: *lower })
+                .collect();
+            *target = Datum::Array(Arc::new(Array { element, dimensions, elements: vec![value] }));
+            return Ok(());
+        }
     };
     if array.dimensions.len() != subscripts.len() {
         return Err(error(SUBSCRIPT_ERROR, "wrong number of array subscripts"));
     }
-    let mut changed = array.clone();
-    if let ([dimension], [subscript]) = (changed.dimensions.as_mut_slice(), subscripts) {
-        let place = i64::from(*subscript) - i64::from(dimension.lower);
-        let length = i64::from(dimension.length);
-        let grown = length.max(place + 1) - place.min(0);
-        if grown > MAXIMUM_ELEMENTS {
-            return Err(error(
-                "54000",
-                format!("array size exceeds the maximum allowed ({MAXIMUM_ELEMENTS})"),
-            ));
-        }
-        limits::reserve(usize::try_from(grown - length).unwrap_or(0) * size_of::<Datum>());
-        if place < 0 {
-            let missing = usize::try_from(-place).unwrap_or(0);
-            changed.elements.splice(0..0, std::iter::repeat_n(Datum::Null, missing));
-            dimension.lower = *subscript;
-        }
-        let grown = usize::try_from(grown).unwrap_or(0);
-        changed.elements.resize(grown, Datum::Null);
-        dimension.length = i32::try_from(grown).unwrap_or(i32::MAX);
-        let place = usize::try_from(place.max(0)).unwrap_or(0);
-        changed.elements[place] = value;
-        return Ok(changed);
+    let (&[dimension], &[subscript]) = (array.dimensions.as_slice(), subscripts) else {
+        let place = offset(array, subscripts)
+            .ok_or_else(|| error(SUBSCRIPT_ERROR, "array subscript out of range"))?;
+        Arc::make_mut(array).elements[place] = value;
+        return Ok(());
+    };
+    let place = i64::from(subscript) - i64::from(dimension.lower);
+    let length = i64::from(dimension.length);
+    let grown = length.max(place + 1) - place.min(0);
+    check_length(grown)?;
+    limits::reserve(usize::try_from(grown - length).unwrap_or(0) * size_of::<Datum>());
+    let changed = Arc::make_mut(array);
+    if place < 0 {
+        let missing = usize::try_from(-place).unwrap_or(0);
+        changed.elements.splice(0..0, std::iter::repeat_n(Datum::Null, missing));
+        changed.dimensions[0].lower = subscript;
     }
-    let place = offset(array, subscripts)
-        .ok_or_else(|| error(SUBSCRIPT_ERROR, "array subscript out of range"))?;
-    changed.elements[place] = value;
-    Ok(changed)
+    changed.elements.resize(usize::try_from(grown).unwrap_or(0), Datum::Null);
+    changed.dimensions[0].length = i32::try_from(grown).unwrap_or(i32::MAX);
+    changed.elements[usize::try_from(place.max(0)).unwrap_or(0)] = value;
+    Ok(())
+}
+
+fn check_length(length: i64) -> SqlResult<()> {
+    if length <= MAXIMUM_ELEMENTS {
+        return Ok(());
+    }
+    Err(error("54000", format!("array size exceeds the maximum allowed ({MAXIMUM_ELEMENTS})")))
+}
+
+/// Adds an element to a one-dimensional array, as [`set_element`] does.
+pub(crate) fn append(array: &mut Arc<Array>, value: Datum) -> SqlResult<()> {
+    check_length(i64::from(array.dimensions[0].length) + 1)?;
+    let changed = Arc::make_mut(array);
+    changed.elements.push(value);
+    changed.dimensions[0].length += 1;
+    Ok(())
 }
 
 impl Interpreter<'_> {
@@ -160,21 +176,68 @@ impl Interpreter<'_> {
             return self.host.with_slice(old.clone(), ty, &bounds, value);
         }
         let subscripts: Vec<i32> = bounds.iter().filter_map(|[_, upper]| *upper).collect();
-        let array = if let Datum::Array(array) = old { Some(&**array) } else { None };
-        let before =
-            array.and_then(|array| array.elements.get(offset(array, &subscripts)?).cloned());
         let element_type = SqlType::with_modifier(element, ty.modifier);
-        let value = self.replaced(&before.unwrap_or_default(), element_type, rest, new)?;
-        Ok(Datum::Array(Arc::new(with_element(array, element, &subscripts, value)?)))
+        let value = self.replaced(&element_at(old, &subscripts), element_type, rest, new)?;
+        let mut changed = old.clone();
+        set_element(&mut changed, element, &subscripts, value)?;
+        Ok(changed)
+    }
+
+    /// Whether `parts` choose one element of a variable that can be changed in place. A domain cannot: its constraints may
+    /// refuse the changed array.
+    pub(crate) fn is_element_of(&self, index: usize, parts: &[Part]) -> bool {
+        let (ty, count) = (self.variables[index].ty, leading_subscripts(parts).count());
+        (1..=MAXIMUM_DIMENSIONS).contains(&count)
+            && !matches!(parts.get(count), Some(Part::Slice(..)))
+            && self.host.base_type(ty).oid == ty.oid
+            && self.host.element_type(ty.oid) != 0
+    }
+
+    /// Assigns where [`Interpreter::is_element_of`] holds. `parts` must be borrowed from the running block.
+    pub(crate) fn assign_in_place(
+        &mut self,
+        index: usize,
+        parts: &[Part],
+        new: Typed,
+    ) -> SqlResult<()> {
+        let variable = &self.variables[index];
+        variable.require_assignable()?;
+        let mut subscripts = Vec::new();
+        for text in leading_subscripts(parts) {
+            let (value, given) = self.evaluate_in_body(text)?;
+            subscripts.push(not_null(self.host.coerce(
+                value,
+                given.oid,
+                SqlType::new(oid::INT4),
+            )?)?);
+        }
+        let element = self.host.element_type(variable.ty.oid);
+        let element_type = SqlType::with_modifier(element, variable.ty.modifier);
+        let before = element_at(&variable.value, &subscripts);
+        let value = self.replaced(&before, element_type, &parts[subscripts.len()..], new)?;
+        set_element(&mut self.variables[index].value, element, &subscripts, value)
     }
 
     fn subscript(&self, text: Option<&String>) -> SqlResult<Option<i32>> {
         let Some(text) = text else { return Ok(None) };
-        match self.evaluate_as(text, SqlType::new(oid::INT4))? {
-            Datum::Int4(subscript) => Ok(Some(subscript)),
-            _ => Err(error("22004", "array subscript in assignment must not be null")),
-        }
+        not_null(self.evaluate_as(text, SqlType::new(oid::INT4))?).map(Some)
     }
+}
+
+fn not_null(subscript: Datum) -> SqlResult<i32> {
+    match subscript {
+        Datum::Int4(subscript) => Ok(subscript),
+        _ => Err(error("22004", "array subscript in assignment must not be null")),
+    }
+}
+
+fn leading_subscripts(parts: &[Part]) -> impl Iterator<Item = &String> {
+    parts.iter().map_while(|part| if let Part::Index(text) = part { Some(text) } else { None })
+}
+
+fn element_at(array: &Datum, subscripts: &[i32]) -> Datum {
+    let Datum::Array(array) = array else { return Datum::Null };
+    offset(array, subscripts).and_then(|at| array.elements.get(at).cloned()).unwrap_or_default()
 }
 
 /// The position of an element, if it is within the array's bounds.
@@ -190,7 +253,8 @@ fn offset(array: &Array, subscripts: &[i32]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn numbers(array: &Array) -> (i32, Vec<Option<i32>>) {
+    fn numbers(array: &Datum) -> (i32, Vec<Option<i32>>) {
+        let Datum::Array(array) = array else { panic!("not an array") };
         let value = |datum: &Datum| match datum {
             Datum::Int4(value) => Some(*value),
             _ => None,
@@ -198,28 +262,45 @@ mod tests {
         (array.dimensions[0].lower, array.elements.iter().map(value).collect())
     }
 
+    fn set(array: &mut Datum, subscripts: &[i32], value: i32) -> SqlResult<()> {
+        set_element(array, oid::INT4, subscripts, Datum::Int4(value))
+    }
+
     #[test]
     fn an_array_grows_at_both_ends() {
-        let first = with_element(None, oid::INT4, &[3], Datum::Int4(30)).expect("made");
+        let mut array = Datum::Null;
+        set(&mut array, &[3], 30).expect("made");
+        let first = array.clone();
+        set(&mut array, &[5], 50).expect("grown");
+        assert_eq!(numbers(&array), (3, vec![Some(30), None, Some(50)]));
+        set(&mut array, &[1], 10).expect("grown");
+        assert_eq!(set(&mut array, &[i32::MAX], 0).expect_err("too large").sqlstate(), "54000");
+        assert_eq!(numbers(&array), (1, vec![Some(10), None, Some(30), None, Some(50)]));
         assert_eq!(numbers(&first), (3, vec![Some(30)]));
-        let later = with_element(Some(&first), oid::INT4, &[5], Datum::Int4(50)).expect("grown");
-        assert_eq!(numbers(&later), (3, vec![Some(30), None, Some(50)]));
-        let before = with_element(Some(&later), oid::INT4, &[1], Datum::Int4(10)).expect("grown");
-        assert_eq!(numbers(&before), (1, vec![Some(10), None, Some(30), None, Some(50)]));
-        let far = with_element(Some(&first), oid::INT4, &[i32::MAX], Datum::Null);
-        assert_eq!(far.expect_err("too large").sqlstate(), "54000");
     }
 
     #[test]
     fn elements_of_several_dimensions_stay_within_bounds() {
         let dimensions = vec![ArrayDimension { length: 2, lower: 1 }; 2];
         let elements = (1..=4).map(Datum::Int4).collect();
-        let square = Array { element: oid::INT4, dimensions, elements };
-        let set = with_element(Some(&square), oid::INT4, &[2, 1], Datum::Int4(9)).expect("set");
-        assert_eq!(numbers(&set).1, [Some(1), Some(2), Some(9), Some(4)]);
+        let mut square = Datum::Array(Arc::new(Array { element: oid::INT4, dimensions, elements }));
+        set(&mut square, &[2, 1], 9).expect("set");
         for wrong in [&[3, 1][..], &[1], &[0, 1]] {
-            let refused = with_element(Some(&square), oid::INT4, wrong, Datum::Null);
-            assert_eq!(refused.expect_err("out of range").sqlstate(), "2202E");
+            assert_eq!(set(&mut square, wrong, 0).expect_err("out of range").sqlstate(), "2202E");
         }
+        assert_eq!(numbers(&square).1, [Some(1), Some(2), Some(9), Some(4)]);
+    }
+
+    #[test]
+    fn an_array_that_is_not_shared_is_rarely_moved() {
+        let (mut target, mut address, mut moves) = (Datum::Null, 0, 0);
+        for subscript in (1..4_000).step_by(2) {
+            set(&mut target, &[subscript], 0).expect("grown");
+            let Datum::Array(array) = &mut target else { panic!("not an array") };
+            append(array, Datum::Null).expect("grown");
+            let now = array.elements.as_ptr().addr();
+            moves += usize::from(std::mem::replace(&mut address, now) != now);
+        }
+        assert!(numbers(&target).1.len() == 4_000 && moves <= 13, "{moves}");
     }
 }

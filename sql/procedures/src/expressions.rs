@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use types::{Datum, SqlResult, SqlType};
 
+use crate::elements::append;
 use crate::host::Expression;
-use crate::interpreter::{Interpreter, Variable};
+use crate::interpreter::Interpreter;
 use crate::tree::Part;
 use crate::variables::Slot;
 
@@ -23,6 +24,8 @@ struct Prepared<'a> {
     values: Vec<Datum>,
     /// The variable that it is assigned to, if that is no record and may be NULL.
     target: Option<usize>,
+    /// If it adds an element to the variable that it is assigned to: that variable, and the element.
+    append: Option<(usize, Box<dyn Expression>)>,
 }
 
 /// A variable or field that an expression reads, as it was at preparation. A record changes its fields when it is assigned.
@@ -62,6 +65,17 @@ impl<'a> Interpreter<'a> {
     ) -> SqlResult<()> {
         let (address, mut known) = (text.as_ptr().addr(), self.prepared.0.borrow_mut());
         if let Some(Some(prepared)) = known.get_mut(&address)
+            && let Some((index, element)) = &prepared.append
+            && matches!(&self.variables[*index].value, Datum::Array(array) if array.dimensions.len() == 1)
+            && self.is_valid(prepared)
+        {
+            let value = self.run_with(&**element, &prepared.inputs, &mut prepared.values)?;
+            let Datum::Array(array) = &mut self.variables[*index].value else {
+                unreachable!("an expression assigns to no variable")
+            };
+            return append(array, value);
+        }
+        if let Some(Some(prepared)) = known.get_mut(&address)
             && let Some(index) = prepared.target
             && self.variables[index].ty == SqlType::new(prepared.result_type.oid)
             && self.is_valid(prepared)
@@ -71,12 +85,24 @@ impl<'a> Interpreter<'a> {
         }
         drop(known);
         let (value, ty) = self.evaluate_in_body(text)?;
+        let named = self.find(path).filter(|(_, fields)| fields.is_empty()).map(|(index, _)| index);
+        if let Some(index) = named.filter(|index| self.is_element_of(*index, parts)) {
+            return self.assign_in_place(index, parts, (value, ty));
+        }
         self.assign_part(path, parts, value, ty)?;
-        let whole = self.find(path).filter(|(_, fields)| fields.is_empty() && parts.is_empty());
-        if let Some(Some(prepared)) = self.prepared.0.get_mut().get_mut(&address) {
-            let is_plain = |variable: &Variable| !variable.is_record && !variable.not_null;
-            prepared.target =
-                whole.map(|(index, _)| index).filter(|index| is_plain(&self.variables[*index]));
+        if let Some(index) = named.filter(|_| parts.is_empty())
+            && let Some(Some(prepared)) = self.prepared.0.get_mut().get_mut(&address)
+        {
+            let variable = &self.variables[index];
+            prepared.target = (!variable.is_record && !variable.not_null).then_some(index);
+            let is_target = |position: usize| {
+                let input = prepared.inputs.iter().find(|input| input.position == position);
+                matches!(input, Some(Input { slot: Slot::Variable { index: read, .. }, .. }) if *read == index)
+            };
+            let appended = prepared.expression.as_append().filter(|(position, _)| {
+                is_target(*position) && variable.ty == SqlType::new(ty.oid)
+            });
+            prepared.append = appended.map(|(_, element)| (index, element));
         }
         Ok(())
     }
@@ -98,6 +124,7 @@ impl<'a> Interpreter<'a> {
             inputs,
             values: vec![Datum::Null; slots.len()],
             target: None,
+            append: None,
         }))
     }
 
@@ -119,12 +146,22 @@ impl<'a> Interpreter<'a> {
 
     #[inline]
     fn value_of(&self, prepared: &mut Prepared<'_>) -> SqlResult<Datum> {
-        for input in &prepared.inputs {
-            prepared.values[input.position] = self.value_in(input.slot);
+        self.run_with(&*prepared.expression, &prepared.inputs, &mut prepared.values)
+    }
+
+    #[inline]
+    fn run_with(
+        &self,
+        expression: &dyn Expression,
+        inputs: &[Input],
+        values: &mut [Datum],
+    ) -> SqlResult<Datum> {
+        for input in inputs {
+            values[input.position] = self.value_in(input.slot);
         }
-        let value = prepared.expression.evaluate(&prepared.values);
-        for input in &prepared.inputs {
-            prepared.values[input.position] = Datum::Null;
+        let value = expression.evaluate(values);
+        for input in inputs {
+            values[input.position] = Datum::Null;
         }
         value
     }

@@ -70,6 +70,9 @@ pub trait Expression {
 
     /// `values` has each input at its position.
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
+
+    /// If it is `array_append(a, x)` or `a || x` for a binding `a`: the position of `a`, and `x` as an expression.
+    fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;
 }
 
 /// The session and transaction around a function.

@@ -9,6 +9,7 @@ mod databases;
 mod dumps;
 mod exclusion;
 mod inverted;
+mod loops;
 mod parallel;
 mod privileges;
 mod programs;

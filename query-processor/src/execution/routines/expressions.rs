@@ -6,13 +6,19 @@ use executor::evaluate::{Scope, evaluate};
 use planner::expression::Expr;
 use planner::plan::{Operator, Statement, StatementKind};
 use procedures::Expression;
-use types::{Datum, SqlResult, SqlType};
+use types::{Datum, Oid, SqlResult, SqlType};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::without_place;
 
+/// `array_append`, which is also the function of `array || element`.
+const ARRAY_APPEND: Oid = 378;
+
+#[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
+    /// It stands for the element that the plan's expression appends.
+    is_element: bool,
     environment: Arc<StatementEnvironment>,
     settings_epoch: u64,
 }
@@ -30,6 +36,13 @@ fn only_expression(plan: &Statement) -> Option<&Expr> {
     if let [only] = list.as_slice() { Some(only) } else { None }
 }
 
+/// The parameter and the element of a call that appends one to the other.
+fn appended(expression: &Expr) -> Option<(usize, &Expr)> {
+    let Expr::Call(call) = expression else { return None };
+    let [Expr::Parameter { number, .. }, element] = call.arguments.as_slice() else { return None };
+    (call.function.oid == ARRAY_APPEND).then_some((*number, element))
+}
+
 impl SimpleExpression {
     /// `None` if the plan needs the executor.
     pub fn new(plan: Arc<Statement>, environment: Arc<StatementEnvironment>) -> Option<Self> {
@@ -39,11 +52,12 @@ impl SimpleExpression {
             && plan.ctes.is_empty()
             && !planner::walk::has_subplan(only_expression(&plan)?);
         let settings_epoch = environment.session.settings_epoch();
-        is_simple.then(|| SimpleExpression { plan, environment, settings_epoch })
+        is_simple.then(|| SimpleExpression { plan, is_element: false, environment, settings_epoch })
     }
 
     fn expression(&self) -> &Expr {
-        only_expression(&self.plan).expect("checked at construction")
+        let whole = only_expression(&self.plan).expect("checked at construction");
+        if self.is_element { appended(whole).expect("checked at construction").1 } else { whole }
     }
 }
 
@@ -61,7 +75,11 @@ impl Expression for SimpleExpression {
     }
 
     fn result_type(&self) -> SqlType {
-        self.plan.root.columns[0].ty
+        if self.is_element {
+            planner::walk::type_of(self.expression())
+        } else {
+            self.plan.root.columns[0].ty
+        }
     }
 
     fn is_current(&self) -> bool {
@@ -71,5 +89,10 @@ impl Expression for SimpleExpression {
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {
         let scope = Scope::detached(&*self.environment, values, &[]);
         limits::catch(|| evaluate(self.expression(), &[], &scope)).map_err(without_place)
+    }
+
+    fn as_append(&self) -> Option<(usize, Box<dyn Expression>)> {
+        let (array, _) = appended(self.expression()).filter(|_| !self.is_element)?;
+        Some((array, Box::new(SimpleExpression { is_element: true, ..self.clone() })))
     }
 }
