@@ -11,6 +11,9 @@ pub type Change = (Bytes, Option<Bytes>);
 /// Changes in the order of the scan.
 pub type Changes = Box<dyn Iterator<Item = Result<Change, ReadError>> + Send>;
 
+/// The most rows that are read ahead because earlier ones were deleted.
+const READ_AHEAD_MAX: usize = 256;
+
 pub struct Empty;
 
 impl ScanCursor for Empty {
@@ -46,12 +49,22 @@ pub struct Overlay {
     changes: std::iter::Peekable<Changes>,
     request: ScanRequest,
     yielded: u64,
+    /// Stored rows that a change has deleted.
+    hidden: usize,
 }
 
 impl Overlay {
     pub fn new(stored: Box<dyn ScanCursor>, changes: Changes, request: ScanRequest) -> Overlay {
         let changes = changes.peekable();
-        Overlay { stored, pending: Vec::new(), exhausted: false, changes, request, yielded: 0 }
+        Overlay {
+            stored,
+            pending: Vec::new(),
+            exhausted: false,
+            changes,
+            request,
+            yielded: 0,
+            hidden: 0,
+        }
     }
 
     fn fill(&mut self, limit: usize) -> Result<(), ReadError> {
@@ -81,7 +94,8 @@ impl ScanCursor for Overlay {
                 return Ok(false);
             }
             limits::check();
-            self.fill(limit.min(usize::try_from(left).unwrap_or(usize::MAX)))?;
+            let needed = limit.min(usize::try_from(left).unwrap_or(usize::MAX));
+            self.fill(needed.max(self.hidden.min(READ_AHEAD_MAX)))?;
             let order = match (self.pending.last(), self.changes.peek()) {
                 (None, None) => return Ok(false),
                 (Some(_), None) => Ordering::Less,
@@ -98,7 +112,10 @@ impl ScanCursor for Overlay {
                 }
                 match self.changes.next().transpose()? {
                     Some((key, Some(value))) => self.changed_row(key, value)?,
-                    _ => None,
+                    _ => {
+                        self.hidden += usize::from(order.is_eq());
+                        None
+                    }
                 }
             };
             if let Some(row) = row {

@@ -461,10 +461,24 @@ impl Transaction {
         self.tables.note_key(&request.start);
         let ReadRequest { start, end, direction, filter, limit } = request;
         let below = inner.visible_below(view.cursor, &start, latest);
-        let own = inner.writes.changes((&start, &end), direction, below);
         let (tau, horizon) = self.read_at(&inner, &start, below, view.snapshot);
+        let mut request = ScanRequest { start, end, tau, direction, filter, limit };
+        if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
+            let storage = &*self.storage;
+            // This node does not learn of every change to rows that are elsewhere.
+            let is_same = |other: Timestamp| {
+                other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
+            };
+            let skipped = inner
+                .writes
+                .skip_deleted(&mut request, below, is_same, |probe| storage.scan(probe));
+            skipped.map_err(errors::from_read)?;
+            if request.start >= request.end {
+                return Ok(Box::new(Empty));
+            }
+        }
+        let own = inner.writes.changes((&request.start, &request.end), direction, below);
         drop(inner);
-        let request = ScanRequest { start, end, tau, direction, filter, limit };
         let scan = |request| {
             checked_reads::scan(&*self.storage, request, horizon).map_err(errors::from_read)
         };

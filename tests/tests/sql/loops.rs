@@ -32,3 +32,27 @@ async fn an_array_variable_changes_alone_and_not_at_all_on_an_error() {
         [r#"{0} {4,-4,-6,-12,12} {3,-4,-6,-12} {x,xx} {"(,5)"} {1,2} {{1}}"#]
     );
 }
+
+#[tokio::test]
+async fn a_transaction_that_consumes_a_queue_finds_rows_that_return_to_its_head() {
+    let server = Server::start(Options::default());
+    let (client, other) = (connect(&server).await, connect(&server).await);
+    let run = async |sql: &str| client.batch_execute(sql).await.expect(sql);
+    let head = async || rows(&client, "select id from jobs order by id limit 1").await;
+    let pop = "do $$ begin for i in 1..50 loop
+        delete from jobs where id = (select id from jobs order by id limit 1); end loop; end $$";
+    run("create table jobs (id int primary key)").await;
+    run("insert into jobs select generate_series(2, 400, 2)").await;
+    run("begin isolation level read committed").await;
+    run(pop).await;
+    run("declare rest cursor for select id from jobs order by id; savepoint half").await;
+    run(pop).await;
+    assert_eq!(head().await, ["202"]);
+    run("insert into jobs values (151)").await;
+    assert_eq!(head().await, ["151"]);
+    run("rollback to half").await;
+    assert_eq!(head().await, ["102"]);
+    other.batch_execute("insert into jobs values (11)").await.expect("inserted");
+    assert_eq!(head().await, ["11"]);
+    assert_eq!(rows(&client, "fetch 2 from rest").await, ["102", "104"]);
+}

@@ -5,6 +5,7 @@
 //!
 //! Rows of system tables are never spilled.
 
+mod emptied;
 mod memory;
 mod run;
 mod spilled;
@@ -22,6 +23,7 @@ use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
 use types::SqlResult;
 
+use self::emptied::EmptiedRanges;
 use self::memory::Memory;
 use self::spilled::Spilled;
 use crate::services::claim::Claim;
@@ -96,6 +98,7 @@ pub struct WriteSet {
     log: Vec<(Step, Bytes)>,
     sizes: Sizes,
     spilled: Spilled,
+    emptied: EmptiedRanges,
 }
 
 impl WriteSet {
@@ -121,6 +124,7 @@ impl WriteSet {
 
     /// `version` is of the newest step.
     pub fn insert(&mut self, key: Bytes, mut version: Version) {
+        self.emptied.note_write(&key, version.step, version.write.value.is_none());
         let mut memory = self.memory.change(Some(&key[..]), version.step);
         let versions = memory.entry(key.clone()).or_default();
         let replaced = versions.last().is_some_and(|last| last.step == version.step);
@@ -218,6 +222,7 @@ impl WriteSet {
             }
         }
         self.spilled.roll_back_to(step);
+        self.emptied.forget_since(step);
     }
 
     fn remove(&mut self, key: &[u8]) -> Option<BufferedWrite> {
@@ -228,6 +233,7 @@ impl WriteSet {
 
     /// Takes back all writes under `prefix`. Returns the last values of those in memory, in key order.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
+        self.emptied.forget_since(0);
         let memory = self.memory.read();
         let from = memory.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         let keys: Vec<Bytes> =
@@ -298,6 +304,7 @@ impl WriteSet {
 
     /// Takes what is on disk: the combined write of each key, in key order.
     pub fn take_spilled(&mut self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
+        self.emptied.forget_since(0);
         std::mem::take(&mut self.spilled).claims()
     }
 
@@ -305,7 +312,7 @@ impl WriteSet {
     pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));
-        (self.log, self.sizes) = (Vec::new(), Sizes::default());
+        (self.log, self.sizes, self.emptied) = Default::default();
         memory.into_iter().filter_map(|(key, versions)| Some((key, fold(versions)?)))
     }
 }
