@@ -13,6 +13,7 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::counted::Reads;
 use crate::ctes::CteState;
 use crate::environment::Environment;
+use crate::evaluate::array_sets::ArraySets;
 use crate::evaluate::subplan::SubPlanState;
 use crate::evaluate::{InSet, Scope};
 use crate::keys::FastMap;
@@ -48,6 +49,7 @@ pub struct Context {
     pub(crate) exec_parameters: RefCell<Vec<Datum>>,
     pub(crate) subplans: RefCell<FastMap<usize, SubPlanState>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
+    pub(crate) array_sets: Arc<ArraySets>,
     pub(crate) kept_catalogs: RefCell<crate::operators::virtual_scan::KeptCatalogs>,
     pub(crate) ctes: RefCell<Vec<CteState>>,
     pub(crate) working_tables: RefCell<FastMap<usize, Arc<RowBuffer>>>,
@@ -82,6 +84,7 @@ impl Context {
             exec_parameters: RefCell::new(exec_parameters),
             subplans: RefCell::default(),
             in_sets: RefCell::default(),
+            array_sets: Arc::default(),
             kept_catalogs: RefCell::default(),
             ctes: RefCell::new(ctes),
             working_tables: RefCell::default(),

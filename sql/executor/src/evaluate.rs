@@ -4,6 +4,7 @@
 //! CASE and COALESCE compute no branch that is not taken, strict functions are not called with a
 //! NULL. Errors point at the call they come from.
 
+pub(crate) mod array_sets;
 pub mod assignment;
 pub mod collections;
 pub(crate) mod direct;
@@ -21,6 +22,7 @@ use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Datum, Oid, SqlError, SqlResult, compare, oid, sqlstate};
 
+use self::array_sets::ArraySets;
 use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{FastMap, HashKey, KeySet, normalize};
@@ -40,6 +42,7 @@ pub struct Scope<'a> {
     pub parameters: &'a [Datum],
     exec: ExecValues<'a>,
     sets: Sets<'a>,
+    arrays: Option<&'a ArraySets>,
     pub context: Option<&'a Context>,
 }
 
@@ -61,6 +64,7 @@ impl<'a> Scope<'a> {
             parameters: context.parameters(),
             exec: ExecValues::Slots(&context.exec_parameters),
             sets: Sets::Growing(&context.in_sets),
+            arrays: Some(&*context.array_sets),
             context: Some(context),
         }
     }
@@ -76,6 +80,7 @@ impl<'a> Scope<'a> {
             parameters,
             exec: ExecValues::Fixed(exec),
             sets: Sets::None,
+            arrays: None,
             context: None,
         }
     }
@@ -114,14 +119,19 @@ impl<'a> Scope<'a> {
                     parameters: self.parameters,
                     exec: ExecValues::Fixed(&values),
                     sets,
+                    arrays: self.arrays,
                     context: self.context,
                 })
             }
         }
     }
 
-    pub(crate) fn with_sets(mut self, sets: &'a FastMap<usize, Arc<InSet>>) -> Scope<'a> {
-        self.sets = Sets::Fixed(sets);
+    pub(crate) fn with_sets(
+        mut self,
+        sets: &'a FastMap<usize, Arc<InSet>>,
+        arrays: &'a ArraySets,
+    ) -> Scope<'a> {
+        (self.sets, self.arrays) = (Sets::Fixed(sets), Some(arrays));
         self
     }
 }

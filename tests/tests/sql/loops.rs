@@ -56,3 +56,24 @@ async fn a_transaction_that_consumes_a_queue_finds_rows_that_return_to_its_head(
     assert_eq!(head().await, ["11"]);
     assert_eq!(rows(&client, "fetch 2 from rest").await, ["102", "104"]);
 }
+
+#[tokio::test]
+async fn an_array_that_many_rows_search_gives_the_same_answers_when_it_is_hashed() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let table = "create table t as select nullif(g, 50) as n from generate_series(1, 100) g";
+    client.batch_execute(table).await.expect("created");
+    let even = "array(select generate_series(2, 40, 2)::int8)";
+    for (condition, count) in [
+        (format!("n = any ({even})"), "20"),
+        (format!("n <> all ({even})"), "79"),
+        (format!("n <> any ({even})"), "99"),
+        ("n <> all ('{1,2,3,4,5,6,7,8,9,null}'::int[])".to_owned(), "0"),
+        ("(n = any ('{1,2,3,4,5,6,7,8,9,null}'::int[])) is null".to_owned(), "91"),
+        ("n::text = any ('{91,92,93,94,95,96,97,98,99,x}')".to_owned(), "9"),
+        ("n = any (array[0, 0, 0, 0, 0, 0, 0, 0, 0, n % 10 + 90])".to_owned(), "10"),
+    ] {
+        let query = format!("select count(*) from t where {condition}");
+        assert_eq!(rows(&client, &query).await, [count], "{condition}");
+    }
+}

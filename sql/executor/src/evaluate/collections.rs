@@ -17,10 +17,16 @@ pub(super) fn any_all(
     scope: &Scope<'_>,
 ) -> SqlResult<Datum> {
     let value = evaluate(operand, row, scope)?;
+    let address = std::ptr::from_ref(array).addr();
     let array = evaluate_borrowed(array, row, scope)?;
     let Datum::Array(array) = &*array else {
         return Ok(Datum::Null);
     };
+    if let Some(sets) = scope.arrays
+        && let Some(found) = sets.search(address, &value, (function.oid, all), array)
+    {
+        return Ok(found);
+    }
     let mut unknown = false;
     for (position, element) in array.elements.iter().enumerate() {
         if position % 4096 == 4095 {

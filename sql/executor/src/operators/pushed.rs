@@ -17,6 +17,7 @@ use types::{Datum, Oid, SqlResult, oid};
 
 use crate::context::Context;
 use crate::environment::Environment;
+use crate::evaluate::array_sets::ArraySets;
 use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{InSet, Scope, constant_set, is_true};
 use crate::inspect::{is_pushable, mark_columns, walk};
@@ -168,6 +169,7 @@ pub struct PushedFilter {
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
+    arrays: Arc<ArraySets>,
 }
 
 /// Longer lists are looked up by hash.
@@ -184,6 +186,7 @@ impl PushedFilter {
             env: Arc::clone(context.shared_env()),
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
+            arrays: Arc::clone(&context.array_sets),
         }
     }
 
@@ -316,8 +319,8 @@ impl PushedFilter {
             mark_columns(&step.condition, &mut used);
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;
         }
-        let scope =
-            Scope::detached(&*self.env, &self.parameters, &self.exec).with_sets(&program.sets);
+        let scope = Scope::detached(&*self.env, &self.parameters, &self.exec)
+            .with_sets(&program.sets, &self.arrays);
         is_true(&step.condition, row, &scope)
     }
 }

@@ -1,0 +1,126 @@
+//! Hashes the array of `= ANY` or `<> ALL` when it is the same for many rows, as a constant or a parameter is.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use types::{Array, Datum, Oid};
+
+use super::{HASHED_LIST_LENGTH, InSet};
+use crate::keys::{FastMap, HashKey, KeySet};
+
+/// Searches of one array, element by element, that cost about as much as hashing it.
+const SEARCHES_BEFORE_HASHING: usize = 4;
+
+/// The functions `=` and `<>` that agree with [`HashKey`] on values as they are.
+const COMPARISONS: [(Oid, Oid); 16] = [
+    (63, 145),    // int2
+    (65, 144),    // int4
+    (467, 468),   // int8
+    (158, 164),   // int2, int4
+    (159, 165),   // int4, int2
+    (852, 853),   // int4, int8
+    (474, 475),   // int8, int4
+    (1850, 1851), // int2, int8
+    (1856, 1857), // int8, int2
+    (1718, 1719), // numeric
+    (67, 157),    // text
+    (1948, 1953), // bytea
+    (2956, 2959), // uuid
+    (1086, 1091), // date
+    (2052, 2053), // timestamp
+    (1152, 1153), // timestamptz
+];
+
+struct Searched {
+    /// Held so that no other array can have its address.
+    array: Arc<Array>,
+    searches: usize,
+    set: Option<Arc<InSet>>,
+}
+
+/// The array that each expression searched last, by the expression's address.
+#[derive(Default)]
+pub(crate) struct ArraySets(Mutex<FastMap<usize, Searched>>);
+
+impl ArraySets {
+    /// The value of `value function ANY (array)`, or of `ALL`, if a set tells it.
+    pub(super) fn search(
+        &self,
+        expression: usize,
+        value: &Datum,
+        (function, all): (Oid, bool),
+        array: &Arc<Array>,
+    ) -> Option<Datum> {
+        let is_membership =
+            |(equal, unequal): &(Oid, Oid)| function == if all { *unequal } else { *equal };
+        if array.elements.len() < HASHED_LIST_LENGTH.get() || !COMPARISONS.iter().any(is_membership)
+        {
+            return None;
+        }
+        if value.is_null() {
+            return Some(Datum::Null);
+        }
+        let set = self.set_of(expression, array)?;
+        Some(match set.keys.contains(&HashKey::new(vec![value.clone()])) {
+            false if set.has_null => Datum::Null,
+            found => Datum::Bool(found != all),
+        })
+    }
+
+    fn set_of(&self, expression: usize, array: &Arc<Array>) -> Option<Arc<InSet>> {
+        let new = || Searched { array: Arc::clone(array), searches: 0, set: None };
+        let mut known = self.0.lock();
+        let searched = known.entry(expression).or_insert_with(new);
+        if !Arc::ptr_eq(&searched.array, array) {
+            *searched = new();
+        }
+        searched.searches += 1;
+        if searched.set.is_none() && searched.searches > SEARCHES_BEFORE_HASHING {
+            let values = array.elements.iter().filter(|element| !element.is_null());
+            let keys: KeySet = values.map(|value| HashKey::new(vec![value.clone()])).collect();
+            let has_null = array.elements.iter().any(Datum::is_null);
+            searched.set = Some(Arc::new(InSet { keys, has_null }));
+        }
+        searched.set.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::oid;
+
+    use super::*;
+
+    #[test]
+    fn the_comparisons_are_equalities_and_their_negations() {
+        let function = |oid| functions::tables::function(oid).expect("built in");
+        for (equal, unequal) in COMPARISONS {
+            let (equal, unequal) = (function(equal), function(unequal));
+            assert_eq!(equal.name.strip_suffix("eq"), unequal.name.strip_suffix("ne"));
+            assert!(equal.name.ends_with("eq") && equal.arguments == unequal.arguments);
+        }
+    }
+
+    #[test]
+    fn an_array_that_is_searched_often_is_hashed_with_its_nulls() {
+        let sets = ArraySets::default();
+        for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
+            let elements = (0..20).map(Datum::Int8).chain([last]).collect();
+            let array = Arc::new(Array::from_elements(oid::INT8, elements));
+            let search = |value, test| {
+                let found = sets.search(0, &value, test, &array)?;
+                Some(if let Datum::Bool(found) = found { Some(found) } else { None })
+            };
+            let (any, all) = ((852, false), (853, true));
+            for _ in 0..SEARCHES_BEFORE_HASHING {
+                assert_eq!(search(Datum::Int4(7), any), None);
+            }
+            assert_eq!(search(Datum::Int4(7), any), Some(Some(true)));
+            assert_eq!(search(Datum::Int4(7), all), Some(Some(false)));
+            assert_eq!(search(Datum::Int4(70), any), Some(absent));
+            assert_eq!(search(Datum::Int4(70), all), Some(absent.map(|found| !found)));
+            assert_eq!(search(Datum::Null, any), Some(None));
+            assert_eq!(search(Datum::Int4(7), (852, true)), None);
+        }
+    }
+}
