@@ -1,6 +1,6 @@
 //! The ranges that COMMIT checks whatever the isolation level, such as those where exclusion constraints looked for rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::key::{PREFIX_BYTES, prefix_end};
@@ -16,6 +16,12 @@ struct Guard {
     floor: Option<Bytes>,
 }
 
+impl Guard {
+    fn key(&self) -> (Bytes, Bytes, Option<Bytes>) {
+        (self.range.start.clone(), self.range.end.clone(), self.floor.clone())
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct GuardMark {
     count: usize,
@@ -25,6 +31,8 @@ pub struct GuardMark {
 #[derive(Default)]
 pub struct Guards {
     all: Vec<Guard>,
+    /// The keys of `all`.
+    known: BTreeSet<(Bytes, Bytes, Option<Bytes>)>,
     merges: usize,
 }
 
@@ -32,7 +40,7 @@ impl Guards {
     /// Keeps about `limit` ranges, by making them wider.
     pub fn add(&mut self, range: RangeCheck, floor: Option<Bytes>, limit: usize) {
         let guard = Guard { range, floor };
-        if self.all.contains(&guard) {
+        if self.known.contains(&guard.key()) {
             return;
         }
         if self.all.len() >= limit {
@@ -41,7 +49,9 @@ impl Guards {
             if self.all.len() > limit / 2 {
                 self.widen_to_indexes();
             }
+            self.known = self.all.iter().map(Guard::key).collect();
         }
+        self.known.insert(guard.key());
         self.all.push(guard);
     }
 
@@ -81,7 +91,9 @@ impl Guards {
     /// Ranges that were merged since the mark stay.
     pub fn roll_back_to(&mut self, mark: GuardMark) {
         if self.merges == mark.merges {
-            self.all.truncate(mark.count);
+            for guard in self.all.drain(mark.count.min(self.all.len())..) {
+                self.known.remove(&guard.key());
+            }
         }
     }
 }
