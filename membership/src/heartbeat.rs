@@ -12,9 +12,9 @@
 //!
 //! The last three follow the [`Heartbeat`] as trailing bytes, which older releases neither send nor read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -82,8 +82,8 @@ pub struct Heartbeats {
     clock: Option<Arc<ClockSync>>,
     storage: Arc<Storage>,
     disk: Mutex<DiskReport>,
-    /// Nodes whose last answer, however old, said that they should not lead.
-    on_probation: Mutex<BTreeSet<u32>>,
+    /// False while this node starts or stops.
+    is_in_service: AtomicBool,
     rounds: AtomicU64,
     /// The last commit that this node had applied when the last round began.
     changed_at: AtomicU64,
@@ -109,7 +109,7 @@ impl Heartbeats {
             clock,
             storage,
             disk: Mutex::default(),
-            on_probation: Mutex::default(),
+            is_in_service: AtomicBool::new(false),
             rounds: AtomicU64::new(0),
             changed_at: AtomicU64::new(0),
             poll_soon: Notify::new(),
@@ -144,9 +144,15 @@ impl Heartbeats {
         Some(self.last_response(node)?.progress?.disk.health)
     }
 
-    /// Whether leadership may be moved to a peer: its disk is not known to be sick, now or a short while ago.
+    /// Whether leadership may be moved to a peer: it has answered in the last round, is neither starting nor stopping, and
+    /// has not had a sick disk lately. Raft cannot cancel a transfer, so a failed one costs an election and the row locks.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
-        !self.on_probation.lock().contains(&node)
+        let is_willing = |progress: Progress| !progress.disk.is_on_probation;
+        self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
+    }
+
+    pub(crate) fn set_in_service(&self, is_in_service: bool) {
+        self.is_in_service.store(is_in_service, Ordering::Relaxed);
     }
 
     pub(crate) fn set_disk(&self, disk: DiskReport) {
@@ -182,7 +188,8 @@ impl Heartbeats {
     }
 
     fn progress(&self, caller: u64) -> Progress {
-        let (disk, watermark) = (*self.disk.lock(), self.storage.watermark());
+        let (mut disk, watermark) = (*self.disk.lock(), self.storage.watermark());
+        disk.is_on_probation |= !self.is_in_service.load(Ordering::Relaxed);
         let caller = u32::try_from(caller).ok().and_then(|node| self.membership.get(node));
         Progress { disk, watermark, caller_state: caller.map(|record| record.state) }
     }
@@ -213,7 +220,6 @@ impl Heartbeats {
             join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
         let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
         self.pin_snapshots(&responses);
-        self.note_probations(&responses);
         self.follow_own_state(&responses);
         let before = std::mem::replace(&mut *self.responses.lock(), responses);
         self.rounds.fetch_add(1, Ordering::Release);
@@ -226,16 +232,6 @@ impl Heartbeats {
         self.write_locality
             .lock()
             .record_round(self.membership.nodes().into_iter().filter_map(count));
-    }
-
-    fn note_probations(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
-        let mut on_probation = self.on_probation.lock();
-        for (node, response) in responses {
-            match response.progress.is_some_and(|progress| progress.disk.is_on_probation) {
-                true => on_probation.insert(*node),
-                false => on_probation.remove(node),
-            };
-        }
     }
 
     /// A node with a sick disk takes its own state from the peer that has applied most, until it has caught up.

@@ -38,7 +38,7 @@ use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
 use crate::hooks::Hooks;
 use crate::join::JoinRequest;
-use crate::placement::MAX_LAG_TO_LEAD;
+use crate::placement::succession::successor_at_stop;
 use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
@@ -244,6 +244,7 @@ impl Member {
             NodeError::Failed(format!("storage did not catch up with the journals: {reason}"))
         })?;
         self.changes.enable();
+        self.heartbeats().set_in_service(true);
         Ok(())
     }
 
@@ -322,14 +323,13 @@ impl Member {
         let (journals, own) = (self.journals(), u64::from(self.membership().node_id()));
         let transfer = |journal| async move {
             let Ok(status) = journals.status(journal) else { return };
-            let successor = status.members.iter().find(|member| {
-                let is_caught_up = member.lacks.is_some_and(|lag| lag < MAX_LAG_TO_LEAD);
-                let may_lead =
-                    u32::try_from(member.node).is_ok_and(|node| self.heartbeats().may_lead(node));
-                member.node != own && member.votes && is_caught_up && may_lead
-            });
+            let (membership, heartbeats) = (self.membership(), self.heartbeats());
+            let mut nodes = membership.nodes();
+            nodes.retain(|one| membership.is_reachable(one.node));
+            let successor =
+                successor_at_stop(own, &status, &nodes, |node| heartbeats.may_lead(node));
             if let Some(successor) = successor
-                && journals.transfer_leader(journal, successor.node).await.is_ok()
+                && journals.transfer_leader(journal, successor).await.is_ok()
             {
                 // Until the successor is known, other nodes still send their lock releases here.
                 while journals.leader(journal).is_none_or(|leader| leader == own) {
@@ -342,6 +342,7 @@ impl Member {
 
     /// Transfers leaderships, stops the roles and flushes storage.
     pub async fn shutdown(&self) {
+        self.heartbeats().set_in_service(false);
         // On timeout the peers hold an election instead.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_leaderships()).await;
         self.journals().shutdown().await;

@@ -17,6 +17,7 @@ pub mod reconciler;
 mod regrouping;
 #[cfg(test)]
 mod repair_tests;
+pub(crate) mod succession;
 pub mod write_locality;
 
 use std::collections::BTreeSet;
@@ -40,7 +41,7 @@ pub struct Placement<'a> {
     pub settings: &'a ClusterSettings,
     /// The journal's home region, or else the region that most commits come from.
     pub home: Option<&'a str>,
-    /// False for a node whose disk is sick, or was a short while ago.
+    /// False for a node that is silent, starting or stopping, or whose disk has been sick lately.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
     pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),

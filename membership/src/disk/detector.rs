@@ -39,7 +39,7 @@ const WAL: usize = 0;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
     pub health: DiskHealth,
-    /// The disk is sick or was a short while ago.
+    /// The disk is sick or was a short while ago. A node that starts or stops sets it too, so that it is not made leader.
     pub is_on_probation: bool,
     /// Within the last ten seconds, including a wait that has not ended.
     pub longest_wait: Duration,

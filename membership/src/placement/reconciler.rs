@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
 use super::regrouping::Regrouping;
+use super::succession::Tenures;
 use super::{Placement, Step};
 use crate::NodeState;
 use crate::changes::MembershipChanges;
@@ -36,6 +37,7 @@ pub struct Reconciler {
     /// Leaving nodes only.
     unreachable_since: BTreeMap<u32, Instant>,
     regrouping: Mutex<Regrouping>,
+    tenures: Mutex<Tenures>,
 }
 
 impl Reconciler {
@@ -52,6 +54,7 @@ impl Reconciler {
             detector: FailureDetector::new(repair_after),
             unreachable_since: BTreeMap::new(),
             regrouping: Mutex::default(),
+            tenures: Mutex::default(),
         }
     }
 
@@ -157,15 +160,17 @@ impl Reconciler {
             is_reachable: &|node| membership.is_reachable(node),
             liveness: &|node| self.detector.liveness(node),
         };
-        let step = placement.next_step();
+        let is_new = self.tenures.lock().is_new(journal, status.term, Instant::now());
+        let may_stay = placement.leader_rank(placement.own).is_some();
+        let step = match placement.next_step() {
+            Step::TransferLeader(_) if is_new && may_stay => Step::Wait,
+            step => step,
+        };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
         // Before version 3 a transfer costs the open transactions their locks.
         let may_regroup = is_settled && membership.version().allows(ClusterVersion::V3);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
-        let answers = |node: &u64| {
-            u32::try_from(*node).is_ok_and(|node| heartbeats.last_response(node).is_some())
-        };
-        let target = placement.group_leader(lower).filter(|node| may_regroup && answers(node));
+        let target = placement.group_leader(lower).filter(|_| may_regroup);
         let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());
         Ok(target.map_or(step, Step::TransferLeader))
     }

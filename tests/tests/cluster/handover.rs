@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tests::connect::{connect, failure, rows};
 use tests::endpoint::Endpoint;
 use tests::server::metric;
@@ -139,4 +140,45 @@ async fn clients_of_an_endpoint_see_no_error_while_each_node_is_drained_and_rest
     futures::future::try_join_all(clients).await.expect("no client fails");
     let counted = rows(&connect(&nodes[0]).await, "select distinct n from t").await;
     assert_eq!(counted, [committed.load(Ordering::Relaxed).to_string()]);
+}
+
+/// Locks all rows on `holder`, runs `transfer`, and checks that the locks are still held and the transaction commits.
+async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl FnOnce()) {
+    run(holder, "begin; update t set n = n + 1").await;
+    transfer();
+    let unlocked = rows(observer, "select id from t for update skip locked").await;
+    assert!(unlocked.is_empty(), "{unlocked:?}");
+    run(holder, "commit").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_passes_over_a_frozen_voter() {
+    let nodes = cluster();
+    let (holder, observer) = (connect(&nodes[2]).await, connect(&nodes[2]).await);
+    run(&holder, SETUP).await;
+    let is_silent = || forming::status(&nodes[0])["nodes"][1]["round_trip_ms"].is_null();
+    poll(LIMIT, || (!is_silent()).then_some(())).expect("it answers");
+    nodes[1].signal(Signal::STOP);
+    poll(LIMIT, || is_silent().then_some(())).expect("heartbeats notice the freeze");
+    assert_locks_outlast(&holder, &observer, || change(&nodes, 0, "drain")).await;
+    nodes[1].signal(Signal::CONT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_outlast_the_stop_and_the_return_of_the_preferred_leader() {
+    let options = Options::adjudicators(2).with(&["--concurrency", "locking"]);
+    let options = forming::stall_tolerant(options);
+    let preferred = options.clone().with(&["--locality", "region=preferred,zone=a"]);
+    let mut nodes = forming::nodes_of(vec![preferred, options.clone(), options], None);
+    let set = ["cluster", "set", "--leader-region", "preferred"];
+    assert_eq!(command::run(&nodes[0].data_directory(), &set).code, Some(0));
+    let (holder, observer) = (connect(&nodes[1]).await, connect(&nodes[2]).await);
+    run(&holder, SETUP).await;
+    assert_locks_outlast(&holder, &observer, || assert!(nodes[0].stop().success())).await;
+    let restart = || {
+        nodes[0].restart();
+        let is_back = || nodes.iter().all(|node| forming::leaders(node) == [1, 1]).then_some(());
+        poll(LIMIT, is_back).expect("the preferred node leads again");
+    };
+    assert_locks_outlast(&holder, &observer, restart).await;
 }

@@ -1,0 +1,89 @@
+//! Who takes over from a node that stops, and why leadership does not return to that node while it exits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use journal::GroupStatus;
+use protocol::JournalId;
+use tokio::time::Instant;
+
+use super::MAX_LAG_TO_LEAD;
+use crate::record::{NodeRecord, NodeState};
+
+/// Long enough for a heartbeat round that began after the election.
+const MINIMUM_TENURE: Duration = Duration::from_secs(2);
+
+/// The best caught-up voter among `nodes`. Even a poor one is better than an election, which loses the row locks.
+pub fn successor_at_stop(
+    own: u64,
+    status: &GroupStatus,
+    nodes: &[NodeRecord],
+    may_lead: impl Fn(u32) -> bool,
+) -> Option<u64> {
+    let record = |node: u64| nodes.iter().find(|one| u64::from(one.node) == node);
+    let region = record(own).map(|one| &one.locality.region);
+    let candidates = status.members.iter().filter(|member| {
+        let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        member.node != own && member.votes && is_caught_up
+    });
+    let best = candidates.filter_map(|member| record(member.node)).min_by_key(|one| {
+        let would_stay = one.role.keeps_rows() && one.state == NodeState::Member;
+        (!may_lead(one.node), !would_stay, Some(&one.locality.region) != region, one.node)
+    });
+    best.map(|one| one.node.into())
+}
+
+/// Since when this node has led each journal, in which term.
+#[derive(Default)]
+pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
+
+impl Tenures {
+    /// Whether the term is so new that heartbeats may not show yet that the previous leader is stopping.
+    pub fn is_new(&mut self, journal: JournalId, term: u64, now: Instant) -> bool {
+        let known = self.0.get(&journal).filter(|(known, _)| *known == term);
+        let since = known.map_or(now, |(_, since)| *since);
+        self.0.insert(journal, (term, since));
+        term > 1 && now - since < MINIMUM_TENURE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use journal::Member;
+
+    use super::*;
+    use crate::record::Role;
+
+    /// Node 1 stops, and node 2 is changed.
+    fn successor(change: impl Fn(&mut NodeRecord), silent: &[u32]) -> Option<u64> {
+        let mut nodes = [1, 2, 3].map(|node| NodeRecord { node, ..NodeRecord::default() });
+        change(&mut nodes[1]);
+        let members = (1..=3).map(|node| Member { node, votes: true, lacks: Some(0) }).collect();
+        let status =
+            GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
+        successor_at_stop(1, &status, &nodes, |node| !silent.contains(&node))
+    }
+
+    #[test]
+    fn a_stopping_node_prefers_a_successor_that_answers_and_will_keep_the_leadership() {
+        assert_eq!(successor(|_| {}, &[]), Some(2));
+        assert_eq!(successor(|_| {}, &[2]), Some(3));
+        assert_eq!(successor(|_| {}, &[2, 3]), Some(2));
+        assert_eq!(successor(|one| one.state = NodeState::Drained, &[]), Some(3));
+        assert_eq!(successor(|one| one.role = Role::Witness, &[]), Some(3));
+        assert_eq!(successor(|one| one.role = Role::Witness, &[3]), Some(2));
+        assert_eq!(successor(|one| one.locality.region = "far".to_owned(), &[]), Some(3));
+    }
+
+    #[test]
+    fn each_term_but_the_first_is_new_for_a_while() {
+        let (mut tenures, start) = (Tenures::default(), Instant::now());
+        let mut at = |seconds, term| {
+            tenures.is_new(JournalId(0), term, start + Duration::from_secs(seconds))
+        };
+        assert_eq!(
+            [at(0, 1), at(5, 2), at(6, 2), at(7, 2), at(8, 4)],
+            [false, true, true, false, true]
+        );
+    }
+}
