@@ -134,6 +134,7 @@ impl Node {
             log: log.clone(),
             groups: Arc::new(Mutex::new(HashMap::new())),
             early: Early::default(),
+            announced: Arc::default(),
         };
         let closing = watch::Sender::new(false);
         let mut node = Node {
@@ -258,6 +259,11 @@ impl Node {
     pub fn leader(&self, journal: JournalId) -> Option<u64> {
         let running = self.running.get(&journal)?;
         running.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    /// The term and the leader of the newest heartbeat. A group whose disk hangs cannot store a new term, so it does not know them.
+    pub fn announced_leader(&self, journal: JournalId) -> Option<(u64, u64)> {
+        self.receiver.announced.lock().get(&journal).copied()
     }
 
     /// Whether this node stands for election when it misses the leader. It votes either way, and accepts a transfer.

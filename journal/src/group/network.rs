@@ -117,6 +117,8 @@ pub struct Receiver {
     pub(crate) log: Log,
     pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, Machine>>>>,
     pub(crate) early: Early,
+    /// The highest term, with its leader, in which each journal was sent a heartbeat.
+    pub(crate) announced: Arc<Mutex<HashMap<JournalId, (u64, u64)>>>,
 }
 
 impl Receiver {
@@ -131,6 +133,7 @@ impl Receiver {
         let raft = raft.ok_or_else(|| failed(format!("no journal {journal} on this node")))?;
         match request {
             GroupRequest::Append(mut request) => {
+                self.note_leader(journal, &request.vote);
                 self.make_room(&mut request).await?;
                 let answer = raft.append_entries(request).await;
                 answer.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
@@ -153,6 +156,12 @@ impl Receiver {
                 answer.map(GroupResponse::Transfer).map_err(|error| failed(error.to_string()))
             }
         }
+    }
+
+    fn note_leader(&self, journal: JournalId, vote: &Vote) {
+        let mut announced = self.announced.lock();
+        let known = announced.entry(journal).or_default();
+        *known = (*known).max((vote.leader_id.term, vote.leader_id.voted_for));
     }
 
     /// An append that fails for lack of space would stop the group, so room comes first.

@@ -275,7 +275,13 @@ impl NodeStatus {
 
     fn journal_entries(&self) -> Vec<JournalEntry> {
         let entry = |journal: u32| {
-            let status = self.member.journals().status(protocol::JournalId(journal)).ok()?;
+            let (journals, id) = (self.member.journals(), protocol::JournalId(journal));
+            let mut status = journals.status(id).ok()?;
+            if let Some((term, leader)) = journals.announced_leader(id)
+                && term > status.term
+            {
+                (status.term, status.leader) = (term, Some(leader));
+            }
             let members = |votes: bool| {
                 let those = status.members.iter().filter(move |member| member.votes == votes);
                 those.map(|member| member.node).collect()

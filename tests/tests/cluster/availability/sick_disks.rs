@@ -87,6 +87,7 @@ async fn steps_down_and_returns(folder: &str, delay_ms: u64) {
     let (servers, client) = cluster(syncs.options()).await;
     syncs.set(folder, delay_ms);
     write_until(&servers, &client, |leader| leader > 1).await;
+    until("its own status shows it", || !forming::leaders(&servers[0]).contains(&1));
     syncs.set(folder, 0);
     assert_first_recovers(&servers, &client).await;
 }
