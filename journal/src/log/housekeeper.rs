@@ -82,9 +82,14 @@ fn next_task(state: &mut State) -> Option<Task> {
 }
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
-    // Before the lock is taken: the process's log may be on the same disk.
-    if let Err(error) = &result {
-        tracing::warn!(%error, "could not preallocate a WAL segment");
+    let known = shared.state.lock().space.problem.as_ref().map(|error| error.kind());
+    // Without the lock: the process's log may be on the same disk. Every append retries, so only changes are logged.
+    match &result {
+        Err(error) if known != Some(error.kind()) => {
+            tracing::warn!(%error, "could not preallocate a WAL segment");
+        }
+        Ok(_) if known.is_some() => tracing::info!("WAL segments can be preallocated again"),
+        Ok(_) | Err(_) => {}
     }
     let mut state = shared.state.lock();
     let space = &mut state.space;
