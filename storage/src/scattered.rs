@@ -136,15 +136,20 @@ impl Storage {
     }
 }
 
+/// The reason in [`ReadError::Unreachable`] when a replica has not failed, but others should be asked first.
+pub const LATE: &str = "the replica did not answer in time";
+
 /// Those that one read may still ask, and why the last of the others failed.
 struct Candidates {
     holders: Vec<(u32, Share)>,
+    /// Those that have been moved to the end of `holders`.
+    late: Vec<u32>,
     failure: Option<ReadError>,
 }
 
 impl Candidates {
     fn new(replicas: &dyn Replicas) -> Candidates {
-        Candidates { holders: replicas.holders(), failure: None }
+        Candidates { holders: replicas.holders(), late: Vec::new(), failure: None }
     }
 
     fn divide(&mut self, share: Share) -> Result<Vec<(u32, Share)>, ReadError> {
@@ -154,6 +159,13 @@ impl Candidates {
     }
 
     fn strike(&mut self, node: u32, answer: Result<Found, ReadError>) {
+        let is_late = matches!(&answer, Err(ReadError::Unreachable(reason)) if reason == LATE);
+        if is_late && !self.late.contains(&node) {
+            // The others may turn out to be dead.
+            self.late.push(node);
+            self.holders.sort_by_key(|(holder, _)| *holder == node);
+            return;
+        }
         self.holders.retain(|(holder, _)| *holder != node);
         let unfit = || ReadError::Engine(format!("unexpected response from node {node}"));
         self.failure = Some(answer.err().unwrap_or_else(unfit));

@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use protocol::storage::ReadError;
+use storage::scattered::LATE;
 use tokio::time::{Instant, sleep, timeout};
 
 const DELAY: Duration = Duration::from_millis(50);
@@ -124,7 +125,7 @@ pub async fn run<R: Read>(read: &R, budget: &Budget, first: u32) -> Result<R::An
                 metrics::counter!("quorate_replica_hedged_reads_total").increment(1);
                 let Some(next) = next else {
                     asked.iter().for_each(|one| read.abandon(*one));
-                    return Err(ReadError::Unreachable(format!("node {first} does not answer")));
+                    return Err(ReadError::Unreachable(LATE.to_owned()));
                 };
                 asked.push(next);
                 pending.push(send(next));

@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use storage::copy::copy_in;
-use storage::scattered::{Found, Replicas, Scattered, Wanted};
+use storage::scattered::{Found, LATE, Replicas, Scattered, Wanted};
 use storage::{MemoryEngine, Storage, StorageOptions};
 
 /// Each slot is in two of them.
@@ -157,4 +157,40 @@ fn a_share_that_nobody_answers_for_is_an_error_and_no_fewer_rows() {
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
     let foreign = Wanted::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
+}
+
+/// Replica 0 has all rows and is late so many times. The two that share the rows are dead.
+struct LateOrDead(Arc<Storage>, Mutex<u32>);
+
+impl Replicas for LateOrDead {
+    fn holders(&self) -> Vec<(u32, Share)> {
+        (0..).zip(["1/1", "1/2", "2/2"].map(|share| share.parse().expect("a share"))).collect()
+    }
+
+    fn can_filter(&self) -> bool {
+        true
+    }
+
+    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
+        let answer = |(node, wanted): (u32, Wanted)| match (node, &mut *self.1.lock()) {
+            (0, 0) => self.0.find(tau, wanted),
+            (0, times) => {
+                *times -= 1;
+                Err(ReadError::Unreachable(LATE.to_owned()))
+            }
+            _ => Err(ReadError::Unreachable("dead".to_owned())),
+        };
+        questions.into_iter().map(answer).collect()
+    }
+}
+
+#[test]
+fn a_late_replica_is_asked_once_more_when_the_others_are_dead() {
+    let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1]);
+    let read_with_late = |times| {
+        let replicas = Arc::new(LateOrDead(whole.clone(), Mutex::new(times)));
+        read(&Scattered { here: scattered.here.clone(), replicas }, everything()).ok()
+    };
+    assert!(read_with_late(1) == Some(read(&*whole, everything()).expect("readable")));
+    assert!(read_with_late(u32::MAX).is_none());
 }
