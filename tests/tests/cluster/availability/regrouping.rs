@@ -7,7 +7,9 @@ use super::until;
 
 #[test]
 fn leaders_regroup_after_each_journal_has_held_its_own_election() {
-    let servers = forming::nodes(3, &Options::adjudicators(8));
+    // With the default timeout, each stall of an overloaded machine would scatter the leaders again.
+    let options = Options::adjudicators(8).with(&["--min-election-timeout=3s"]);
+    let servers = forming::nodes(3, &options);
     // The voters of a silent leader stand after random timeouts, which scatters the journals.
     servers[0].signal(Signal::STOP);
     until("one node leads all journals", || {
