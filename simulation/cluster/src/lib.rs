@@ -43,6 +43,7 @@ mod platform;
 mod remote_scan;
 mod repair;
 mod session;
+mod sick_leader;
 pub mod trace;
 mod verdict;
 pub mod world;

@@ -17,8 +17,8 @@ use tokio::task::JoinHandle;
 use crate::delivered::Positions;
 use crate::node::{Node, ZONES};
 use crate::plan::Plan;
-use crate::repair;
 use crate::world::{Provision, World};
+use crate::{repair, sick_leader};
 
 /// An outage ends after this long even if the log has not been trimmed past the node.
 const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
@@ -43,6 +43,8 @@ pub enum Operation {
     LoseVoter,
     /// A zone stays down until the cluster has repaired itself, and returns. No command is given.
     ZoneOutage,
+    /// The disk of the first journal's leader is full for a while, and the node must step down.
+    SickLeader,
     WaitMs(u64),
 }
 
@@ -52,7 +54,11 @@ impl Operation {
             Self::Join(all) | Self::Drain(all) | Self::Remove(all) | Self::Outage(all) => {
                 !all.is_empty() && all.iter().all(|one| (1..=machines as usize).contains(one))
             }
-            Self::LoseHalf | Self::LoseVoter | Self::ZoneOutage | Self::WaitMs(_) => true,
+            Self::LoseHalf
+            | Self::LoseVoter
+            | Self::ZoneOutage
+            | Self::SickLeader
+            | Self::WaitMs(_) => true,
         }
     }
 
@@ -114,6 +120,14 @@ impl Operation {
                     Step::Mark("membership: zone lost and regained"),
                 ]
             }
+            Self::SickLeader => vec![
+                Step::Settle,
+                Step::FillLeader,
+                Step::WatchSickLeader,
+                Step::Mark("membership: sick leader replaced"),
+                // The peers must hear that it is well, or the next leader finds no majority of better disks.
+                Step::Wait(2 * SECOND),
+            ],
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
         }
     }
@@ -132,6 +146,8 @@ enum Step {
     /// Waits until the cluster has been repaired, with the same voters, for twice the repair delay.
     AwaitFixedPoint,
     DestroyVoter,
+    FillLeader,
+    WatchSickLeader,
     SetZone(u64, Provision),
     Drain(usize),
     Undrain(usize),
@@ -235,6 +251,8 @@ impl Progress {
                 elapsed >= 2 * world.plan.repair_after
             }
             Step::DestroyVoter => repair::destroy_voter(world),
+            Step::FillLeader => sick_leader::begin(world),
+            Step::WatchSickLeader => sick_leader::watch(world, elapsed),
             Step::SetZone(zone, provision) => {
                 repair::set_zone(world, zone, provision);
                 true

@@ -30,6 +30,8 @@ pub const MIXES: [(&str, &str); 13] = [
 
 /// Has checks of its own, and so takes no turn among the others.
 const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
+/// Has no other faults, and so takes no turn either.
+const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 
 /// From the first to the second, both included; the seed decides.
 type Range = [u64; 2];
@@ -293,15 +295,16 @@ impl Plan {
                 let (name, text) = MIXES[(seed % MIXES.len() as u64) as usize];
                 (name.to_owned(), text.to_owned())
             }
-            Some(wanted) => match MIXES.iter().chain([&STANDBYS]).find(|(name, _)| *name == wanted)
-            {
-                Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
-                None => {
-                    let text = std::fs::read_to_string(wanted)
-                        .map_err(|error| format!("{wanted}: no such plan ({error})"))?;
-                    (wanted.to_owned(), text)
+            Some(wanted) => {
+                match MIXES.iter().chain([&STANDBYS, &SICK]).find(|(name, _)| *name == wanted) {
+                    Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
+                    None => {
+                        let text = std::fs::read_to_string(wanted)
+                            .map_err(|error| format!("{wanted}: no such plan ({error})"))?;
+                        (wanted.to_owned(), text)
+                    }
                 }
-            },
+            }
         };
         let mix: Mix = toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
         Plan::draw(seed, name, &mix, mutant)

@@ -24,6 +24,7 @@ pub const JOURNAL: &str = "/journal";
 pub struct DataDirectory {
     pub identity: Option<Identity>,
     pub address_cache: Option<Vec<u8>>,
+    pub is_below_reserve: bool,
     pub engines: BTreeMap<Folder, SimulatedEngine>,
 }
 
@@ -86,7 +87,11 @@ impl Platform for Setup {
     }
 
     fn free_space(&self) -> FreeSpace {
-        FreeSpace::Enough
+        if self.directory.lock().is_below_reserve {
+            FreeSpace::BelowReserve
+        } else {
+            FreeSpace::Enough
+        }
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {

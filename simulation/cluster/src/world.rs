@@ -75,7 +75,7 @@ pub(crate) enum Provision {
 pub(crate) struct Machine {
     pub node: u64,
     pub files: SimulatedFiles,
-    directory: Arc<Mutex<DataDirectory>>,
+    pub directory: Arc<Mutex<DataDirectory>>,
     pub provision: Provision,
     /// The operator has asked to decommission it.
     pub may_leave: bool,
@@ -199,6 +199,7 @@ fn first_directory(plan: &Plan) -> DataDirectory {
     DataDirectory {
         identity: Some(Identity { cluster_id, ..Identity::new_cluster(&config) }),
         address_cache: None,
+        is_below_reserve: false,
         engines: BTreeMap::from([(Folder::Storage, engine)]),
     }
 }

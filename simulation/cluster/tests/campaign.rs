@@ -72,6 +72,12 @@ fn a_repair_that_removes_the_voter_first_is_detected() {
 }
 
 #[test]
+fn a_leader_whose_disk_is_full_steps_down_and_stays_down() {
+    let done = assert_passes(&Order { plan: Some("sick".to_owned()), ..order(1) });
+    assert!(done.marks.contains_key("membership: sick leader replaced"), "{:?}", done.marks);
+}
+
+#[test]
 fn a_standby_has_a_prefix_or_an_error_after_rollbacks_wipes_removals_and_failovers() {
     let done = assert_passes(&Order { plan: Some("standbys".to_owned()), ..order(6) });
     for what in

@@ -1,0 +1,31 @@
+//! Takes the free space of a leader's disk away, and checks that the node stops leading.
+
+use simulation_core::plan::SECOND;
+
+use crate::operator::statuses;
+use crate::world::World;
+
+const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
+/// Longer than regrouping waits after the limit.
+const SICKNESS: u64 = 9 * SECOND;
+
+/// Returns `false` if the first journal has no leader.
+pub fn begin(world: &World) -> bool {
+    let leader = world.nodes().find(|node| statuses(node)[0].leader == Some(node.id()));
+    let Some(leader) = leader else { return false };
+    world.machines[leader.number as usize - 1].directory.lock().is_below_reserve = true;
+    true
+}
+
+/// Returns whether the sickness, which began `elapsed` ago, is over.
+pub fn watch(world: &World, elapsed: u64) -> bool {
+    for machine in world.machines.iter().filter(|one| one.directory.lock().is_below_reserve) {
+        let sick = u64::from(machine.id());
+        let mut views = world.nodes().flat_map(statuses);
+        if elapsed >= STEP_DOWN_LIMIT && views.any(|one| one.leader.is_none_or(|id| id == sick)) {
+            world.trace.fault(format!("Liveness: no healthy leader has replaced sick node {sick}"));
+        }
+        machine.directory.lock().is_below_reserve = elapsed < SICKNESS;
+    }
+    elapsed >= SICKNESS
+}
