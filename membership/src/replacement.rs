@@ -130,6 +130,7 @@ pub struct Claim {
     pub cluster_id: Uuid,
     /// The addresses of that cluster's other nodes.
     pub members: Vec<String>,
+    pub is_standby: bool,
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod announcement;
 mod backup;
+mod client_writes;
 pub mod disk_space;
 mod ephemeral;
 mod identity;
@@ -62,6 +63,7 @@ struct Server {
     status: Arc<NodeStatus>,
     checks: Arc<CheckService>,
     recovery: Arc<Recovery>,
+    client_writes: Arc<client_writes::ClientWrites>,
     /// Set once the node serves SQL.
     sql_services: Arc<std::sync::OnceLock<Arc<query_processor::Services>>>,
 }
@@ -232,6 +234,7 @@ impl Server {
             status,
             checks,
             recovery,
+            client_writes: Arc::default(),
             sql_services: Arc::default(),
         };
         server.serve_http(http_listener, token)?;

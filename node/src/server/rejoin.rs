@@ -5,7 +5,7 @@
 //! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A crash repeats this step.
 //!
 //! A first node that was wiped and has no `--join` cannot know its cluster, and creates another. Its peers notice that and
-//! claim the address, and it takes steps 2 and 3 if it has only just started.
+//! claim the address, and it takes steps 2 and 3 if it has only just started and no client has written to it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A disk that keeps damaging files needs an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
-/// After this, a new cluster may have data that its users rely on.
+/// Peers that are running notice a new cluster well before this. A later claim is more likely to meet one that is wanted.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The contents of `rejoin.json`.
@@ -312,7 +312,13 @@ async fn until_claimed(server: &Server) -> Exit {
             claim.cluster_id
         );
         let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
-        if is_new && obstacle(options, directory).is_none() {
+        // A new standby may take the address of a dead node of its primary.
+        let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
+        if is_new
+            && has_same_role
+            && obstacle(options, directory).is_none()
+            && server.client_writes.forbid()
+        {
             return begin(directory, claim.cluster_id, claim.members, &reason);
         }
         if !std::mem::replace(&mut is_logged, true) {
@@ -340,6 +346,7 @@ async fn claim_addresses(server: &Server) -> std::convert::Infallible {
                 address: absent.node_addr.clone(),
                 cluster_id: server.directory.identity.cluster_id,
                 members: others.map(|one| one.node_addr.clone()).collect(),
+                is_standby: server.status.replication.is_read_only(),
             };
             claims.push(send_claim(&server.transport, claim));
         }

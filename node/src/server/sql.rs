@@ -9,6 +9,7 @@ use replication::{Gate, Replication};
 use session::CancelRegistry;
 use supervisor::Fleet;
 
+use super::client_writes::Guarded;
 use super::open_files::FileBudget;
 use super::serving::OpenGateway;
 use super::{Server, lost_commits, restart, standby};
@@ -28,6 +29,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     if directory.identity.joined.is_none() {
         password = bootstrap::ensure(&services, directory).await?;
     }
+    server.client_writes.expect_clients();
     status.replication.set_describer(lost_commits::describer(&services));
     status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
     let sessions = services.clone();
@@ -95,9 +97,10 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     };
     let attempt_ids = |id| query_processor::attempt_ids(id).collect();
     let gate = Gate::new(member.commits().clone(), member.storage().clone(), attempt_ids);
+    let guarded = Guarded { commits: Arc::new(gate), client_writes: server.client_writes.clone() };
     let services = Services::new(
         rows,
-        Arc::new(FlowControl::new(Arc::new(gate), member, &server.rpc)),
+        Arc::new(FlowControl::new(Arc::new(guarded), member, &server.rpc)),
         member.clock().clone(),
         status.sessions.clone(),
         Arc::new(view),

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tests::bank::connect_soon;
 use tests::connect::rows;
 use tests::server::http_get;
@@ -71,6 +72,22 @@ async fn a_first_node_without_join_returns_after_a_wipe_and_after_a_corrupt_log(
     assert_rejoined(first, [2, 3, 5]).await;
     let damaged = first.data_directory().join("damaged");
     assert!(damaged.join("node-4/journal").exists() && !damaged.join("node-1").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_at_the_address_of_a_member_keeps_what_a_client_has_written() {
+    let mut servers = vec![Server::start(Options::adjudicators(1))];
+    servers.extend(forming::join(&servers[0], vec![Options::default()]));
+    servers[1].signal(Signal::STOP);
+    servers[0].kill();
+    std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
+    servers[0].restart();
+    let client = connect_soon(&servers[0]).await;
+    client.batch_execute("create table t as select 7 as n").await.expect("created");
+    servers[1].signal(Signal::CONT);
+    let is_claimed = || servers[0].log().contains("if it is to be that member").then_some(());
+    assert!(poll(LIMIT, is_claimed).is_some(), "{}", servers[0].log());
+    assert_eq!(rows(&client, "table t").await, ["7"]);
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! Orders the first write of a client against the decision to [give up a new cluster](super::rejoin): only one of them happens.
+//!
+//! Upholds: D1
+
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::BoxFuture;
+use protocol::TransactionId;
+use protocol::adjudication::Commit;
+use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
+
+#[derive(Default)]
+pub struct ClientWrites {
+    /// False while the node initializes the catalog, which it does in a session too.
+    has_clients: AtomicBool,
+    is_allowed: OnceLock<bool>,
+}
+
+impl ClientWrites {
+    pub fn expect_clients(&self) {
+        self.has_clients.store(true, Ordering::SeqCst);
+    }
+
+    /// Refuses all writes of clients from now on. Returns false, and changes nothing, if one may have committed.
+    pub fn forbid(&self) -> bool {
+        !*self.is_allowed.get_or_init(|| false)
+    }
+
+    fn admit(&self) -> bool {
+        !self.has_clients.load(Ordering::SeqCst) || *self.is_allowed.get_or_init(|| true)
+    }
+}
+
+/// Passes commits on, and those of sessions only if [`ClientWrites`] admits them.
+pub struct Guarded {
+    pub commits: Arc<dyn Commit>,
+    pub client_writes: Arc<ClientWrites>,
+}
+
+impl Commit for Guarded {
+    fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
+        self.commits.commit(request)
+    }
+
+    fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<'static, Outcome> {
+        if self.client_writes.admit() {
+            return self.commits.commit_for(session, request);
+        }
+        let reason = "this node is restarting to join its cluster".to_owned();
+        Box::pin(std::future::ready(Outcome::Refused(Refusal::Unavailable { reason })))
+    }
+
+    fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {
+        self.commits.status(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_of_a_client_write_and_the_prohibition_wins() {
+        let (written, unused) = (ClientWrites::default(), ClientWrites::default());
+        for writes in [&written, &unused] {
+            assert!(writes.admit(), "the catalog is initialized");
+            writes.expect_clients();
+        }
+        assert!(written.admit() && !written.forbid() && written.admit());
+        assert!(unused.forbid() && !unused.admit());
+    }
+}
