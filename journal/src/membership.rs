@@ -213,11 +213,6 @@ impl Node {
         }
     }
 
-    /// Whether [`Node::declare_lost`] has named the node since this one started.
-    pub fn is_declared_lost(&self, node: u64) -> bool {
-        self.running.values().any(|group| group.loss.includes(node))
-    }
-
     /// The lost voters; `None` if the others are a majority.
     fn lost_half(
         &self,

@@ -37,9 +37,7 @@ async fn one_of_three_voters_continues_after_confirmation_and_the_others_cannot_
     create_table(&servers[2]).await;
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
     servers[1].kill();
-    let early = || recover(&servers[2], "2", &["--allow-data-loss"]).stderr;
-    let refused = poll(LIMIT, || early().contains("nothing to recover").then_some(()));
-    assert!(refused.is_some(), "{}", early());
+    assert_eq!(plan(&servers[2], "2")["plan"]["data_loss"], Value::Null);
     servers[0].kill();
     let plan = plan(&servers[2], "1,2");
     assert_eq!((&plan["outcome"], &plan["plan"]["survivors"]), (&json!("planned"), &json!([3])));
@@ -84,4 +82,16 @@ async fn learners_continue_with_a_consistent_snapshot_after_the_voter_is_lost_un
         create_table(server).await;
         assert_eq!(bank::violations(server, &seen).await, [""; 0], "{}", server.log());
     }
+}
+
+#[test]
+fn a_lost_minority_is_decommissioned_without_confirmation() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(1));
+    servers[2].kill();
+    plan(&servers[0], "3");
+    let unknown = recover(&servers[0], "3,9", &["--dry-run"]);
+    assert!(unknown.stderr.contains("there is no node 9"), "{unknown:?}");
+    let done = poll(LIMIT, || (recover(&servers[0], "3", &[]).code == Some(0)).then_some(()));
+    assert!(done.is_some(), "{:?}\n{}", recover(&servers[0], "3", &[]), servers[0].log());
+    assert!(!forming::voters(&servers[0]).contains(&3));
 }

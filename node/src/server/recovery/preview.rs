@@ -7,8 +7,8 @@ use archive::WallTime;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Remainder;
+use membership::Member;
 use membership::recovery::plan::{Plan, Replica, Survey};
-use membership::{Member, NodeState};
 use protocol::journal::Position;
 use protocol::share::{SLOTS, Share};
 use protocol::{JournalId, Timestamp};
@@ -134,31 +134,29 @@ async fn ask_all(
     Ok(all)
 }
 
+fn unknown_node(node: u32) -> String {
+    format!("there is no node {node}; see quorate node ls")
+}
+
 fn has_quorum() -> String {
     "the other nodes are a majority of every journal's voters, so there is nothing to recover; start those that \
      are down, and remove the lost ones with quorate node decommission"
         .to_owned()
 }
 
-/// Fails with the reason if the recovery is not needed or not possible.
+/// Fails with the reason if the recovery is not possible.
 pub async fn preview(member: &Arc<Member>, lost: &BTreeSet<u32>) -> Result<Preview, String> {
     check_unreachable(member, lost)?;
     let membership = member.membership();
     let mut survivors: BTreeSet<u32> = membership.nodes().iter().map(|one| one.node).collect();
     survivors.retain(|node| !lost.contains(node));
     let remainders = remainders(member, lost);
-    // A repeated command finishes what an earlier one began.
-    let is_begun = |node: &u32| {
-        let state = membership.get(*node).map(|record| record.state);
-        matches!(state, Some(NodeState::Leaving | NodeState::Gone))
-            || member.journals().is_declared_lost(u64::from(*node))
-    };
     let data_loss = if remainders.contains(&Remainder::Minority) {
         Some(data_loss(member, lost, &survivors).await?)
-    } else if remainders.contains(&Remainder::Half) || lost.iter().any(is_begun) {
-        None
+    } else if let Some(node) = lost.iter().find(|node| membership.get(**node).is_none()) {
+        return Err(unknown_node(*node));
     } else {
-        return Err(has_quorum());
+        None
     };
     Ok(Preview { lost: lost.clone(), survivors, data_loss })
 }
@@ -193,7 +191,7 @@ fn check(
 ) -> Result<Plan, String> {
     let known: BTreeSet<u32> = all.values().flat_map(|one| one.nodes.iter().copied()).collect();
     if let Some(node) = lost.iter().find(|node| !known.contains(*node) && !is_known(**node)) {
-        return Err(format!("there is no node {node}; see quorate node ls"));
+        return Err(unknown_node(*node));
     }
     if let Some(node) = known.iter().find(|node| !all.contains_key(*node) && !lost.contains(*node))
     {
