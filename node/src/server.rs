@@ -74,6 +74,7 @@ type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
     // The handler stays for the life of the process. There is nothing to reload before the node has joined.
     drop(signals(SignalKind::hangup())?);
+    restart::restore_process_name();
     memory::budget(&options).install();
     logging::start(&options.log_level);
     if let Some(seed) = options.tiny_thresholds {

@@ -1,21 +1,36 @@
-//! Restarts the node in place with `exec`, which keeps its process id. A resync needs this.
+//! Restarts the node in place with `exec`, which keeps its process id. A resync, a rejoin and a recovery need this.
 
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 
 use rustix::process::{WaitOptions, wait};
 
 use crate::exit::Exit;
 
+/// The program that runs, even if its file has been replaced. A restart that nobody has planned must not be an upgrade.
+const PROGRAM: &str = "/proc/self/exe";
+const PROCESS_NAME: &str = "/proc/self/comm";
+
 /// Runs the binary again with the same arguments. Returns only if that fails.
 pub fn exec(reason: &Exit) -> Exit {
     tracing::warn!("{reason}; restarting");
-    let error = match std::env::current_exe() {
-        Ok(binary) => std::process::Command::new(binary).args(std::env::args_os().skip(1)).exec(),
-        Err(error) => error,
-    };
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let error = std::process::Command::new(PROGRAM).arg0(name).args(arguments).exec();
     Exit::failure(format!(
         "{reason}; could not restart ({error}): start the node again to continue"
     ))
+}
+
+/// After [`exec`] the kernel calls the process `exe`, under which `ps` and `pgrep` would not find it.
+pub fn restore_process_name() {
+    let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if let Some(name) = first.file_name()
+        && std::fs::read(PROCESS_NAME).is_ok_and(|current| current == b"exe\n")
+    {
+        // The node works under any name.
+        let _ = std::fs::write(PROCESS_NAME, name.as_encoded_bytes());
+    }
 }
 
 /// Reaps the query processors from before an `exec`, which kills them along with the threads that would have waited for

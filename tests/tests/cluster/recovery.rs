@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tests::bank::{self, Load};
 use tests::command::{Finished, run};
 use tests::connect::rows;
+use tests::server::program;
 use tests::wait::{poll, poll_async};
 use tests::{Options, Server, forming};
 
@@ -94,4 +95,24 @@ fn a_lost_minority_is_decommissioned_without_confirmation() {
     let done = poll(LIMIT, || (recover(&servers[0], "3", &[]).code == Some(0)).then_some(()));
     assert!(done.is_some(), "{:?}\n{}", recover(&servers[0], "3", &[]), servers[0].log());
     assert!(!forming::voters(&servers[0]).contains(&3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_restarts_in_place_after_its_binary_was_replaced() {
+    // A hard link needs the same file system.
+    let binary = program().canonicalize().expect("the program exists");
+    let folder = tempfile::tempdir_in(binary.parent().expect("a folder")).expect("created");
+    let installed = folder.path().join("installed");
+    std::fs::hard_link(&binary, &installed).expect("linked");
+    let mut first = Server::start(Options::adjudicators(1));
+    let options = Options { program: Some(installed.clone()), ..Options::default() };
+    let survivor = forming::join(&first, vec![options]).remove(0);
+    std::fs::remove_file(&installed).expect("removed");
+    first.kill();
+    plan(&survivor, "1");
+    let done = recover(&survivor, "1", &["--allow-data-loss", "--wait", "60s"]);
+    assert_eq!(done.code, Some(0), "{done:?}\n{}", survivor.log());
+    create_table(&survivor).await;
+    let name = std::fs::read_to_string(format!("/proc/{}/comm", survivor.process_id()));
+    assert_eq!(name.expect("it runs"), "installed\n");
 }
