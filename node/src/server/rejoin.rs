@@ -122,7 +122,10 @@ fn obstacle(options: &StartOptions, directory: &DataDirectory) -> Option<&'stati
     if directory.provenance != Provenance::Original {
         Some("the data directory is a copy")
     } else if !options.insecure && options.ca_dir.is_none() {
-        Some("without --ca-dir it cannot get a certificate for a new id")
+        Some(
+            "without --ca-dir it cannot get a certificate for a new id; create one for an unused id with quorate cert \
+             create-node, and start the node with it at this address, on an empty directory and with --join",
+        )
     } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
         Some("it has done so too often in the last hour; check the disk")
     } else {
@@ -180,6 +183,8 @@ impl Candidate<'_> {
                     }
                     tokio::time::sleep(CHECK_INTERVAL).await;
                 }
+                "it has been removed from its cluster; start it on an empty directory with --join"
+                    .clone_into(&mut refusal);
                 None
             };
             let asked = stops.interrupt(tokio::time::timeout(ASK_TIMEOUT, asking)).await;
