@@ -71,6 +71,25 @@ pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), 
     Ok(())
 }
 
+/// The nodes whose journals run, including this one. A node answers heartbeats before it has read its log, and also when it
+/// has found it corrupt. Asking about no lost nodes changes nothing, and every release answers it only once its journals run.
+pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
+    let (membership, request) = (&context.membership, (Phase::Ask, BTreeSet::<u64>::new()));
+    let mut peers: Vec<u32> = membership.nodes().iter().map(|one| one.node).collect();
+    peers.retain(|node| {
+        *node != membership.node_id() && context.heartbeats.last_response(*node).is_some()
+    });
+    let mut asked = Vec::new();
+    for node in &peers {
+        let route =
+            Route { node: (*node).into(), class: Class::Control, service: RECOVERY_SERVICE };
+        asked.push(membership.call::<()>(route, &request, REQUEST_TIMEOUT));
+    }
+    let answers = join_all(asked).await;
+    let running = peers.into_iter().zip(answers).filter(|(_, answer)| answer.is_ok());
+    running.map(|(node, _)| node).chain([membership.node_id()]).collect()
+}
+
 /// Runs a phase on behalf of the coordinating node.
 pub(crate) struct RecoveryService(pub Arc<Context>);
 

@@ -26,10 +26,10 @@ use crate::changes::MembershipChanges;
 use crate::fault_tolerance::minimum_replicas;
 use crate::member::Context;
 use crate::view::MembershipSnapshot;
-use crate::{ChangeError, NodeRecord, NodeState, wire};
+use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 pub const RELEASE_SERVICE: u16 = 50;
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(12);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The earlier nodes that `new` replaces. It has received the journals at their address, so they are not there.
 pub(crate) fn predecessors(
@@ -104,7 +104,8 @@ impl Service for ReleaseService {
         let service = self.clone();
         Box::pin(async move {
             let node = u32::try_from(caller.node).map_err(|error| error.to_string())?;
-            let answers = |peer: u32| service.context.heartbeats.last_response(peer).is_some();
+            let running = recovery::nodes_with_journals(&service.context).await;
+            let answers = |peer: u32| running.contains(&peer);
             let decide = |snapshot: &MembershipSnapshot| -> Result<_, ChangeError> {
                 Ok((release(snapshot, node, &service.voters()?, answers)?, ()))
             };

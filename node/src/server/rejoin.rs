@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use journal::recovery::overwritten_segment;
-use membership::replacement::{Claim, ask_for_release};
+use membership::recovery::RECOVERY_SERVICE;
+use membership::replacement::{Claim, RELEASE_SERVICE, ask_for_release};
 use membership::{Identity, NodeError, NodeRecord, NodeState, Platform};
 use runtime::files::SystemFiles;
 use serde::{Deserialize, Serialize};
@@ -257,6 +258,9 @@ pub(super) async fn after_failure(server: &Server, exit: Exit, stops: &mut StopS
     {
         return exit;
     }
+    // Another corrupt node must not count on this one's log.
+    server.rpc.remove(RECOVERY_SERVICE);
+    server.rpc.remove(RELEASE_SERVICE);
     // The others must elect new leaders before they can answer.
     let has_stopped =
         tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
