@@ -88,13 +88,10 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     }
     let mut stops = StopSignals::listen()?;
     let Some((server, sql)) = Server::open(options, &mut stops).await? else { return Ok(()) };
-    let (peers, own) = (&server.options.join, &server.description.node_addr);
-    let is_copy = server.directory.provenance != Provenance::Original;
-    let peers = if server.directory.is_new || is_copy { &[] } else { &peers[..] };
     let ended = tokio::select! {
         biased;
         error = server.member.failed() => Err(error.into()),
-        error = join::detect_foreign_cluster(&server.transport, peers, own) => Err(error.into()),
+        error = server.detect_wrong_join() => Err(error.into()),
         exit = standby::detect_wrong_primary(&server) => Err(exit),
         order = server.recovery.ordered() => Err(recovery::stop(&server.directory, &server.member, order).await),
         restart = rejoin::watch(&server) => Err(restart),
@@ -240,6 +237,20 @@ impl Server {
         };
         server.serve_http(http_listener, token)?;
         Ok(Some((server, listeners.sql)))
+    }
+
+    /// Resolves if `--join` names a node of another cluster. A member that already serves beside its peers stays: the
+    /// address is then more likely that of a wiped first node, and the cluster may have no other voter to spare.
+    async fn detect_wrong_join(&self) -> NodeError {
+        let is_copy = self.directory.provenance != Provenance::Original;
+        let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
+        let own = &self.description.node_addr;
+        let error = join::detect_foreign_cluster(&self.transport, peers, own).await;
+        if self.status.phase() == Phase::Starting || !self.member.membership().is_multi_node() {
+            return error;
+        }
+        tracing::warn!(?peers, "a node in the --join list belongs to another cluster");
+        std::future::pending().await
     }
 
     /// HTTP is served before the node is ready, so that a node without a quorum can be inspected and recovered.

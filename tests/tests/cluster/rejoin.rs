@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tests::bank::connect_soon;
+use tests::command::run;
 use tests::connect::rows;
 use tests::server::http_get;
 use tests::wait::poll;
@@ -88,6 +89,21 @@ async fn a_new_cluster_at_the_address_of_a_member_keeps_what_a_client_has_writte
     let is_claimed = || servers[0].log().contains("if it is to be that member").then_some(());
     assert!(poll(LIMIT, is_claimed).is_some(), "{}", servers[0].log());
     assert_eq!(rows(&client, "table t").await, ["7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_serving_member_stays_when_its_join_address_turns_into_another_cluster() {
+    let mut servers = three_with_a_row().await;
+    servers[..2].iter_mut().for_each(Server::kill);
+    servers[1].restart();
+    // Only a directory that its first start has created can be claimed.
+    std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
+    let initialized = run(&servers[0].data_directory(), &["init", "--insecure"]);
+    assert_eq!(initialized.code, Some(0), "{initialized:?}");
+    servers[0].spawn();
+    let has_noticed = || servers[1].log().contains("belongs to another cluster").then_some(());
+    assert!(poll(LIMIT, has_noticed).is_some(), "{}", servers[1].log());
+    assert_eq!(rows(&connect_soon(&servers[1]).await, "table t").await, ["7"]);
 }
 
 #[test]
