@@ -41,7 +41,10 @@ fn of_call(call: &WindowCall) -> Option<Lookahead> {
         _ => return None,
     };
     let rows = usize::try_from(forward).unwrap_or(0);
-    (rows == 0 || !call.ignore_nulls).then_some(Lookahead { rows, has_peers: false })
+    // At the end of a partition's beginning, the default is evaluated for rows that do not need it.
+    let is_plain = |value: &Expr| matches!(value, Expr::Constant { .. } | Expr::Column { .. });
+    (rows == 0 || !call.ignore_nulls && call.arguments.get(2).is_none_or(is_plain))
+        .then_some(Lookahead { rows, has_peers: false })
 }
 
 fn of_frame(call: &WindowCall) -> Option<Lookahead> {

@@ -1,5 +1,7 @@
 //! Reading the rows that indexes name: one inverted index, several indexes that must all agree, or for OR one for each side.
 
+use std::collections::BTreeSet;
+
 use catalog::IndexState;
 use functions::inverted::{EntryQuery, InvertedClass};
 use types::Datum;
@@ -360,15 +362,16 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
 /// Whether a condition on the same columns is known already, so that this one would not narrow the search as estimated.
 fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     let columns = |expr: &Expr| {
-        let mut found = Vec::new();
-        walk::columns(expr, &mut |id| found.push(id));
+        let mut found = BTreeSet::new();
+        walk::columns(expr, &mut |id| {
+            found.insert(id);
+        });
         found
     };
     let is_or = |expr: &Expr| matches!(expr, Expr::Or(_));
     known.iter().any(|other| {
         walk::same(term, other)
-            || (is_or(term) || is_or(other))
-                && columns(term).iter().any(|id| columns(other).contains(id))
+            || (is_or(term) || is_or(other)) && !columns(term).is_disjoint(&columns(other))
     })
 }
 
