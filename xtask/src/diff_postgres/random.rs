@@ -6,7 +6,7 @@
 
 mod changes;
 mod generate;
-mod grammar;
+pub mod grammar;
 pub mod interleavings;
 mod oracles;
 

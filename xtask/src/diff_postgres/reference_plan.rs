@@ -4,9 +4,12 @@
 //! method. An error that only the normal plan raises counts too. A round depends on nothing but its seed.
 
 mod queries;
+mod rules;
 mod tables;
 mod types;
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -14,7 +17,7 @@ use queries::{Generator, Query};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use tables::Schema;
+use tables::{Schema, Step};
 
 use super::compare::Outcome;
 use super::servers::Instance;
@@ -34,6 +37,8 @@ const METHODS: [&str; 4] =
 const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
 /// A query that the reference plan refuses checks nothing. More of them than this mean that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
+/// A run of so many rounds fails if the planner never applied one of the rules.
+const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]
 pub struct Options {
@@ -52,9 +57,18 @@ pub struct Options {
     /// Run the normal plans on this other program, which need not have reference plans.
     #[arg(long)]
     normal_program: Option<PathBuf>,
+    /// Start Quorate with tiny thresholds for spilling, batches and caches, drawn from this seed.
+    #[arg(long, value_name = "SEED")]
+    tiny_thresholds: Option<NonZeroU64>,
     /// Print the queries that the reference plan refuses.
     #[arg(long)]
     refused: bool,
+}
+
+impl Options {
+    fn tiny_argument(&self) -> Option<String> {
+        self.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"))
+    }
 }
 
 #[derive(Default)]
@@ -63,11 +77,14 @@ struct Counts {
     with_rows: u64,
     refused: u64,
     findings: u64,
+    /// How often each rule of the planner was applied.
+    rules: BTreeMap<String, u64>,
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
     let program = options.program.clone().map_or_else(chores::debug_program, Ok)?;
-    let start = |program: &Path| Instance::start_quorate(program, &[]);
+    let arguments = Vec::from_iter(options.tiny_argument());
+    let start = |program: &Path| Instance::start_quorate(program, &arguments);
     let server = start(&program)?;
     let other = options.normal_program.as_deref().map(start).transpose()?;
     let mut counts = Counts::default();
@@ -85,12 +102,19 @@ pub fn run(options: &Options) -> Result<(), String> {
             break;
         }
     }
-    let Counts { queries, with_rows, refused, findings } = counts;
+    let Counts { queries, with_rows, refused, findings, rules } = counts;
+    let applied: Vec<String> =
+        rules.iter().map(|(rule, count)| format!("{rule} {count}")).collect();
+    println!("rules applied: {}", applied.join(", "));
+    let expects_all = options.rounds >= ROUNDS_FOR_ALL_RULES && options.normal_program.is_none();
+    let unused = rules.iter().find(|(_, count)| expects_all && **count == 0);
     println!("{queries} queries, {with_rows} with rows, {refused} refused; {findings} findings");
     if findings > 0 {
         Err(format!("{findings} queries differ from their reference plans"))
     } else if refused * 100 > queries * MAXIMUM_REFUSED_PERCENT {
         Err("too many queries were refused; --refused prints them".to_owned())
+    } else if let Some((rule, _)) = unused {
+        Err(format!("no plan shows the rule {rule} of {}", rules::GRAMMAR))
     } else {
         Ok(())
     }
@@ -120,7 +144,7 @@ impl Round<'_> {
             }
             self.check(&generator.query(), &settings, counts);
         }
-        Ok(())
+        self.check_rules(&mut random, counts)
     }
 
     fn set_up(&mut self, schema: &Schema, random: &mut StdRng) -> Result<(), String> {
@@ -129,7 +153,14 @@ impl Round<'_> {
         require(&mut self.normal, &session)?;
         require(&mut self.reference, &session)?;
         self.unprinted_setup.push(session);
-        for step in &schema.steps {
+        self.take_steps(&schema.steps)?;
+        // SET alone would accept the name as a custom parameter on a server without reference plans.
+        require(&mut self.reference, "show quorate.reference_plan")?;
+        require(&mut self.reference, "set quorate.reference_plan = on")
+    }
+
+    fn take_steps(&mut self, steps: &[Step]) -> Result<(), String> {
+        for step in steps {
             let mut sides = vec![&mut self.normal];
             sides.extend(self.options.normal_program.is_some().then_some(&mut self.reference));
             let mut is_done = false;
@@ -142,31 +173,39 @@ impl Round<'_> {
             }
             self.unprinted_setup.extend(is_done.then(|| step.sql.clone()));
         }
-        // SET alone would accept the name as a custom parameter on a server without reference plans.
-        require(&mut self.reference, "show quorate.reference_plan")?;
-        require(&mut self.reference, "set quorate.reference_plan = on")
+        Ok(())
     }
 
     fn check(&mut self, query: &Query, settings: &str, counts: &mut Counts) {
         let expected = rows(send(&mut self.reference, &query.reference_sql()), query.is_ordered);
         let actual = rows(send(&mut self.normal, &query.sql), query.is_ordered);
+        self.record(&query.sql, settings, (&expected, &actual), counts);
+    }
+
+    fn record(
+        &mut self,
+        sql: &str,
+        settings: &str,
+        (expected, actual): (&Rows, &Rows),
+        counts: &mut Counts,
+    ) {
         counts.queries += 1;
         counts.with_rows += u64::from(expected.as_ref().is_ok_and(|rows| !rows.is_empty()));
-        match verdict(&expected, &actual) {
+        match verdict(expected, actual) {
             Verdict::Agree => {}
             Verdict::Refused => {
                 counts.refused += 1;
                 if self.options.refused {
-                    println!("{};\n    refused: {}", query.sql, show(&expected));
+                    println!("{sql};\n    refused: {}", show(expected));
                 }
             }
             Verdict::Differ => {
                 counts.findings += 1;
-                for sql in self.unprinted_setup.drain(..) {
-                    println!("{sql};");
+                for step in self.unprinted_setup.drain(..) {
+                    println!("{step};");
                 }
-                println!("\n{settings}\n{};", query.sql);
-                println!("    reference  {}\n    normal     {}", show(&expected), show(&actual));
+                println!("\n{settings}\n{sql};");
+                println!("    reference  {}\n    normal     {}", show(expected), show(actual));
                 println!("    replay: {}\n", self.replay());
             }
         }
@@ -176,7 +215,8 @@ impl Round<'_> {
         let other = self.options.normal_program.as_ref();
         let other = other.map(|path| format!(" --normal-program {}", path.display()));
         let other = other.unwrap_or_default();
-        format!("cargo xtask reference-plan --seed {} --rounds 1{other}", self.seed)
+        let tiny = self.options.tiny_argument().map(|one| format!(" {one}")).unwrap_or_default();
+        format!("cargo xtask reference-plan --seed {} --rounds 1{other}{tiny}", self.seed)
     }
 }
 

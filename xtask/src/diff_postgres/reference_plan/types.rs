@@ -175,8 +175,23 @@ pub static OTHERS: [Group; 20] = [
 /// The types that are drawn as keys of hash partitions.
 pub fn can_partition_by_hash((group, ty): (&Group, &Type)) -> bool {
     let is_mixed = MIXED.iter().any(|mixed| std::ptr::eq(*mixed, group));
-    is_mixed && ty.name != CITEXT.name
-        || matches!(ty.name, "bool" | "bytea" | "uuid" | "time" | "oid" | "int[]" | "numeric[]")
+    let others = [
+        "bool",
+        "bytea",
+        "uuid",
+        "time",
+        "timetz",
+        "interval",
+        "oid",
+        "\"char\"",
+        "inet",
+        "cidr",
+        "jsonb",
+        "int[]",
+        "text[]",
+        "numeric[]",
+    ];
+    is_mixed || others.contains(&ty.name)
 }
 
 impl Type {
