@@ -39,6 +39,7 @@ use crate::services::snapshots::snapshot_name;
 use crate::services::{Services, interruptible};
 use crate::settings::{self, Settings};
 use crate::statistics::database::Counter;
+use crate::statistics::growth::TableGrowth;
 use crate::statistics::usage::RelationUse;
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{self, BULK_BYTES, Transaction};
@@ -121,6 +122,19 @@ impl StatementEnvironment {
             return self.session.temporary.statistics(relation);
         }
         self.services.statistics.of(&self.services, relation)
+    }
+
+    fn growth_of(&self, relation: &Relation) -> &TableGrowth {
+        match relation.is_temporary() {
+            true => &self.session.temporary_growth,
+            false => &self.services.statistics.growth,
+        }
+    }
+
+    /// Changes when a table has new statistics or has outgrown its plans.
+    pub fn estimates_epoch(&self) -> u64 {
+        let statistics = &self.services.statistics;
+        statistics.epoch() + statistics.growth.epoch() + self.session.temporary_growth.epoch()
     }
 
     pub fn new(
@@ -555,7 +569,15 @@ impl Environment for StatementEnvironment {
         self.services.usage.add(index.map_or(relation.oid, |index| index.oid), &used);
     }
 
+    fn note_scanned(&self, relation: &Relation, rows: u64) {
+        self.growth_of(relation).note_scanned((relation.oid, relation.table_id), rows as i64);
+    }
+
     fn note_written(&self, relation: &Relation, [inserted, updated, deleted]: [u64; 3]) {
+        if inserted != deleted {
+            let gained = inserted as i64 - deleted as i64;
+            self.growth_of(relation).note_written((relation.oid, relation.table_id), gained);
+        }
         let used = RelationUse { inserted, updated, deleted, ..RelationUse::default() };
         self.services.usage.add(relation.oid, &used);
         let counters = self.services.usage.database(self.catalog.database);

@@ -19,6 +19,7 @@ use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
 use crate::services::sequences::FetchedValues;
 use crate::settings::{REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path};
+use crate::statistics::growth::TableGrowth;
 
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
@@ -113,6 +114,7 @@ pub struct SessionCell {
     inner: Mutex<Inner>,
     requester: Mutex<Option<Requester>>,
     pub temporary: TemporaryObjects,
+    pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
     /// What runs leaves nothing behind if its transaction does not happen, so that it may run again.
     pub may_retry: AtomicBool,
@@ -155,6 +157,7 @@ impl SessionCell {
             }),
             requester: Mutex::new(None),
             temporary: TemporaryObjects::of(state),
+            temporary_growth: TableGrowth::default(),
             fetched_values: FetchedValues::default(),
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),

@@ -23,6 +23,7 @@ use types::{Oid, SqlResult};
 
 use crate::services::Services;
 use crate::statistics::analyzed::{Analyzed, decode, encode};
+use crate::statistics::growth::TableGrowth;
 
 /// Other nodes' statistics are known after this.
 pub const AGE: Duration = Duration::from_secs(10);
@@ -35,6 +36,7 @@ pub struct StatisticsCache {
     /// Nothing for a relation that has none.
     known: DashMap<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
+    pub growth: TableGrowth,
 }
 
 fn key(index: u16, relation: Oid) -> Bytes {
@@ -101,6 +103,7 @@ impl StatisticsCache {
             })
             .await?;
         self.known.insert(relation, Some(Arc::new(analyzed)));
+        self.growth.forget(relation);
         self.epoch.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -116,7 +119,11 @@ impl StatisticsCache {
         }
         let before = self.known.len();
         self.known.retain(|relation, known| {
-            known.as_ref().map(|known| known.stamp) == stored.get(relation).copied()
+            let is_same = known.as_ref().map(|known| known.stamp) == stored.get(relation).copied();
+            if !is_same {
+                self.growth.forget(*relation);
+            }
+            is_same
         });
         if self.known.len() != before {
             self.epoch.fetch_add(1, Ordering::Relaxed);

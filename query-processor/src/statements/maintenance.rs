@@ -76,6 +76,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
             if is_temporary {
                 let analyzed = Analyzed::of_session(statistics, earlier.as_deref(), services.now());
                 session.cell.temporary.set_statistics(oid, analyzed);
+                session.cell.temporary_growth.forget(oid);
                 continue;
             }
             services.statistics.keep(&services, oid, statistics, false).await?;

@@ -5,6 +5,7 @@ pub(crate) mod analyzed;
 pub(crate) mod changes;
 pub(crate) mod database;
 mod extended;
+pub(crate) mod growth;
 pub(crate) mod sample;
 pub(crate) mod sizes;
 pub(crate) mod usage;

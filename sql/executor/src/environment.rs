@@ -151,6 +151,9 @@ pub trait Environment: EvalContext {
     /// said last. `index` is the position of the index that led to them; none: they were read from one end to the other.
     fn note_read(&self, _relation: &Relation, _index: Option<usize>, _scans: u64, _rows: u64) {}
 
+    /// A scan of the whole table has passed so many rows since it began.
+    fn note_scanned(&self, _relation: &Relation, _rows: u64) {}
+
     /// A statement has inserted, updated and deleted so many rows.
     fn note_written(&self, _relation: &Relation, _rows: [u64; 3]) {}
 

@@ -98,6 +98,11 @@ pub trait CatalogView {
         None
     }
 
+    /// The rows that a table is known to have gained over the `analyzed` ones. Unlike other answers, it may change at any time.
+    fn added_rows(&self, _relation: Oid, _analyzed: f64) -> f64 {
+        0.0
+    }
+
     /// Settings of the planner such as `enable_hashjoin`, as text; `None` is the default.
     fn planner_setting(&self, _name: &str) -> Option<String> {
         None

@@ -184,6 +184,12 @@ impl CatalogView for StatementEnvironment {
         Some(Arc::new(statistics))
     }
 
+    fn added_rows(&self, relation: Oid, analyzed: f64) -> f64 {
+        self.catalog.relation(relation).map_or(0.0, |found| {
+            self.growth_of(found).added_for_plan((relation, found.table_id), analyzed as i64) as f64
+        })
+    }
+
     fn planner_setting(&self, name: &str) -> Option<String> {
         self.session.with_settings(|settings| settings.get(name).map(str::to_owned))
     }

@@ -63,6 +63,8 @@ pub struct ScanState {
     is_beyond_lists: bool,
     /// Rows looked at that the environment was not told of.
     untold: u64,
+    /// Rows looked at since a scan of the whole table began.
+    passed: u64,
 }
 
 struct Prepared {
@@ -157,6 +159,10 @@ impl ScanState {
         {
             let index = index_of(scan, &prepared.reader.codec);
             context.env().note_read(&scan.relation, index, u64::from(begins), rows);
+            if index.is_none() {
+                self.passed = rows + if begins { 0 } else { self.passed };
+                context.env().note_scanned(&scan.relation, self.passed);
+            }
         }
         batch
     }

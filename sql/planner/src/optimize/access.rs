@@ -41,9 +41,13 @@ pub struct Access {
 impl Planner<'_> {
     /// Rows and pages of a table before any condition.
     pub fn table_size(&self, table: &Table) -> (f64, f64) {
-        if let Some(statistics) = self.statistics(table.relation.oid) {
-            let pages = (statistics.size_bytes / cost::PAGE_BYTES).ceil().max(1.0);
-            return (statistics.rows.max(1.0), pages);
+        // A table that was empty, as a queue often is, may be filled at any moment.
+        let statistics = self.statistics(table.relation.oid).filter(|known| known.rows > 0.0);
+        let analyzed = statistics.as_ref().map_or(0.0, |known| known.rows);
+        let added = self.catalog.added_rows(table.relation.oid, analyzed);
+        if let Some(statistics) = statistics {
+            let bytes = statistics.size_bytes * (1.0 + added / analyzed);
+            return (analyzed + added, (bytes / cost::PAGE_BYTES).ceil().max(1.0));
         }
         let width: u32 = table
             .relation
@@ -54,7 +58,8 @@ impl Planner<'_> {
             .sum();
         let aligned = f64::from(width.div_ceil(8) * 8 + 28);
         let per_page = ((cost::PAGE_BYTES - 24.0) / aligned).floor().max(1.0);
-        (per_page * cost::DEFAULT_PAGES, cost::DEFAULT_PAGES)
+        let rows = added.max(per_page * cost::DEFAULT_PAGES);
+        (rows, (rows / per_page).ceil())
     }
 
     /// All ways worth a look. `extra` are join conditions whose other side is known when the table is read.

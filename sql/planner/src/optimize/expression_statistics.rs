@@ -21,9 +21,9 @@ impl Estimator<'_> {
         };
         let rest = 1.0 - group.most_common.iter().map(|one| one.fraction).sum::<f64>();
         let rare = rest / (distinct - group.most_common.len() as f64).max(1.0);
-        let equal = match other {
-            Expr::Constant { value, .. } => common(value).unwrap_or(rare),
-            _ => 1.0 / distinct,
+        let equal = match self.value(other) {
+            Some(value) => common(&value).unwrap_or(rare),
+            None => 1.0 / distinct,
         };
         let nulls = common(&types::Datum::Null).unwrap_or(0.0);
         Some(if kind == Comparison::Equal { equal } else { 1.0 - equal - nulls }.clamp(0.0, 1.0))

@@ -550,7 +550,12 @@ fn function_rows(calls: &[crate::plan::SetCall]) -> f64 {
             };
             match (&*call.function.name, number(0), number(1)) {
                 ("generate_series", Some(first), Some(last)) => (last - first + 1.0).max(1.0),
-                ("unnest", _, _) => 10.0,
+                ("unnest", _, _) => match call.arguments.first() {
+                    Some(Expr::Constant { value: Datum::Array(array), .. }) => {
+                        array.elements.len() as f64
+                    }
+                    _ => 10.0,
+                },
                 _ => 1_000.0,
             }
         })

@@ -1,12 +1,13 @@
 //! How many rows a condition keeps.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use catalog::AttributeNumber;
 use functions::FunctionBody;
 use types::Datum;
 
-use super::patterns;
+use super::{patterns, stable_values};
 use crate::catalog_view::{CatalogView, ColumnStatistics};
 use crate::expression::{Call, Expr, RowOperator};
 use crate::logical::{ColumnFacts, ColumnId};
@@ -18,6 +19,11 @@ pub const BETWEEN: f64 = 0.005;
 pub const LIKE: f64 = 0.05;
 pub const CONTAINS: f64 = 0.005;
 pub const MATCHES: f64 = 0.01;
+/// A range that the statistics show as empty is taken to have this share of the rows, but at most so many.
+const LEAST_SHARE: f64 = 0.0001;
+const LEAST_ROWS: f64 = 10.0;
+/// Row order and value order agree so well in a column that is filled from a sequence.
+const SERIAL_CORRELATION: f64 = 0.9;
 
 /// The comparison operators of a sorted type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +101,41 @@ impl Estimator<'_> {
         if facts.table == 0 {
             return None;
         }
-        self.catalog.statistics(facts.table)?.column(facts.attribute).map(read)
+        let statistics = self.catalog.statistics(facts.table)?;
+        statistics.column(facts.attribute).filter(|_| statistics.rows > 0.0).map(read)
+    }
+
+    /// The value of a constant, or the present one of a stable expression.
+    pub(super) fn value<'e>(&self, expr: &'e Expr) -> Option<Cow<'e, Datum>> {
+        stable_values::present_value(expr, self.catalog.evaluation())
+    }
+
+    /// The rows of the column's table that ANALYZE counted, if there were any, and those added since.
+    fn analyzed_and_added(&self, id: ColumnId) -> Option<(f64, f64)> {
+        let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
+        let analyzed = self.catalog.statistics(facts.table)?.rows;
+        (analyzed > 0.0).then(|| (analyzed, self.catalog.added_rows(facts.table, analyzed)))
+    }
+
+    /// The least share of the rows that a range of the column is taken to have.
+    fn least_share(&self, id: ColumnId) -> f64 {
+        self.table_rows(id).map_or(LEAST_SHARE, |rows| LEAST_SHARE.min(LEAST_ROWS / rows))
+    }
+
+    /// The share of the added rows below a value, if new values of the column come after its histogram. They are taken to
+    /// be as dense as the old ones, but times do not pass the present. `growth` is added rows for each analyzed one.
+    fn added_below(&self, column: &ColumnStatistics, value: &Datum, growth: f64) -> Option<f64> {
+        let [first, .., last] = column.histogram.as_slice() else { return None };
+        let start = ordinal(last)?;
+        let mut end = start + (start - ordinal(first)?) * growth;
+        if matches!(last, Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_)) {
+            let now = ordinal(&stable_values::now(self.catalog.evaluation())?)?;
+            end = end.min(now);
+        } else if column.correlation < SERIAL_CORRELATION {
+            return None;
+        }
+        let below = (ordinal(value)? - start) / (end - start);
+        (end > start && !below.is_nan()).then(|| below.clamp(0.0, 1.0))
     }
 
     /// Whether the column alone is a unique key.
@@ -122,8 +162,7 @@ impl Estimator<'_> {
 
     /// Rows of the column's own table, if they were counted.
     pub fn table_rows(&self, id: ColumnId) -> Option<f64> {
-        let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
-        self.catalog.statistics(facts.table).map(|statistics| statistics.rows.max(1.0))
+        self.analyzed_and_added(id).map(|(analyzed, added)| analyzed + added)
     }
 
     /// Distinct values of the column in its whole table.
@@ -186,9 +225,16 @@ impl Estimator<'_> {
                 ((place - 1) as f64 + within) / (bounds.len() - 1) as f64
             };
             let rest = (1.0 - column.null_fraction - common).max(0.0);
-            Some(kept + rest * if below { fraction } else { 1.0 - fraction })
+            let side = |fraction: f64| if below { fraction } else { 1.0 - fraction };
+            let of_analyzed = kept + rest * side(fraction);
+            let growth = self.analyzed_and_added(id).map_or(0.0, |(old, added)| added / old);
+            let of_added = (growth > 0.0)
+                .then(|| self.added_below(column, value, growth))
+                .flatten()
+                .map_or(of_analyzed, |fraction| (1.0 - column.null_fraction) * side(fraction));
+            Some((of_analyzed + growth * of_added) / (1.0 + growth))
         });
-        known.flatten().map_or(RANGE, |fraction| fraction.clamp(0.0001, 1.0))
+        known.flatten().map_or(RANGE, |fraction| fraction.clamp(self.least_share(id), 1.0))
     }
 
     /// The fraction of rows that are NULL there.
@@ -296,16 +342,13 @@ impl Estimator<'_> {
                         Comparison::GreaterOrEqual
                     }
                 };
-                let value =
-                    if let Expr::Constant { value, .. } = right { Some(value) } else { None };
-                self.compared(as_column(left), kind, value)
+                self.compared(as_column(left), kind, self.value(right).as_deref())
             }),
             Expr::InList { operand, list, negated, .. } => {
                 let column = as_column(operand);
-                let one = |item: &Expr| match (column, item) {
-                    (Some(id), Expr::Constant { value, .. }) => self.equal(id, Some(value)),
-                    (Some(id), _) => self.equal(id, None),
-                    (None, _) => EQUAL,
+                let one = |item: &Expr| match column {
+                    Some(id) => self.equal(id, self.value(item).as_deref()),
+                    None => EQUAL,
                 };
                 let all = list.iter().map(one).sum::<f64>().min(1.0);
                 if *negated { 1.0 - all } else { all }
@@ -317,11 +360,13 @@ impl Estimator<'_> {
                     (column, Some(kind)) => self.compared(column, kind, value),
                     (_, None) => EQUAL,
                 };
-                let each: Vec<f64> = match &**array {
-                    Expr::Constant { value: Datum::Array(array), .. } => {
+                let each: Vec<f64> = match (self.value(array).as_deref(), &**array) {
+                    (Some(Datum::Array(array)), _) => {
                         array.elements.iter().map(|value| one(Some(value))).collect()
                     }
-                    Expr::Array { elements, .. } => vec![one(None); elements.len()],
+                    (_, Expr::Array { elements, .. }) => {
+                        elements.iter().map(|item| one(self.value(item).as_deref())).collect()
+                    }
                     _ => vec![one(None); 10],
                 };
                 match (kind, all) {
@@ -356,11 +401,7 @@ impl Estimator<'_> {
                             return known.unwrap_or_else(|| self.compared(None, kind, None));
                         }
                     };
-                    let value = match other {
-                        Expr::Constant { value, .. } => Some(value),
-                        _ => None,
-                    };
-                    self.compared(column, kind, value)
+                    self.compared(column, kind, self.value(other).as_deref())
                 }
                 None => match crate::explain::deparse::operator_name(call.function.oid) {
                     Some(name @ ("~~" | "~~*" | "~" | "~*")) => self.pattern(call, name, false),
@@ -403,14 +444,17 @@ impl Estimator<'_> {
             let slot = if lower { &mut bounds[place].1 } else { &mut bounds[place].2 };
             *slot = Some(slot.map_or(this, |known: f64| known.min(this)));
         }
-        for (_, low, high) in bounds {
+        for (id, low, high) in bounds {
             product *= match (low, high) {
                 (Some(low), Some(high))
                     if (low - RANGE).abs() < 1e-9 || (high - RANGE).abs() < 1e-9 =>
                 {
                     BETWEEN
                 }
-                (Some(low), Some(high)) => (low + high - 1.0).max(0.0001),
+                (Some(low), Some(high)) => {
+                    // Each bound has left out the NULLs.
+                    (low + high - 1.0 + self.nulls(id)).max(self.least_share(id))
+                }
                 (low, high) => low.or(high).unwrap_or(1.0),
             };
         }
@@ -427,13 +471,21 @@ fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum
     };
     let mut common = 0.0;
     for (known, fraction) in &column.most_common {
-        if same_datum(value, known) || same_padded(value, known) {
+        if is_alike(value, known) {
             return *fraction;
         }
         common += fraction;
     }
     let rest = (distinct - column.most_common.len() as f64).max(1.0);
     ((1.0 - column.null_fraction - common).max(0.0) / rest).min(1.0)
+}
+
+/// Whether two values are equal as far as an estimate cares, also if their types are only related.
+pub(crate) fn is_alike(left: &Datum, right: &Datum) -> bool {
+    if std::mem::discriminant(left) == std::mem::discriminant(right) {
+        return same_datum(left, right) || same_padded(left, right);
+    }
+    order_of(left, right) == Some(Ordering::Equal)
 }
 
 /// Strings of `character(n)` are stored with blanks at their end, constants come without.

@@ -1,0 +1,157 @@
+//! How far tables have grown since their last ANALYZE, for estimates and to replace cached plans.
+//!
+//! There are two sources. Statements report the rows that they insert and delete, committed or not, so a transaction that fills
+//! a table is covered. Full scans report the rows that they have passed, which covers what other processes and nodes wrote:
+//! a plan that has become slow because it reads the whole table is the one that notices. A rollback is not subtracted, since
+//! too high an estimate only favours indexes.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+use protocol::TableId;
+use types::Oid;
+
+/// Tables that are followed; then all are forgotten, the dropped ones among them.
+const MAXIMUM_TABLES: usize = 100_000;
+/// Plans are made again when a table has doubled, and has gained at least so many rows.
+const LEAST_GAIN: i64 = 64;
+/// Values of `outdated_at` that no table reaches: no plan was made yet, or none since the epoch changed.
+const NO_PLAN: i64 = i64::MAX;
+const OUTDATED: i64 = i64::MAX - 1;
+
+/// A relation, and its storage, which TRUNCATE replaces.
+pub type Table = (Oid, TableId);
+
+#[derive(Default)]
+pub struct TableGrowth {
+    tables: RwLock<HashMap<Oid, Growth>>,
+    epoch: AtomicU64,
+}
+
+struct Growth {
+    storage: TableId,
+    /// The rows that ANALYZE counted, as the planner last told.
+    analyzed: AtomicI64,
+    added: AtomicI64,
+    /// The value of `added` at which the oldest plan is outdated.
+    outdated_at: AtomicI64,
+}
+
+impl TableGrowth {
+    /// Changes when a table has outgrown the plans that were made for it.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
+    }
+
+    /// The rows over the `analyzed` ones, for a plan that is being made.
+    pub fn added_for_plan(&self, table: Table, analyzed: i64) -> i64 {
+        self.with(table, |growth| {
+            let added = growth.added.load(Ordering::Relaxed).max(0);
+            let outdated_at = added + (analyzed + added).max(LEAST_GAIN);
+            growth.analyzed.store(analyzed, Ordering::Relaxed);
+            growth.outdated_at.fetch_min(outdated_at, Ordering::Relaxed);
+            added
+        })
+    }
+
+    /// A statement has inserted so many more rows than it deleted.
+    pub fn note_written(&self, table: Table, gained: i64) {
+        self.with(table, |growth| {
+            growth.added.fetch_add(gained, Ordering::Relaxed);
+            self.check(growth);
+        });
+    }
+
+    /// One scan has found so many rows.
+    pub fn note_scanned(&self, table: Table, rows: i64) {
+        self.with(table, |growth| {
+            // Without a plan since the last ANALYZE, its count is not known here.
+            if growth.outdated_at.load(Ordering::Relaxed) != NO_PLAN {
+                let added = rows - growth.analyzed.load(Ordering::Relaxed);
+                growth.added.fetch_max(added, Ordering::Relaxed);
+                self.check(growth);
+            }
+        });
+    }
+
+    /// The relation has new statistics.
+    pub fn forget(&self, relation: Oid) {
+        self.tables.write().remove(&relation);
+        self.epoch.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn check(&self, growth: &Growth) {
+        if growth.added.load(Ordering::Relaxed) >= growth.outdated_at.load(Ordering::Relaxed) {
+            growth.outdated_at.store(OUTDATED, Ordering::Relaxed);
+            self.epoch.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn with<T>(&self, (relation, storage): Table, work: impl FnOnce(&Growth) -> T) -> T {
+        let is_current = |growth: &&Growth| growth.storage == storage;
+        if let Some(growth) = self.tables.read().get(&relation).filter(is_current) {
+            return work(growth);
+        }
+        let mut tables = self.tables.write();
+        if tables.len() >= MAXIMUM_TABLES {
+            tables.clear();
+            self.epoch.fetch_add(1, Ordering::Relaxed);
+        }
+        let new = || Growth {
+            storage,
+            analyzed: AtomicI64::new(0),
+            added: AtomicI64::new(0),
+            outdated_at: AtomicI64::new(NO_PLAN),
+        };
+        let growth = tables.entry(relation).or_insert_with(new);
+        if growth.storage != storage {
+            *growth = new();
+            self.epoch.fetch_add(1, Ordering::Relaxed);
+        }
+        work(growth)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: Table = (20_000, TableId(100));
+
+    #[test]
+    fn a_table_that_is_filled_row_by_row_outdates_its_plans_once_for_each_doubling() {
+        let growth = TableGrowth::default();
+        for row in 0..4_096 {
+            assert_eq!(growth.added_for_plan(TABLE, 0), row);
+            growth.note_written(TABLE, 1);
+        }
+        assert_eq!(growth.epoch(), 7, "at 64, 128 … 4,096 rows");
+        assert_eq!(growth.added_for_plan((TABLE.0, TableId(101)), 0), 0, "truncated");
+    }
+
+    #[test]
+    fn a_queue_of_steady_length_outdates_no_plan() {
+        let growth = TableGrowth::default();
+        growth.added_for_plan(TABLE, 10);
+        for _ in 0..1_000 {
+            growth.note_written(TABLE, 20);
+            growth.note_written(TABLE, -20);
+        }
+        assert_eq!(growth.epoch(), 0);
+    }
+
+    #[test]
+    fn a_scan_tells_of_rows_that_others_wrote() {
+        let growth = TableGrowth::default();
+        growth.note_scanned(TABLE, 1_000);
+        assert_eq!(growth.added_for_plan(TABLE, 1_000), 0);
+        growth.note_scanned(TABLE, 1_500);
+        assert_eq!(growth.epoch(), 0);
+        growth.note_scanned(TABLE, 2_000);
+        growth.note_scanned(TABLE, 9_000);
+        assert_eq!((growth.epoch(), growth.added_for_plan(TABLE, 1_000)), (1, 8_000));
+        growth.forget(TABLE.0);
+        assert_eq!(growth.added_for_plan(TABLE, 9_000), 0);
+    }
+}

@@ -1,0 +1,117 @@
+//! The present value of an expression such as `now() - interval '1 hour'`, for estimates.
+//!
+//! The value never enters the plan, which computes it again whenever it runs. So it may be approximate, but finding it must
+//! have no effect: only built-in functions are called, and a failure means that the value is unknown.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use functions::{CastPath, EvalContext, FunctionBody, FunctionDef, Volatility, apply_cast};
+use types::{Array, Datum, oid};
+
+use super::selectivity::order_of;
+use crate::expression::{Call, Expr};
+
+/// Functions that only read the clock, a setting or the session's role.
+const HARMLESS: &[&str] = &[
+    "clock_timestamp",
+    "concat",
+    "concat_ws",
+    "current_setting",
+    "current_user",
+    "format",
+    "session_user",
+];
+
+pub fn present_value<'e>(expr: &'e Expr, context: &dyn EvalContext) -> Option<Cow<'e, Datum>> {
+    match expr {
+        Expr::Constant { value, .. } => Some(Cow::Borrowed(value)),
+        other => evaluate(other, context).map(Cow::Owned),
+    }
+}
+
+/// The transaction's start, as `now()` has it.
+pub fn now(context: &dyn EvalContext) -> Option<Datum> {
+    const NOW: types::Oid = 1299;
+    match functions::tables::function(NOW)?.body {
+        FunctionBody::Scalar(function) => function(context, &[]).ok(),
+        _ => None,
+    }
+}
+
+fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
+    limits::check();
+    let all = |list: &[Expr]| -> Option<Vec<Datum>> {
+        list.iter().map(|item| evaluate(item, context)).collect()
+    };
+    match expr {
+        Expr::Constant { value, .. } => Some(value.clone()),
+        Expr::Call(call) => {
+            let arguments = all(&call.arguments)?;
+            is_harmless(call).then(|| invoke(call, &arguments, context))?
+        }
+        Expr::Cast(cast) if is_built_in(&cast.path) => {
+            let value = evaluate(&cast.operand, context)?;
+            apply_cast(context, &cast.path, &value, cast.ty.modifier, cast.explicit).ok()
+        }
+        Expr::Array { elements, element, nested: false } => {
+            Some(Datum::Array(Array::from_elements(*element, all(elements)?).into()))
+        }
+        Expr::Coalesce { arguments, .. } => arguments
+            .iter()
+            .map(|argument| evaluate(argument, context))
+            .find(|value| !matches!(value, Some(Datum::Null)))?,
+        Expr::NullIf { left, right, .. } => {
+            let (left, right) = (evaluate(left, context)?, evaluate(right, context)?);
+            Some(if crate::walk::same_datum(&left, &right) { Datum::Null } else { left })
+        }
+        Expr::Extreme { greatest, arguments, .. } => {
+            let wanted = if *greatest { Ordering::Greater } else { Ordering::Less };
+            let present = all(arguments)?.into_iter().filter(|value| !value.is_null());
+            present.reduce(|best, next| match order_of(&next, &best) == Some(wanted) {
+                true => next,
+                false => best,
+            })
+        }
+        // An unknown value only makes the estimate a guess.
+        _ => None,
+    }
+}
+
+fn invoke(call: &Call, arguments: &[Datum], context: &dyn EvalContext) -> Option<Datum> {
+    if call.function.strict && arguments.iter().any(Datum::is_null) {
+        return Some(Datum::Null);
+    }
+    match call.function.body {
+        FunctionBody::Scalar(function) => function(context, arguments).ok(),
+        FunctionBody::TypedScalar(function) => {
+            function(context, arguments, &call.argument_types, call.ty.oid).ok()
+        }
+        _ => None,
+    }
+}
+
+/// Being stable is not enough: `txid_current` assigns an id, and functions about the system may ask other nodes.
+fn is_harmless(call: &Call) -> bool {
+    let function: &FunctionDef = &call.function;
+    let is_time = |ty: &types::Oid| matches!(*ty, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
+    let is_about_time = || {
+        !function.name.starts_with("pg_")
+            && (is_time(&call.ty.oid) || call.argument_types.iter().any(is_time))
+    };
+    function.oid < oid::FIRST_USER_OID
+        && (function.volatility == Volatility::Immutable
+            || HARMLESS.contains(&&*function.name)
+            || function.volatility == Volatility::Stable && is_about_time())
+}
+
+/// Whether the cast runs nothing that a user defined, such as the check of a domain.
+fn is_built_in(path: &CastPath) -> bool {
+    match path {
+        CastPath::Relabel { .. } => true,
+        CastPath::Function { .. } => path.made_function().is_none(),
+        CastPath::InputOutput { target, .. } => *target < oid::FIRST_USER_OID,
+        CastPath::Array { element, .. } => is_built_in(element),
+        CastPath::Domain { .. } => false,
+    }
+}
