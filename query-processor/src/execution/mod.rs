@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;
+mod custom_plans;
 pub(crate) mod ddl;
 mod domains;
 pub(crate) mod environment;

@@ -10,8 +10,9 @@ use protocol::threshold::Threshold;
 use session::LiteralSettings;
 use syntax::ast::Statement;
 use types::oid::TEXT;
-use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
+use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::literals::LiteralReading;
 use crate::settings::Settings;
@@ -46,7 +47,8 @@ pub struct Prepared {
     plan: Mutex<Option<CachedPlan>>,
     /// A new Parse might infer other parameter types than the plan has, or read other constants.
     differs_from_new: AtomicBool,
-    executions: AtomicI64,
+    generic_plans: AtomicI64,
+    custom_plans: AtomicI64,
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
@@ -57,9 +59,8 @@ struct CachedPlan {
     /// Weak: an idle session keeps no old catalog alive.
     catalog: Weak<Catalog>,
     settings_epoch: u64,
-    statistics_epoch: u64,
     role: Oid,
-    statement: Arc<planner::plan::Statement>,
+    generic: Arc<GenericPlan>,
 }
 
 impl Prepared {
@@ -91,7 +92,8 @@ impl Prepared {
             is_cursor: false,
             plan: Mutex::new(None),
             differs_from_new: AtomicBool::new(false),
-            executions: AtomicI64::new(0),
+            generic_plans: AtomicI64::new(0),
+            custom_plans: AtomicI64::new(0),
             counters: Mutex::new(None),
         }
     }
@@ -122,26 +124,25 @@ impl Prepared {
         self
     }
 
-    pub fn count_execution(&self) {
-        self.executions.fetch_add(1, Ordering::Relaxed);
+    /// Executions that used the generic plan.
+    pub fn generic_plans(&self) -> i64 {
+        self.generic_plans.load(Ordering::Relaxed)
     }
 
-    pub fn executions(&self) -> i64 {
-        self.executions.load(Ordering::Relaxed)
+    /// Executions that had a plan of their own.
+    pub fn custom_plans(&self) -> i64 {
+        self.custom_plans.load(Ordering::Relaxed)
     }
 
-    /// The last plan, if nothing that it depends on has changed.
-    fn known_plan(
-        &self,
-        environment: &StatementEnvironment,
-    ) -> Option<Arc<planner::plan::Statement>> {
+    /// The last generic plan, if nothing that it depends on has changed.
+    fn known_plan(&self, environment: &StatementEnvironment) -> Option<Arc<GenericPlan>> {
         let cached = self.plan.lock();
         let cached = cached.as_ref()?;
         let fits = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(&environment.catalog))
             && cached.settings_epoch == environment.session.settings_epoch()
-            && cached.statistics_epoch == environment.services.statistics.epoch()
+            && cached.generic.is_current(environment)
             && cached.role == environment.current_role;
-        fits.then(|| Arc::clone(&cached.statement))
+        fits.then(|| Arc::clone(&cached.generic))
     }
 
     /// Whether preparing the same text for the same types would come to the same statement and plan.
@@ -157,16 +158,73 @@ impl Prepared {
             && self.known_plan(environment).is_some()
     }
 
-    /// The plan for this catalog, role, statistics and these settings; made again when one of them changed.
+    /// The generic plan for this catalog, role, estimates and these settings; made again when one of them changed.
     pub fn plan(
         &self,
         environment: &StatementEnvironment,
     ) -> SqlResult<Arc<planner::plan::Statement>> {
+        Ok(Arc::clone(&self.generic_plan(environment)?.plan))
+    }
+
+    /// The plan for one execution: the generic one, or a custom one for these values.
+    pub fn plan_for(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Arc<planner::plan::Statement>> {
+        let (plan, counter) = self.choose_plan(values, environment)?;
+        counter.fetch_add(1, Ordering::Relaxed);
+        Ok(plan)
+    }
+
+    /// As [`Prepared::plan_for`], for an execution that is counted already.
+    pub fn plan_again_for(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Arc<planner::plan::Statement>> {
+        Ok(self.choose_plan(values, environment)?.0)
+    }
+
+    fn choose_plan(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<(Arc<planner::plan::Statement>, &AtomicI64)> {
+        let generic = self.generic_plan(environment)?;
+        Ok(match generic.custom_plan(values, || Ok(self.make_plan(values, environment)?.0))? {
+            Some(custom) => (custom, &self.custom_plans),
+            None => (Arc::clone(&generic.plan), &self.generic_plans),
+        })
+    }
+
+    fn generic_plan(&self, environment: &StatementEnvironment) -> SqlResult<Arc<GenericPlan>> {
         if let Some(known) = self.known_plan(environment) {
             return Ok(known);
         }
-        let (epoch, statistics_epoch) =
-            (environment.session.settings_epoch(), environment.services.statistics.epoch());
+        let (settings_epoch, estimates_epoch) =
+            (environment.session.settings_epoch(), environment.estimates_epoch());
+        let (planned, reading) = self.make_plan(&[], environment)?;
+        let differs = !self.parameters.is_empty()
+            || reading.settings.is_some()
+            || reading.may_depend_on_clock;
+        self.differs_from_new.store(differs, Ordering::Relaxed);
+        let generic = Arc::new(GenericPlan::new(planned, estimates_epoch, environment));
+        *self.plan.lock() = Some(CachedPlan {
+            catalog: Arc::downgrade(&environment.catalog),
+            settings_epoch,
+            role: environment.current_role,
+            generic: Arc::clone(&generic),
+        });
+        Ok(generic)
+    }
+
+    /// A generic plan if there are no values.
+    fn make_plan(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<(planner::plan::Statement, LiteralReading)> {
         let statement = self.statement.as_ref().expect("only statements are planned");
         // Parameters keep the types that the client was told, even if DDL changed their columns since.
         let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
@@ -176,24 +234,14 @@ impl Prepared {
             LiteralReading { settings, may_depend_on_clock: false };
         let options = planner::PlanOptions {
             parameter_types: types,
+            parameter_values: values,
             without_parameters: self.without_parameters,
             is_cursor: self.is_cursor,
             ..planner::PlanOptions::default()
         };
         let planned = plan_with(statement, &options, environment);
         let reading = std::mem::take(&mut *environment.literal_reading.lock());
-        let planned = Arc::new(planned?);
-        let differs =
-            !described.is_empty() || reading.settings.is_some() || reading.may_depend_on_clock;
-        self.differs_from_new.store(differs, Ordering::Relaxed);
-        *self.plan.lock() = Some(CachedPlan {
-            catalog: Arc::downgrade(&environment.catalog),
-            settings_epoch: epoch,
-            statistics_epoch,
-            role: environment.current_role,
-            statement: Arc::clone(&planned),
-        });
-        Ok(planned)
+        Ok((planned?, reading))
     }
 }
 

@@ -34,7 +34,7 @@ impl Ready {
         prepared: &Prepared,
         environment: Arc<StatementEnvironment>,
     ) -> SqlResult<Ready> {
-        let plan = guarded(|| prepared.plan(&environment))?;
+        let plan = guarded(|| prepared.plan_again_for(&self.parameters, &environment))?;
         if plan.parameters != self.plan.parameters {
             return Err(stale_schema());
         }
@@ -148,7 +148,7 @@ impl Session {
     ) -> SqlResult<Box<Running>> {
         let plan = guarded(|| {
             crate::fault_injection::reach(&prepared.text, "plan");
-            prepared.plan(&environment)
+            prepared.plan_for(&parameters, &environment)
         })?;
         crate::fault_injection::reach(&prepared.text, "session");
         self.start_plan(prepared, environment, plan, parameters, formats).await
@@ -170,7 +170,6 @@ impl Session {
         }
         let whose = (environment.current_role, self.cell.database_oid());
         self.timer.count_as(|range| prepared.counters(&self.services.usage, whose, range));
-        prepared.count_execution();
         let names = ["pg_prepared_statements", "pg_cursors"];
         if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
             self.publish_names();

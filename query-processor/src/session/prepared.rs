@@ -105,7 +105,8 @@ impl Session {
                 .columns
                 .as_ref()
                 .map(|columns| columns.iter().map(|column| column.ty.oid).collect()),
-            executions: prepared.executions(),
+            generic_plans: prepared.generic_plans(),
+            custom_plans: prepared.custom_plans(),
         });
         self.cell.set_prepared_rows(rows.collect());
         let cursors = self.portals.iter().map(|(name, portal)| catalog::CursorRow {

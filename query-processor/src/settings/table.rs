@@ -252,7 +252,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("parallel_setup_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Ignored, "", "1000", "Query Tuning / Planner Cost Constants"),
     setting("parallel_tuple_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Ignored, "", "0.1", "Query Tuning / Planner Cost Constants"),
     setting("password_encryption", Kind::Enum(&["md5", "scram-sha-256"]), Context::User, Effect::Ignored, "", "scram-sha-256", "Connections and Authentication / Authentication"),
-    setting("plan_cache_mode", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), Context::User, Effect::Ignored, "", "auto", "Query Tuning / Other Planner Options"),
+    setting("plan_cache_mode", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), Context::User, Effect::Applied, "", "auto", "Query Tuning / Other Planner Options"),
     setting("port", Kind::Integer { minimum: 1, maximum: 65535 }, Context::Postmaster, Effect::ReadOnly, "", "5432", "Connections and Authentication / Connection Settings"),
     setting("post_auth_delay", Kind::Integer { minimum: 0, maximum: 2147 }, Context::Backend, Effect::ReadOnly, "s", "0", "Developer Options"),
     setting("pre_auth_delay", Kind::Integer { minimum: 0, maximum: 60 }, Context::Sighup, Effect::ReadOnly, "s", "0", "Developer Options"),

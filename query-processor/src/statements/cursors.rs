@@ -60,7 +60,7 @@ impl Session {
             arguments.prepare(text, Statement::Query(Box::new(query)), self.services.now());
         // Under a row goal, rows are locked one at a time.
         prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
-        let plan = guarded(|| prepared.plan(&environment))?;
+        let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
         if plan.ctes.iter().any(|cte| cte.modifies) {
             let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));

@@ -225,7 +225,8 @@ impl Session {
         };
         let lines = self
             .run_blocking(move || {
-                explain::run(|| inner.plan(&environment), parameters, &environment, &options)
+                let plan = || inner.plan_for(&parameters, &environment);
+                explain::run(plan, parameters.clone(), &environment, &options)
             })
             .await?;
         Ok(Answer::Rows {

@@ -61,7 +61,8 @@ pub struct PreparedRow {
     pub prepared_at: i64,
     pub parameter_types: Vec<Oid>,
     pub result_types: Option<Vec<Oid>>,
-    pub executions: i64,
+    pub generic_plans: i64,
+    pub custom_plans: i64,
     pub from_sql: bool,
 }
 

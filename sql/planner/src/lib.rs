@@ -17,6 +17,7 @@ pub mod intrinsics;
 pub mod logical;
 pub mod lookahead;
 pub mod optimize;
+pub mod parameters;
 pub mod partitions;
 pub mod plan;
 pub mod syntax_walk;
@@ -26,7 +27,7 @@ pub mod walk;
 use std::sync::Arc;
 
 use catalog::Relation;
-use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
+use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 pub use bind::expressions::location_of;
 pub use bind::type_names::resolve_type;
@@ -52,6 +53,8 @@ pub struct PlanOptions<'a> {
     pub without_parameters: bool,
     /// The query is a cursor's, whose first rows should come soon.
     pub is_cursor: bool,
+    /// For a custom plan, which is valid for these values of `$1` … only.
+    pub parameter_values: &'a [Datum],
 }
 
 /// Analyzes and plans a statement that reads or writes rows.
@@ -68,7 +71,10 @@ pub fn plan_statement(
         binder.variables = options.variables;
         binder.prefers_variables = options.prefers_variables;
         binder.without_parameters = options.without_parameters;
-        let bound = binder.statement(statement)?;
+        let mut bound = binder.statement(statement)?;
+        if !options.parameter_values.is_empty() {
+            parameters::substitute(&mut bound, &mut binder.columns, options.parameter_values);
+        }
         let mut planned = optimize::modify::plan_statement(binder, bound, options.is_cursor)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;

@@ -7,6 +7,7 @@ mod collations;
 mod computed_columns;
 mod databases;
 mod dumps;
+mod estimates;
 mod exclusion;
 mod inverted;
 mod loops;

@@ -10,15 +10,22 @@ use std::sync::Arc;
 
 use catalog::Routine;
 use parking_lot::Mutex;
-use planner::plan::Statement;
 use procedures::Block;
+use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
+use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::parse;
 
 /// Plans by their text and the names and types of their variables.
-pub type Plans = Arc<Mutex<HashMap<String, Arc<Statement>>>>;
+pub type Plans = Arc<Mutex<HashMap<String, Arc<CachedStatement>>>>;
+
+pub struct CachedStatement {
+    /// Custom plans are made from it.
+    pub syntax: Statement,
+    pub generic: GenericPlan,
+}
 
 pub enum Body {
     Procedural(Block),

@@ -18,11 +18,12 @@ use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::current_of::with_keys;
+use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::is_planned;
-use crate::execution::routines::compiled::Plans;
+use crate::execution::routines::compiled::{CachedStatement, Plans};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::session_requests;
 use crate::transaction::nesting::Suspension;
@@ -153,7 +154,7 @@ impl Call {
         Arc::new(atomic)
     }
 
-    /// The plan of a statement for variables of these types.
+    /// The plan of a statement for these variables. Unless it reads a table, it is valid for all their values.
     fn plan(&self, sql: &str, variables: &[Binding]) -> SqlResult<Planned> {
         let mut key = sql.to_owned();
         for variable in variables {
@@ -167,9 +168,10 @@ impl Call {
             key.extend(variable.qualifiers.iter().map(String::as_str));
         }
         // Forgets plans that rest on what a statement has changed since.
-        self.environment();
-        if let Some(known) = self.plans.lock().get(&key) {
-            return Ok(Planned::Rows(Arc::clone(known)));
+        let environment = self.environment();
+        let known = self.plans.lock().get(&key).cloned();
+        if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
+            return self.choose_plan(&known, variables).map(Planned::Rows);
         }
         let one = match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
             Ok([one]) => one,
@@ -181,14 +183,32 @@ impl Call {
             }
             statement if !is_planned(&statement) => Ok(Planned::Utility(Box::new(statement))),
             statement => {
-                let planned = self.plan_parsed(&statement, variables)?;
+                let epoch = environment.estimates_epoch();
+                let planned = self.make_plan(&statement, variables, &[])?;
+                let generic = GenericPlan::new(planned, epoch, &environment);
+                let cached = Arc::new(CachedStatement { syntax: statement, generic });
                 let mut plans = self.plans.lock();
-                if plans.len() < MAXIMUM_PLANS.get() {
-                    plans.insert(key, Arc::clone(&planned));
+                if plans.len() < MAXIMUM_PLANS.get() || plans.contains_key(&key) {
+                    plans.insert(key, Arc::clone(&cached));
                 }
-                Ok(Planned::Rows(planned))
+                drop(plans);
+                self.choose_plan(&cached, variables).map(Planned::Rows)
             }
         }
+    }
+
+    fn choose_plan(
+        &self,
+        CachedStatement { syntax, generic }: &CachedStatement,
+        variables: &[Binding],
+    ) -> SqlResult<Arc<planner::plan::Statement>> {
+        // The interpreter keeps the plan of a simple expression, and evaluates it for other values.
+        if generic.is_final() || generic.plan.relations.is_empty() {
+            return Ok(Arc::clone(&generic.plan));
+        }
+        let values: Vec<Datum> = variables.iter().map(|variable| variable.value.clone()).collect();
+        let custom = generic.custom_plan(&values, || self.make_plan(syntax, variables, &values))?;
+        Ok(custom.unwrap_or_else(|| Arc::clone(&generic.plan)))
     }
 
     pub(super) fn plan_parsed(
@@ -196,6 +216,16 @@ impl Call {
         statement: &Statement,
         variables: &[Binding],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
+        self.make_plan(statement, variables, &[]).map(Arc::new)
+    }
+
+    /// A generic plan if there are no values.
+    fn make_plan(
+        &self,
+        statement: &Statement,
+        variables: &[Binding],
+        values: &[Datum],
+    ) -> SqlResult<planner::plan::Statement> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
         let names: Vec<Variable> = variables
             .iter()
@@ -211,6 +241,7 @@ impl Call {
             .collect();
         let options = planner::PlanOptions {
             parameter_types: &types,
+            parameter_values: values,
             variables: &names,
             prefers_variables: self.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
@@ -222,7 +253,7 @@ impl Call {
             planner::plan_statement(statement, environment, &options).map_err(without_place)?;
 
         crate::execution::privileges::check(&planned, environment)?;
-        Ok(Arc::new(planned))
+        Ok(planned)
     }
 
     /// The lines of EXPLAIN as rows.
@@ -235,7 +266,11 @@ impl Call {
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
-            let plan = self.plan_parsed(&explain.statement, variables)?;
+            let epoch = environment.estimates_epoch();
+            let planned = self.make_plan(&explain.statement, variables, &[])?;
+            let generic = GenericPlan::new(planned, epoch, &environment);
+            let syntax = explain.statement.clone();
+            let plan = self.choose_plan(&CachedStatement { syntax, generic }, variables)?;
             if options.analyze && environment.read_only {
                 crate::execution::transaction_modes::check_read_only(&plan)?;
             }

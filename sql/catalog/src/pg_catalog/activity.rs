@@ -231,8 +231,8 @@ pub fn pg_prepared_statements(scope: &Scope<'_>) -> Vec<Row> {
                     array(oid::REGTYPE, types.into_iter().map(Datum::Oid).collect())
                 }),
                 Datum::Bool(prepared.from_sql),
-                Datum::Int8(prepared.executions),
-                Datum::Int8(0),
+                Datum::Int8(prepared.generic_plans),
+                Datum::Int8(prepared.custom_plans),
             ]
         })
         .collect()

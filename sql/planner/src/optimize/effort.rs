@@ -138,7 +138,7 @@ fn of_scan_expressions(scan: &Scan) -> Effort {
     of_all(bounds.chain(&scan.filter))
 }
 
-fn is_unique_lookup(scan: &Scan) -> bool {
+pub fn is_unique_lookup(scan: &Scan) -> bool {
     let Some(index) = scan.index.map(|index| &scan.relation.indexes[index]) else { return false };
     index.unique
         && (1..=TRIVIAL_VALUES).contains(&scan.ranges.len())

@@ -1,0 +1,105 @@
+//! Chooses for each execution of a cached statement between its generic plan and a custom plan for the parameters' values.
+//!
+//! Planning costs as much as a short statement, so the generic plan itself decides how often it is worth doing: see
+//! [`Sensitivity`]. Where that is in doubt, the first executions try it, as in PostgreSQL.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use planner::CatalogView;
+use planner::parameters::{self, Dependence, Sensitivity};
+use planner::plan::Statement;
+use types::{Datum, SqlResult, sqlstate};
+
+use crate::execution::environment::StatementEnvironment;
+
+/// Custom plans that are made before they are compared with the generic one.
+const TRIALS: u64 = 5;
+/// What planning costs for each relation, and once more, in the planner's unit.
+const PLANNING_COST: f64 = 2.5;
+
+/// A plan for all values of the parameters, and what is known of the plans for single ones.
+pub struct GenericPlan {
+    pub plan: Arc<Statement>,
+    estimates_epoch: u64,
+    dependence: Dependence,
+    trials: Mutex<Trials>,
+}
+
+/// The custom plans so far.
+#[derive(Default)]
+struct Trials {
+    count: u64,
+    total_cost: f64,
+    /// One of them was not just the generic plan with constants in it.
+    has_differed: bool,
+}
+
+impl GenericPlan {
+    /// `estimates_epoch` is from before the plan was made.
+    pub fn new(plan: Statement, estimates_epoch: u64, environment: &StatementEnvironment) -> Self {
+        let mode = || environment.planner_setting("plan_cache_mode");
+        let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
+            Some("force_custom_plan") => Dependence::forced(Sensitivity::High),
+            Some("force_generic_plan") => Dependence::forced(Sensitivity::None),
+            _ => parameters::dependence(&plan, environment),
+        };
+        GenericPlan { plan: Arc::new(plan), estimates_epoch, dependence, trials: Mutex::default() }
+    }
+
+    /// Whether the estimates that it rests on still hold. A lookup by a unique key rests on none.
+    pub fn is_current(&self, environment: &StatementEnvironment) -> bool {
+        self.plan.is_trivial
+            || self.plan.relations.is_empty()
+            || self.estimates_epoch == environment.estimates_epoch()
+    }
+
+    /// Whether no values could get a custom plan.
+    pub fn is_final(&self) -> bool {
+        self.dependence.is_none()
+    }
+
+    /// The plan that `make` plans for the values, if they should have one.
+    pub fn custom_plan(
+        &self,
+        values: &[Datum],
+        make: impl FnOnce() -> SqlResult<Statement>,
+    ) -> SqlResult<Option<Arc<Statement>>> {
+        // EXPLAIN may have no values.
+        if self.is_final() || values.len() < self.plan.parameters.len() {
+            return Ok(None);
+        }
+        let is_trial = match self.dependence.sensitivity_to(values) {
+            Sensitivity::Possible if self.is_worth_trying() => true,
+            Sensitivity::None | Sensitivity::Possible => return Ok(None),
+            Sensitivity::High => false,
+        };
+        let mut custom = match make() {
+            Ok(custom) => custom,
+            Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
+            // Whatever is wrong with a value is for the execution to report, if it gets that far.
+            Err(_) => return Ok(None),
+        };
+        custom.root.columns = Arc::clone(&self.plan.root.columns);
+        if is_trial {
+            let mut trials = self.trials.lock();
+            trials.count += 1;
+            trials.total_cost += cost(&custom);
+            trials.has_differed = trials.has_differed || !parameters::is_alike(&custom, &self.plan);
+        }
+        Ok(Some(Arc::new(custom)))
+    }
+
+    fn is_worth_trying(&self) -> bool {
+        let trials = self.trials.lock();
+        let planning = PLANNING_COST * (self.plan.relations.len() + 1) as f64;
+        trials.count < TRIALS
+            || trials.has_differed
+                && trials.total_cost / trials.count as f64 + planning < cost(&self.plan)
+    }
+}
+
+fn cost(plan: &Statement) -> f64 {
+    let of_ctes = plan.ctes.iter().map(|cte| cte.plan.estimate.total_cost);
+    plan.root.estimate.total_cost + of_ctes.sum::<f64>()
+}

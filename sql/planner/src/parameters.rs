@@ -1,0 +1,308 @@
+//! Custom plans: puts the values of parameters into a statement, and tells from a generic plan whether they could change it.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use catalog::IndexKey;
+use protocol::storage::Direction;
+use types::{Datum, oid};
+
+use crate::catalog_view::{CatalogView, ColumnStatistics};
+use crate::expression::{Expr, SortKey};
+use crate::logical::{Bound, Columns};
+use crate::optimize::effort::is_unique_lookup;
+use crate::optimize::selectivity;
+use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
+use crate::{tree, walk};
+
+/// From these costs on, planning is cheap beside a scan that filters by a parameter: of a whole table, and of a range.
+const COSTLY_FULL_SCAN: f64 = 50.0;
+const COSTLY_RANGE_SCAN: f64 = 1_000.0;
+/// A value is unusually common if a search for it finds so many times the average rows, and at least so many.
+const COMMON_FACTOR: f64 = 4.0;
+const COMMON_ROWS: f64 = 100.0;
+
+/// Replaces parameters by constants. Those outside of the statement's queries stay, since no plan depends on them.
+pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datum]) {
+    let mut constant = |part: &Expr| match part {
+        Expr::Parameter { number, ty } if !matches!(ty.oid, 0 | oid::UNKNOWN) => {
+            Some(Expr::Constant { value: values.get(*number)?.clone(), ty: *ty })
+        }
+        _ => None,
+    };
+    let Columns { ctes, subqueries, .. } = columns;
+    for bound in ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
+        tree::each_statement_node(bound, subqueries, &mut |node| {
+            node.expressions_mut(&mut |expr| walk::replace(expr, &mut constant));
+        });
+    }
+}
+
+/// How likely other values of the parameters have another best plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sensitivity {
+    /// They are only stored, returned or looked up in an index.
+    #[default]
+    None,
+    /// They bound a range, filter rows, limit them or choose their order.
+    Possible,
+    /// The generic plan reads many rows only to filter them by a parameter, or expects far too few rows for this value.
+    High,
+}
+
+/// How a generic plan depends on its parameters.
+#[derive(Default)]
+pub struct Dependence {
+    sensitivity: Sensitivity,
+    /// Parameters that an index is searched by, each with a value that is unusually common there.
+    common_values: Vec<(usize, Datum)>,
+}
+
+impl Dependence {
+    pub fn forced(sensitivity: Sensitivity) -> Dependence {
+        Dependence { sensitivity, common_values: Vec::new() }
+    }
+
+    pub fn is_none(&self) -> bool {
+        self.sensitivity == Sensitivity::None && self.common_values.is_empty()
+    }
+
+    pub fn sensitivity_to(&self, values: &[Datum]) -> Sensitivity {
+        let is_given = |(number, common): &(usize, Datum)| {
+            values.get(*number).is_some_and(|value| selectivity::is_alike(value, common))
+        };
+        if self.common_values.iter().any(is_given) { Sensitivity::High } else { self.sensitivity }
+    }
+}
+
+pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence {
+    let mut found = Dependence::default();
+    if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
+        return found;
+    }
+    // If each table is read by a unique key from a known number of rows, there is nothing to choose.
+    let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
+    each_node(generic, &mut |plan, deciding| {
+        let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
+            true => Sensitivity::Possible,
+            false => Sensitivity::None,
+        };
+        has_function |=
+            matches!(plan.operator, Operator::FunctionScan { .. } | Operator::ProjectSet { .. });
+        if let Some(scan) = scan_of(plan) {
+            has_scan = true;
+            if !is_unique_lookup(scan) {
+                has_choice = true;
+                add_common_values(scan, catalog, &mut found.common_values);
+            }
+        }
+        if let Operator::Scan(scan) = &plan.operator {
+            let is_full = scan.ranges.is_empty() && scan.bitmap.is_none();
+            let costly = if is_full { COSTLY_FULL_SCAN } else { COSTLY_RANGE_SCAN };
+            if plan.estimate.total_cost >= costly && scan.filter.iter().any(has_parameter) {
+                sensitivity = Sensitivity::High;
+            }
+        }
+        found.sensitivity = found.sensitivity.max(sensitivity);
+    });
+    if has_choice || has_scan && has_function { found } else { Dependence::default() }
+}
+
+/// Whether two plans of one statement have the same operators, and search the same indexes by the same columns.
+pub fn is_alike(one: &Statement, other: &Statement) -> bool {
+    shape(one) == shape(other)
+}
+
+fn shape(statement: &Statement) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    each_node(statement, &mut |plan, _| {
+        std::mem::discriminant(&plan.operator).hash(&mut hasher);
+        if let Some(scan) = scan_of(plan) {
+            let is_ascending = scan.direction == Direction::Ascending;
+            let bitmap = scan.bitmap.as_ref().map(|bitmap| bitmap.source.first_index());
+            let range = scan.ranges.first();
+            let range = range.map(|one| (one.equal.len(), one.low.is_some(), one.high.is_some()));
+            (scan.relation.oid, scan.index, is_ascending, bitmap, range).hash(&mut hasher);
+        }
+    });
+    hasher.finish()
+}
+
+fn has_parameter(expr: &Expr) -> bool {
+    walk::any(expr, &|part| matches!(part, Expr::Parameter { .. }))
+}
+
+fn scan_of(plan: &Plan) -> Option<&Scan> {
+    match &plan.operator {
+        Operator::Scan(scan) => Some(scan),
+        Operator::IndexJoin(join) => Some(&join.scan),
+        _ => None,
+    }
+}
+
+fn add_common_values(scan: &Scan, catalog: &dyn CatalogView, found: &mut Vec<(usize, Datum)>) {
+    let Some(index) = scan.index.map(|position| &scan.relation.indexes[position]) else { return };
+    let Some(statistics) = catalog.statistics(scan.relation.oid) else { return };
+    let column_of = |key: &IndexKey| match key {
+        IndexKey::Column(attribute) => statistics.column(*attribute),
+        IndexKey::Expression { .. } => None,
+    };
+    let distinct = |column: &ColumnStatistics| match column.distinct < 0.0 {
+        true => (-column.distinct * statistics.rows).max(1.0),
+        false => column.distinct.max(1.0),
+    };
+    for range in &scan.ranges {
+        let keys = range.equal.iter().zip(&index.columns).filter_map(|(to, key)| match to {
+            EqualTo::Value(value) => Some((value, column_of(&key.key)?)),
+            EqualTo::AnyOf(_) | EqualTo::IsNull | EqualTo::Each => None,
+        });
+        let combinations: f64 = keys.clone().map(|(_, column)| distinct(column)).product();
+        let average_rows = statistics.rows.max(1.0) / combinations;
+        for (value, column) in keys {
+            let Some(number) = first_parameter(value) else { continue };
+            let least = COMMON_FACTOR.max(COMMON_ROWS / average_rows) / distinct(column);
+            let common = column.most_common.iter().filter(|(_, share)| *share >= least);
+            found.extend(common.map(|(value, _)| (number, value.clone())));
+        }
+    }
+}
+
+/// The parameter in a key, which may be converted to the key's type.
+fn first_parameter(expr: &Expr) -> Option<usize> {
+    if let Expr::Parameter { number, .. } = expr {
+        return Some(*number);
+    }
+    let mut found = None;
+    walk::children(expr, &mut |child| found = found.or_else(|| first_parameter(child)));
+    found
+}
+
+/// Visits the nodes of a statement and its subqueries, each with the expressions whose values the planner could use.
+fn each_node(statement: &Statement, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+    for plan in statement.ctes.iter().map(|cte| &cte.plan).chain([&statement.root]) {
+        visit_node(plan, visit);
+    }
+}
+
+fn visit_node(plan: &Plan, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+    limits::check();
+    let Parts { inputs, deciding, others } = parts(plan);
+    visit(plan, &deciding);
+    for input in inputs {
+        visit_node(input, visit);
+    }
+    for expr in deciding.into_iter().chain(others) {
+        visit_subqueries(expr, visit);
+    }
+}
+
+fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
+    if let Expr::SubPlan(subquery) = expr {
+        visit_node(&subquery.plan, visit);
+    }
+    walk::children(expr, &mut |child| visit_subqueries(child, visit));
+}
+
+#[derive(Default)]
+struct Parts<'p> {
+    inputs: Vec<&'p Plan>,
+    deciding: Vec<&'p Expr>,
+    /// Other expressions in which subqueries are usual.
+    others: Vec<&'p Expr>,
+}
+
+impl<'p> Parts<'p> {
+    fn add_scan(&mut self, scan: &'p Scan) {
+        self.deciding.extend(&scan.filter);
+        self.deciding.extend(scan.bitmap.as_ref().map(|bitmap| &bitmap.recheck));
+        for range in &scan.ranges {
+            self.deciding.extend(range.low.iter().chain(&range.high).map(|end| &end.value));
+            for to in &range.equal {
+                match to {
+                    EqualTo::AnyOf(values) => self.deciding.push(values),
+                    EqualTo::Value(value) => self.others.push(value),
+                    EqualTo::IsNull | EqualTo::Each => {}
+                }
+            }
+        }
+    }
+
+    fn add_sort(&mut self, input: &'p Plan, keys: &'p [SortKey]) {
+        self.inputs.push(input);
+        self.deciding.extend(keys.iter().map(|key| &key.expression));
+    }
+
+    fn add_join(&mut self, sides: [&'p Plan; 2], condition: Option<&'p Expr>) {
+        self.inputs.extend(sides);
+        self.deciding.extend(condition);
+    }
+}
+
+fn parts(plan: &Plan) -> Parts<'_> {
+    let mut parts = Parts::default();
+    match &plan.operator {
+        Operator::Values { rows } => parts.others.extend(rows.iter().flatten()),
+        Operator::Scan(scan) => parts.add_scan(scan),
+        Operator::IndexJoin(join) => {
+            parts.inputs.push(&join.left);
+            parts.deciding.extend(&join.condition);
+            parts.add_scan(&join.scan);
+        }
+        Operator::Filter { input, condition, .. } => {
+            parts.inputs.push(input);
+            parts.deciding.push(condition);
+        }
+        Operator::Project { input, expressions } => {
+            parts.inputs.push(input);
+            for expr in expressions {
+                match expr {
+                    // It may choose a sort key, or which subquery runs.
+                    Expr::Case { .. } => parts.deciding.push(expr),
+                    _ => parts.others.push(expr),
+                }
+            }
+        }
+        Operator::FunctionScan { functions, .. } => {
+            parts.deciding.extend(functions.iter().flat_map(|call| &call.arguments));
+        }
+        Operator::Sort { input, keys, .. } => parts.add_sort(input, keys),
+        Operator::TopN { input, keys, limit, offset, .. } => {
+            parts.add_sort(input, keys);
+            parts.deciding.extend(offset.iter().chain([limit]));
+        }
+        Operator::Limit { input, limit, offset, .. } => {
+            parts.inputs.push(input);
+            parts.deciding.extend(limit.iter().chain(offset));
+        }
+        Operator::ProjectSet { input, .. }
+        | Operator::Distinct { input }
+        | Operator::DistinctOn { input, .. }
+        | Operator::Window { input, .. }
+        | Operator::Materialize { input }
+        | Operator::LockRows { input, .. } => parts.inputs.push(input),
+        Operator::Aggregate(node) => parts.inputs.push(&node.input),
+        Operator::NestedLoop(join) => {
+            parts.add_join([&join.left, &join.right], join.condition.as_ref());
+        }
+        Operator::HashJoin(join) => {
+            parts.add_join([&join.left, &join.right], join.condition.as_ref());
+        }
+        Operator::MergeJoin(join) => {
+            parts.add_join([&join.left, &join.right], join.condition.as_ref());
+        }
+        Operator::SetOperation { left, right, .. }
+        | Operator::Recursive { start: left, step: right, .. } => {
+            parts.inputs.extend([&**left, &**right]);
+        }
+        Operator::Append { inputs, .. } => parts.inputs.extend(inputs),
+        Operator::Insert(insert) => parts.inputs.push(&insert.input),
+        Operator::Update(update) => {
+            parts.inputs.push(&update.input);
+            parts.others.extend(update.assignments.iter().map(|(_, value)| value));
+        }
+        Operator::Delete(delete) => parts.inputs.push(&delete.input),
+        Operator::Merge(merge) => parts.inputs.push(&merge.input),
+        Operator::VirtualScan { .. } | Operator::WorkingTable { .. } | Operator::CteScan { .. } => {
+        }
+    }
+    parts
+}

@@ -1,0 +1,244 @@
+//! Estimates follow the clock and the growth of tables, and cached statements get the plans that their parameters need.
+
+use tests::connect::{connect, failure, rows};
+use tests::{Options, Server};
+use tokio_postgres::Client;
+
+/// Nine tenths of the rows have owner 0, and ten are open.
+const TASKS: &str = "
+    create table task (id int primary key, owner int, state text, name text, at timestamptz);
+    insert into task
+        select n, case when n % 10 = 0 then n else 0 end, case when n % 500 = 0 then 'open' else 'done' end,
+            'task ' || n, timestamptz '2020-01-01' + n * interval '1 s'
+        from generate_series(1, 5000) n;
+    create index on task (owner);
+    create index on task (at);
+    create index on task (name text_pattern_ops);
+    create index on task (at) where state = 'open';
+    analyze task";
+
+/// In one process, the statistics views are up to date at once.
+fn start() -> Server {
+    Server::start(Options::default().with(&["--qp-isolation", "thread"]))
+}
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+}
+
+async fn number(client: &Client, sql: &str) -> u64 {
+    rows(client, sql).await[0].parse().expect("a number")
+}
+
+/// The rows that the statements read from all tables and indexes.
+async fn rows_read(client: &Client, sql: &str) -> u64 {
+    let total = "select (select coalesce(sum(seq_tup_read), 0) from pg_stat_user_tables)
+        + (select coalesce(sum(idx_tup_read), 0) from pg_stat_user_indexes)";
+    let before = number(client, total).await;
+    run(client, sql).await;
+    number(client, total).await - before
+}
+
+async fn estimate(client: &Client, query: &str) -> u64 {
+    let plan = rows(client, &format!("explain {query}")).await;
+    let (_, rest) = plan[0].split_once("rows=").expect("an estimate");
+    rest.split(' ').next().and_then(|rows| rows.parse().ok()).expect("a number")
+}
+
+/// The generic and the custom plans of a prepared statement.
+async fn plans(client: &Client, name: &str) -> String {
+    let sql = "select generic_plans, custom_plans from pg_prepared_statements where name";
+    rows(client, &format!("{sql} = '{name}'")).await.remove(0)
+}
+
+#[tokio::test]
+async fn stable_expressions_are_evaluated_for_estimates_without_effects() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, TASKS).await;
+    for condition in [
+        "at > now() - interval '1 hour'",
+        "at >= current_date",
+        "at >= date_trunc('month', localtimestamp)",
+        "at between clock_timestamp() - interval '1 day' and now()",
+        "(at, id) > (now(), 5)",
+        "at > any (array[now(), now() + interval '1 day'])",
+        "at > greatest(now(), '2019-01-01')",
+        "at > coalesce(current_setting('my.since', true)::timestamptz, now())",
+    ] {
+        let query = format!("select * from task where {condition}");
+        assert!(estimate(&client, &query).await <= 2, "{condition}");
+    }
+    assert_eq!(estimate(&client, "select * from task where at < now()").await, 5000);
+    assert_eq!(estimate(&client, "select * from task where owner = 0::bigint").await, 4500);
+    assert_eq!(rows_read(&client, "select * from task where at >= current_date").await, 0);
+
+    let setup = "create sequence calls;
+        create function moment() returns timestamptz stable language sql
+            as $$ select now() + nextval('calls') * interval '1 s' $$";
+    run(&client, setup).await;
+    for bound in ["moment()", "current_setting('my.missing')::timestamptz"] {
+        let query = format!("select * from task where at > {bound}");
+        assert_eq!(estimate(&client, &query).await, 1667, "{bound}");
+    }
+    assert_eq!(rows(&client, "select is_called from calls").await, ["f"]);
+}
+
+#[tokio::test]
+async fn added_rows_are_expected_after_the_histogram_of_a_serial_or_time_column() {
+    let server = start();
+    let client = connect(&server).await;
+    let add = |first: u32, last: u32| {
+        format!(
+            "insert into log select n, timestamptz '2020-01-01 00:00+00' + n * interval '1 s'
+             from generate_series({first}, {last}) n"
+        )
+    };
+    // No automatic ANALYZE sees a temporary table.
+    run(&client, "create temporary table log (id int primary key, at timestamptz)").await;
+    run(&client, &add(1, 1000)).await;
+    run(&client, "analyze log").await;
+    run(&client, &add(1001, 4000)).await;
+    for (condition, expected) in [
+        ("true", 4000),
+        ("id > 2000", 2000),
+        ("id < 500", 500),
+        ("id > 3990", 10),
+        ("at > '2020-01-01 00:50+00'", 1000),
+        ("at > now()", 1),
+    ] {
+        let found = estimate(&client, &format!("select * from log where {condition}")).await;
+        assert!(found.abs_diff(expected) <= 10, "{condition}: {found}");
+    }
+}
+
+const SMALL_TABLE: &str = "create table item (id int primary key, code int);
+    create index on item (code);
+    insert into item values (1, 1), (2, 2), (3, 3);
+    analyze item";
+const FILL: &str = "insert into item select n, n from generate_series(4, 2000) n";
+const FIND: &str = "prepare find (int) as select * from item where code = $1";
+
+#[tokio::test]
+async fn cached_plans_are_replaced_in_the_transaction_that_fills_their_table() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, SMALL_TABLE).await;
+    run(&client, FIND).await;
+    assert_eq!(rows_read(&client, "execute find (2)").await, 3);
+    run(&client, &format!("begin; {FILL}")).await;
+    assert_eq!(rows_read(&client, "execute find (700)").await, 1);
+    run(&client, "rollback; analyze item").await;
+
+    let fill_and_find = "do $$ begin for n in 4..600 loop
+        insert into item values (n, n);
+        perform * from item where code = n;
+        end loop; end $$";
+    let read = rows_read(&client, fill_and_find).await;
+    assert!(read < 40_000, "{read}, where scans would read 180,000");
+}
+
+#[tokio::test]
+async fn one_scan_tells_of_growth_that_the_node_has_not_counted() {
+    let mut server = start();
+    let client = connect(&server).await;
+    run(&client, SMALL_TABLE).await;
+    run(&client, FILL).await;
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    run(&client, FIND).await;
+    run(&client, "execute find (5)").await;
+    assert_eq!(rows_read(&client, "execute find (700)").await, 1);
+}
+
+#[tokio::test]
+async fn parameters_that_matter_get_custom_plans() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, TASKS).await;
+    // The first values give no reason to plan again.
+    for (types, rest, first, then) in [
+        ("int", "where $1 is null or id = $1", "null", "7"),
+        ("bool", "where case when $1 then id = 7 else true end", "false", "true"),
+        ("text", "where state = $1", "'done'", "'open'"),
+        ("text", "where name like $1", "'%'", "'task 4999%'"),
+        ("timestamptz", "where at > $1", "'2019-01-01'", "now()"),
+        ("int", "where owner = $1 order by id limit 5", "10", "0"),
+    ] {
+        run(
+            &client,
+            &format!(
+                "prepare q ({types}) as select count(name) from (select * from task {rest}) t"
+            ),
+        )
+        .await;
+        for _ in 0..6 {
+            run(&client, &format!("execute q ({first})")).await;
+        }
+        let execute = format!("execute q ({then})");
+        let read = rows_read(&client, &execute).await;
+        assert!(read <= 100, "{rest}: {read}");
+        let custom = rows(&client, &execute).await;
+        run(&client, "set plan_cache_mode = force_generic_plan").await;
+        assert_eq!(rows(&client, &execute).await, custom, "{rest}");
+        run(&client, "reset plan_cache_mode; deallocate q").await;
+    }
+    let function = "create function find(wanted int) returns bigint language plpgsql as $$ begin
+        return (select count(*) from task where wanted is null or id = wanted); end $$";
+    run(&client, function).await;
+    assert_eq!(rows_read(&client, "select find(n) from generate_series(1, 20) n").await, 20);
+    assert_eq!(
+        rows(&client, "select find(n) from unnest(array[1, 0, null]) n").await,
+        ["1", "0", "5000"]
+    );
+}
+
+#[tokio::test]
+async fn custom_plans_are_made_only_while_they_are_of_use() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, TASKS).await;
+    for (mode, statement, expected) in [
+        ("auto", "select * from task where id = $1", "8|0"),
+        ("auto", "select * from task where owner = $1", "8|0"),
+        ("auto", "insert into task values ($1) on conflict do nothing", "8|0"),
+        ("auto", "select * from task where id between $1 and $1 + 3", "3|5"),
+        ("auto", "select * from task where $1 is null or id = $1", "0|8"),
+        ("force_generic_plan", "select * from task where $1 is null or id = $1", "8|0"),
+        ("force_custom_plan", "select * from task where id = $1", "0|8"),
+    ] {
+        run(&client, &format!("set plan_cache_mode = {mode}; prepare q (int) as {statement}"))
+            .await;
+        for _ in 0..8 {
+            run(&client, "execute q (20)").await;
+        }
+        assert_eq!(plans(&client, "q").await, expected, "{mode}: {statement}");
+        run(&client, "deallocate q").await;
+    }
+}
+
+#[tokio::test]
+async fn custom_plans_answer_and_fail_as_generic_ones_do() {
+    let server = start();
+    let client = connect(&server).await;
+    let setup = "create table t (id int primary key, code char(4));
+        create index on t (code);
+        insert into t values (1, 'a'), (2, 'b');
+        create role stranger;
+        prepare guarded (int) as select case when id > 5 then 1 / $1 else id end from t order by id;
+        prepare padded (char(4)) as select id, $1 from t where code = $1 or code > $1 and id = 0;
+        prepare limited (int) as select id from t order by id limit $1;
+        prepare skipped (bool) as select id from t where $1";
+    run(&client, setup).await;
+    for mode in ["force_generic_plan", "force_custom_plan"] {
+        run(&client, &format!("set plan_cache_mode = {mode}")).await;
+        assert_eq!(rows(&client, "execute guarded (0)").await, ["1", "2"], "{mode}");
+        assert_eq!(rows(&client, "execute padded ('a  ')").await, ["1|a  "], "{mode}");
+        assert_eq!(rows(&client, "execute limited (null)").await, ["1", "2"], "{mode}");
+        assert_eq!(failure(&client, "execute limited (-1)").await, "2201W", "{mode}");
+        run(&client, "set role stranger").await;
+        assert_eq!(failure(&client, "execute skipped (false)").await, "42501", "{mode}");
+        run(&client, "reset role").await;
+    }
+}
