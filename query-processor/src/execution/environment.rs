@@ -88,6 +88,8 @@ pub struct StatementEnvironment {
     pub(crate) attempt: Attempt,
     /// Set for the query of a cursor, which outlives its statement.
     view: OnceLock<Arc<ReadView>>,
+    /// Set by EXPLAIN ANALYZE: counts the scans of foreign keys and exclusion constraints, which belong to no plan node.
+    pub(super) constraint_reads: OnceLock<Arc<executor::Reads>>,
     interrupt_checks: AtomicU64,
     /// A lower bound of what [`StatementEnvironment::flush_bulk`] has committed ahead.
     flushed_bytes: AtomicUsize,
@@ -179,6 +181,7 @@ impl StatementEnvironment {
             may_commit: scope.may_commit,
             catalog_pin: CatalogPin::default(),
             view: OnceLock::new(),
+            constraint_reads: OnceLock::new(),
             interrupt_checks: AtomicU64::new(0),
             flushed_bytes: AtomicUsize::new(0),
             targets: Mutex::default(),
@@ -500,7 +503,11 @@ impl Environment for StatementEnvironment {
     }
 
     fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
-        self.transaction.scan(request, true)
+        let cursor = self.transaction.scan(request, true)?;
+        Ok(match self.constraint_reads.get() {
+            Some(reads) => Arc::clone(reads).counting(cursor),
+            None => cursor,
+        })
     }
 
     fn reads_remotely(&self) -> bool {

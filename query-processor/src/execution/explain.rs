@@ -132,12 +132,14 @@ pub fn run(
         return Ok(planner::explain(&plan, &inner, None));
     }
     let begun = Instant::now();
+    let constraint_reads = environment.constraint_reads.get_or_init(Arc::default);
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(&plan), parameters, context)?;
     while execution.next_batch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
+    inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(converted);
     Ok(planner::explain(&plan, &inner, Some(&actuals)))
 }

@@ -18,7 +18,7 @@ use crate::environment::ReadRequest;
 
 /// What one node has read. Helpers of a parallel scan count into the same.
 #[derive(Default)]
-pub(crate) struct Reads {
+pub struct Reads {
     rows: AtomicU64,
     bytes: AtomicU64,
     removed: AtomicU64,
@@ -29,6 +29,15 @@ impl Reads {
     fn add(&self, key: &[u8], value: &[u8]) {
         self.rows.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
+    }
+
+    /// A cursor that counts here what it reads.
+    pub fn counting(self: Arc<Self>, inner: Box<dyn ScanCursor>) -> Box<dyn ScanCursor> {
+        Box::new(CountedCursor { inner, reads: self })
+    }
+
+    pub fn rows(&self) -> u64 {
+        self.rows.load(Ordering::Relaxed)
     }
 
     /// Counts bytes written to temporary files.
@@ -59,8 +68,7 @@ impl Context {
             request.filter = Some(Arc::new(CountedFilter { inner, reads }));
             return self.env().scan(request);
         }
-        let inner = self.env().scan(request)?;
-        Ok(Box::new(CountedCursor { inner, reads }))
+        Ok(reads.counting(self.env().scan(request)?))
     }
 
     /// As [`crate::Environment::get`].
@@ -140,9 +148,7 @@ impl ScanCursor for CountedCursor {
 
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
         let CountedCursor { inner, reads } = *self;
-        let counted = |inner| -> Box<dyn ScanCursor> {
-            Box::new(CountedCursor { inner, reads: Arc::clone(&reads) })
-        };
+        let counted = |inner| Arc::clone(&reads).counting(inner);
         Ok(inner.split(parts)?.into_iter().map(counted).collect())
     }
 }

@@ -164,6 +164,11 @@ impl Execution {
         Some(actuals)
     }
 
+    /// Rows and index entries that all nodes have read so far, if they are instrumented.
+    pub fn rows_read(&self) -> u64 {
+        self.context.reads.borrow().values().map(|reads| reads.rows()).sum()
+    }
+
     /// Bytes held now, as the memory budget counts them.
     pub fn memory_used(&self) -> usize {
         self.context.memory().used()

@@ -38,6 +38,7 @@ pub mod vector_lists;
 
 pub use bulk::{InsertPipeline, build_index_entries, sample_vectors};
 pub use context::NodeActuals;
+pub use counted::Reads;
 pub use environment::Environment;
 pub use execution::{Execution, Outcome, execute_trivial};
 pub use modify::foreign_keys::run_deferred;

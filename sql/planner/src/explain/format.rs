@@ -14,6 +14,9 @@ pub fn write(
         ExplainFormat::Text => {
             let mut lines = Vec::new();
             text(root, 0, false, options, actuals, &mut lines);
+            if let Some(rows) = options.rows_read.filter(|rows| *rows > 0) {
+                lines.push(format!("Total Rows Read: {rows}"));
+            }
             if let Some(ms) = options.planning_ms {
                 lines.push(format!("Planning Time: {ms:.3} ms"));
             }
@@ -25,6 +28,9 @@ pub fn write(
         format => {
             let value = structured(root, None, options, actuals);
             let mut fields = vec![("Plan".to_owned(), value)];
+            if let Some(rows) = options.rows_read.filter(|rows| *rows > 0) {
+                fields.push(("Total Rows Read".to_owned(), Value::Number(rows.to_string())));
+            }
             if let Some(ms) = options.planning_ms {
                 fields.push(("Planning Time".to_owned(), Value::Number(format!("{ms:.3}"))));
             }

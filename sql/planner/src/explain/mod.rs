@@ -26,6 +26,8 @@ pub struct ExplainOptions {
     pub summary: bool,
     pub planning_ms: Option<f64>,
     pub execution_ms: Option<f64>,
+    /// Rows and index entries that the whole statement has read.
+    pub rows_read: Option<u64>,
 }
 
 impl Default for ExplainOptions {
@@ -39,6 +41,7 @@ impl Default for ExplainOptions {
             summary: false,
             planning_ms: None,
             execution_ms: None,
+            rows_read: None,
         }
     }
 }
