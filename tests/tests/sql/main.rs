@@ -9,6 +9,7 @@ mod databases;
 mod dumps;
 mod estimates;
 mod exclusion;
+mod growth;
 mod inverted;
 mod loops;
 mod parallel;

@@ -1,0 +1,102 @@
+-- view with joins, a page
+SELECT * FROM live_posts ORDER BY created_at DESC LIMIT 10;
+-- view with joins, joined
+SELECT c.id, p.category FROM comments c JOIN live_posts p ON p.id = c.post_id WHERE c.author_id = $(int8:42);
+-- view with joins, outer joined
+SELECT c.id, p.category FROM comments c LEFT JOIN live_posts p ON p.id = c.post_id ORDER BY c.id DESC LIMIT 10;
+-- grouped view
+SELECT p.id, n.comments FROM posts p LEFT JOIN comment_counts n ON n.post_id = p.id WHERE p.id = $(int8:42);
+-- grouped view, a page
+SELECT * FROM comment_counts ORDER BY post_id DESC LIMIT 10;
+-- DISTINCT ON view
+SELECT p.id, l.body FROM posts p JOIN latest_comments l ON l.post_id = p.id WHERE p.id = $(int8:42);
+-- windowed view
+SELECT id FROM ranked_comments WHERE post_id = $(int8:42) AND rank = 1;
+-- UNION ALL view, joined
+SELECT a.kind, a.id FROM users u JOIN activity a ON a.author_id = u.id WHERE u.email = $(:user42@example.com);
+-- UNION ALL view, filtered and ordered
+SELECT * FROM activity WHERE author_id = $(int8:42) ORDER BY id DESC, kind LIMIT 3;
+-- barrier view
+SELECT * FROM active_users WHERE email = $(:user42@example.com);
+-- view with a subquery, a page
+SELECT * FROM user_summaries ORDER BY id LIMIT 10;
+-- view with a subquery, joined
+SELECT p.id, s.posts FROM posts p JOIN user_summaries s ON s.id = p.author_id WHERE p.pinned;
+-- WITH read once
+WITH live AS (SELECT * FROM posts WHERE deleted_at IS NULL) SELECT id FROM live WHERE author_id = $(int8:21);
+-- WITH read twice, not materialized
+WITH live AS NOT MATERIALIZED (SELECT * FROM posts WHERE deleted_at IS NULL)
+SELECT b.id FROM live a JOIN live b ON b.author_id = a.author_id WHERE a.id = $(int8:42);
+-- WITH a page, read twice
+WITH page AS (SELECT id FROM posts ORDER BY id DESC LIMIT 10)
+SELECT page.id, n.n FROM page LEFT JOIN (SELECT post_id, count(*) n FROM comments WHERE post_id IN (SELECT id FROM page) GROUP BY 1) n ON n.post_id = page.id;
+-- lateral without a limit
+SELECT u.id, p.id FROM users u, LATERAL (SELECT id FROM posts WHERE author_id = u.id) p WHERE p.id = $(int8:42);
+-- row numbers of a page
+SELECT id, row_number() OVER (ORDER BY id) FROM posts ORDER BY id LIMIT 10;
+-- previous row
+SELECT id, lag(created_at) OVER (ORDER BY created_at) FROM posts ORDER BY created_at LIMIT 10;
+-- page with the total [grows]
+SELECT id, count(*) OVER () FROM posts ORDER BY id LIMIT 10;
+-- update from values
+UPDATE posts SET views = v.views FROM (VALUES ($(int4:1), 5), ($(int4:2), 6)) v (id, views) WHERE posts.id = v.id;
+-- update from a join
+UPDATE comments c SET score = 0 FROM posts p JOIN users u ON u.id = p.author_id WHERE c.post_id = p.id AND u.email = $(:user21@example.com);
+-- update a counter
+UPDATE posts SET views = (SELECT count(*) FROM comments WHERE post_id = posts.id) WHERE author_id = $(int8:21);
+-- insert unless present
+INSERT INTO post_tags SELECT $(int8:3), $(int4:1) WHERE NOT EXISTS (SELECT 1 FROM post_tags WHERE post_id = $(int8:3) AND tag_id = $(int4:1));
+-- full join of two filtered sides
+SELECT p.id, c.id FROM (SELECT id FROM posts WHERE author_id = $(int8:21)) p FULL JOIN (SELECT id, post_id FROM comments WHERE author_id = $(int8:26)) c ON c.post_id = p.id;
+-- join on either key
+SELECT p.id FROM users u JOIN posts p ON p.author_id = u.id OR p.id = u.manager_id WHERE u.email = $(:user42@example.com);
+-- join on a range
+SELECT p.id FROM posts a JOIN posts p ON p.created_at BETWEEN a.created_at AND a.created_at + interval '5 minutes' WHERE a.id = $(int8:42);
+-- series of minutes
+SELECT m, count(p.id) FROM generate_series(timestamp '2020-01-01 01:00', '2020-01-01 01:04', interval '1 minute') m
+LEFT JOIN posts p ON p.created_at = m GROUP BY m;
+-- tenant, a page with lines
+SELECT o.id, sum(l.quantity) FROM orders o JOIN order_lines l ON (l.tenant_id, l.order_id) = (o.tenant_id, o.id)
+WHERE o.tenant_id = $(int8:2) GROUP BY o.tenant_id, o.id ORDER BY o.id LIMIT 10;
+-- tenant, next number
+SELECT coalesce(max(id), 0) + 1 FROM orders WHERE tenant_id = $(int8:2);
+-- tenant, join with USING
+SELECT l.line FROM orders o JOIN order_lines l USING (tenant_id) WHERE l.order_id = o.id AND tenant_id = $(int8:2) AND o.number = $(:N42);
+-- partitions, the newest
+SELECT id FROM events ORDER BY at DESC LIMIT 10;
+-- partitions, the greatest
+SELECT max(at) FROM events;
+-- partitions, a range
+SELECT count(*) FROM events WHERE at >= $(timestamptz:2024-12-31 00:00Z) - interval '5 minutes';
+-- partitions, the last hour
+SELECT count(*) FROM events WHERE at >= now() - interval '1 hour';
+-- partitions, of a user
+SELECT id FROM events WHERE user_id = $(int4:42) ORDER BY at DESC LIMIT 3;
+-- partitions, joined
+SELECT e.id FROM users u JOIN events e ON e.user_id = u.id WHERE u.email = $(:user42@example.com);
+-- partitions, a joined page
+SELECT e.id, u.name FROM events e JOIN users u ON u.id = e.user_id ORDER BY e.at DESC LIMIT 10;
+-- partitions, the latest of each user
+SELECT u.id, e.id FROM users u LEFT JOIN LATERAL (SELECT id FROM events WHERE user_id = u.id ORDER BY at DESC LIMIT 1) e ON true ORDER BY u.id LIMIT 5;
+-- partitions, delete with a join
+DELETE FROM events e USING users u WHERE e.user_id = u.id AND u.email = $(:user42@example.com);
+-- partitions, update
+UPDATE events SET kind = 'seen' WHERE user_id = $(int8:42);
+-- inheritance, a page
+SELECT id FROM files ORDER BY id DESC LIMIT 10;
+-- inheritance, joined
+SELECT f.owner_id FROM posts p JOIN files f ON f.id = p.id WHERE p.author_id = $(int8:21);
+-- inheritance, update
+UPDATE files SET owner_id = 1 WHERE id = $(int8:42);
+-- never analyzed, a key
+SELECT id FROM sessions WHERE user_id = $(int8:42);
+-- never analyzed, a joined page
+SELECT s.id, u.name FROM sessions s JOIN users u ON u.id = s.user_id ORDER BY s.id DESC LIMIT 10;
+-- never analyzed, looked up
+SELECT s.id FROM users u JOIN sessions s ON s.user_id = u.id WHERE u.email = $(:user42@example.com);
+-- never analyzed, a range
+DELETE FROM sessions WHERE id < $(int8:10);
+-- cursor over partitions
+DECLARE rows CURSOR FOR SELECT id FROM events ORDER BY at DESC;
+-- cursor over a view
+DECLARE rows CURSOR FOR SELECT * FROM live_posts ORDER BY id;

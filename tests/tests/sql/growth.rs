@@ -1,0 +1,74 @@
+//! Application queries read no more rows as their tables grow, unless they do in PostgreSQL. See `tests/growth/README.md`.
+
+mod needs_setup;
+mod queries;
+mod session;
+
+use tests::{Options, Server, forming};
+
+use self::queries::Query;
+use self::session::{Form, Session};
+
+/// Rows of the main tables. Each size has a schema of its own.
+const SIZES: [u64; 2] = [1_000, 5_000];
+
+/// Whether the second count shows growth. A plan may change with the size, and a batch may read a little ahead.
+fn grows([small, large]: [u64; 2]) -> bool {
+    large > small + small / 2 + 50
+}
+
+/// Loads both sizes, and returns a session.
+fn loaded(server: &Server) -> Session {
+    let mut session = Session::start(server);
+    session.load(&SIZES);
+    session
+}
+
+#[test]
+fn application_queries_read_no_more_rows_of_larger_tables() {
+    let node = Server::start(forming::stall_tolerant(Options::default()));
+    let local = loaded(&node);
+    let role = forming::stall_tolerant(Options::default()).with(&["--role", "gateway"]);
+    let gateway = forming::join(&node, vec![role]);
+    let queries = queries::all();
+    let mut failures = Vec::new();
+    for (place, mut session) in [("node", local), ("gateway", Session::start(&gateway[0]))] {
+        for query in queries.iter().filter(|query| !query.grows) {
+            for &form in query.forms() {
+                let [(small, _), (large, plan)] =
+                    SIZES.map(|rows| session.rows_read(query, form, rows));
+                if grows([small, large]) {
+                    let name = &query.name;
+                    failures.push(format!(
+                        "{name} ({form:?}, {place}) reads {small} rows, then {large}:\n{plan}"
+                    ));
+                }
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn the_count_includes_subqueries_lookups_modifications_and_cascades() {
+    let node = Server::start(Options::default());
+    let mut session = Session::start(&node);
+    session.run(
+        "CREATE SCHEMA rows_100; SET search_path = rows_100;
+         CREATE TABLE parent (id int PRIMARY KEY, n int);
+         CREATE TABLE child (id int PRIMARY KEY, parent_id int REFERENCES parent ON DELETE CASCADE);
+         INSERT INTO parent SELECT g, g FROM generate_series(1, 100) g;
+         INSERT INTO child SELECT g, g FROM generate_series(1, 30) g",
+    );
+    for (sql, expected) in [
+        ("SELECT * FROM parent WHERE n = 1", 100),
+        ("SELECT (SELECT n FROM parent WHERE id = parent_id) FROM child", 60),
+        ("SELECT n FROM child c JOIN parent p ON p.id = c.parent_id WHERE c.id = 1", 2),
+        ("WITH u AS (UPDATE parent SET n = 0 WHERE n = 1) SELECT 1", 100),
+        ("DELETE FROM parent WHERE id = 1", 31),
+        ("DECLARE rows CURSOR FOR SELECT count(*) FROM parent WHERE n > 0", 100),
+    ] {
+        let (read, plan) = session.rows_read(&Query::new(sql, sql), Form::Simple, 100);
+        assert_eq!(read, expected, "{sql}\n{plan}");
+    }
+}

@@ -1,0 +1,114 @@
+//! The same queries on PostgreSQL 16: its answers, which of them grow there, and its times.
+#![expect(clippy::print_stdout, reason = "the times are a report")]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tests::{Options, Server, setup};
+
+use super::queries::{self, Query};
+use super::session::{Form, Session};
+use super::{SIZES, grows, loaded};
+
+/// PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65_534;
+/// More than twice the five runs after which a prepared statement may get a generic plan.
+const TIMED_RUNS: usize = 15;
+
+struct Postgres {
+    programs: PathBuf,
+    folder: TempDir,
+    /// Never started: it only holds the address.
+    server: Server,
+}
+
+impl Postgres {
+    fn start(settings: &str) -> Postgres {
+        let folder = TempDir::new().expect("a temporary directory");
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o700)).expect("our directory");
+        if rustix::process::geteuid().is_root() {
+            chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root gives it away");
+        }
+        let server = Server::prepare(Options::default());
+        let (host, port) = (server.sql_address().ip(), server.sql_address().port());
+        let postgres = Postgres { programs: setup::folder_of("postgres-16"), folder, server };
+        postgres.run("initdb", &["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N"]);
+        let options = format!(
+            "-h {host} -p {port} -c unix_socket_directories= -c fsync=off -c autovacuum=off {settings}"
+        );
+        postgres.run("pg_ctl", &["start", "-w", "-t", "300", "-l", "log", "-o", &options]);
+        postgres
+    }
+
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(self.programs.join(name));
+        command.current_dir(self.folder.path()).env("PGDATA", self.folder.path().join("data"));
+        if rustix::process::geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command
+    }
+
+    fn run(&self, name: &str, arguments: &[&str]) {
+        let output = self.command(name).args(arguments).output().expect(name);
+        assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        drop(self.command("pg_ctl").args(["stop", "-m", "immediate"]).output());
+    }
+}
+
+#[test]
+fn answers_and_growth_marks_agree_with_postgresql() {
+    let node = Server::start(Options::default());
+    let queries = queries::all();
+    if let Ok(rows) = std::env::var("GROWTH_TIME_ROWS") {
+        return compare_times(&node, &queries, rows.parse().expect("a number of rows"));
+    }
+    // The reads of parallel workers would not count for the session.
+    let postgres = Postgres::start("-c max_parallel_workers_per_gather=0");
+    let (mut ours, mut theirs) = (Session::start(&node), loaded(&postgres.server));
+    ours.load(&SIZES[1..]);
+    for query in &queries {
+        if query.grows {
+            let read = SIZES.map(|rows| theirs.rows_read_by_postgres(query, rows));
+            assert!(grows(read), "{}: PostgreSQL reads {read:?} rows", query.name);
+        }
+        let expected = theirs.answer(query, Form::Simple, SIZES[1]);
+        for &form in query.forms() {
+            assert_eq!(ours.answer(query, form, SIZES[1]), expected, "{} ({form:?})", query.name);
+        }
+    }
+}
+
+fn compare_times(node: &Server, queries: &[Query], rows: u64) {
+    let postgres = Postgres::start("-c shared_buffers=512MB -c jit=off");
+    let (mut ours, mut theirs) = (Session::start(node), Session::start(&postgres.server));
+    ours.load(&[rows]);
+    theirs.load(&[rows]);
+    theirs.run("VACUUM");
+    let mut ratios = Vec::new();
+    println!("Quorate ms  PostgreSQL ms    ratio  query");
+    for query in queries {
+        for &form in query.forms() {
+            let runs = if query.grows { 1 } else { TIMED_RUNS };
+            let [own, other] = [&mut ours, &mut theirs]
+                .map(|session| session.time(query, form, rows, runs).as_secs_f64() * 1_000.0);
+            println!("{own:10.3} {other:14.3} {:8.2}  {} ({form:?})", own / other, query.name);
+            ratios.push(own / other);
+        }
+    }
+    ratios.sort_by(f64::total_cmp);
+    let within = ratios.iter().filter(|ratio| **ratio <= 2.0).count();
+    let (count, median) = (ratios.len(), ratios[ratios.len() / 2]);
+    println!(
+        "{within} of {count} are within twice PostgreSQL's time; the median ratio is {median:.2}"
+    );
+}

@@ -1,0 +1,155 @@
+//! Runs one query on tables of one size, in a transaction that is rolled back.
+
+use std::time::{Duration, Instant};
+
+use tests::Server;
+use tests::wire::{Message, Wire, errors, frontend, values};
+
+use super::queries::{self, Query};
+
+/// Loading a million rows takes minutes.
+const READ_LIMIT: Duration = Duration::from_secs(3_600);
+/// EXPLAIN ANALYZE would run a cursor to its end. Nothing else reads these tables meanwhile.
+const CURSOR_COUNT: &str = "SELECT sum(seq_tup_read + coalesce(idx_tup_fetch, 0))
+    FROM pg_stat_user_tables WHERE schemaname = current_schema()";
+/// Rows of sequential scans and entries of indexes.
+const POSTGRES_COUNT: &str = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))
+    FROM pg_class WHERE relnamespace = current_schema()::regnamespace";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Form {
+    Simple,
+    Prepared,
+}
+
+pub struct Session(Wire);
+
+impl Session {
+    pub fn start(server: &Server) -> Session {
+        let mut wire = Wire::start(server);
+        wire.stream.set_read_timeout(Some(READ_LIMIT)).expect("a limit can be set");
+        wire.run("SET app.tenant = 2; SET app.user_id = 42; SET timezone = 'UTC'");
+        Session(wire)
+    }
+
+    pub fn run(&mut self, sql: &str) -> Vec<Message> {
+        self.0.run(sql)
+    }
+
+    pub fn load(&mut self, sizes: &[u64]) {
+        self.run("CREATE ROLE member");
+        for &rows in sizes {
+            self.run(&format!(
+                "CREATE SCHEMA rows_{rows}; GRANT USAGE ON SCHEMA rows_{rows} TO member; SET search_path = rows_{rows}"
+            ));
+            for statement in queries::schema(rows) {
+                self.run(&statement);
+            }
+        }
+    }
+
+    /// The rows and index entries that Quorate reads, and its plan.
+    pub fn rows_read(&mut self, query: &Query, form: Form, rows: u64) -> (u64, String) {
+        if query.is_cursor() {
+            return (self.counted_by(CURSOR_COUNT, query, rows), query.simple.clone());
+        }
+        let plan = self.with_statement(query, form, rows, |session| {
+            let quoted: Vec<String> = query.values.iter().map(|one| format!("'{one}'")).collect();
+            let statement = match form {
+                Form::Simple => query.simple.clone(),
+                Form::Prepared => format!("EXECUTE q ({})", quoted.join(", ")),
+            };
+            let explain = format!("EXPLAIN (ANALYZE, TIMING OFF) {statement}");
+            values(&session.rolled_back(query, |session| session.run(&explain)))
+        });
+        let total = plan.iter().find_map(|line| line.strip_prefix("Total Rows Read: "));
+        (total.map_or(0, |total| total.parse().expect("a count")), plan.join("\n"))
+    }
+
+    pub fn rows_read_by_postgres(&mut self, query: &Query, rows: u64) -> u64 {
+        self.counted_by(POSTGRES_COUNT, query, rows)
+    }
+
+    fn counted_by(&mut self, counter: &str, query: &Query, rows: u64) -> u64 {
+        let count = |session: &mut Session| -> u64 {
+            values(&session.run(counter))[0].parse().expect("a count")
+        };
+        self.with_statement(query, Form::Simple, rows, |session| {
+            session.rolled_back(query, |session| {
+                let before = count(session);
+                session.execute(query, Form::Simple);
+                count(session) - before
+            })
+        })
+    }
+
+    /// The rows, sorted unless the query orders them, and the command tag.
+    pub fn answer(&mut self, query: &Query, form: Form, rows: u64) -> Vec<String> {
+        let messages = self.with_statement(query, form, rows, |session| {
+            session.rolled_back(query, |session| session.execute(query, form))
+        });
+        let text = |row: &Message| {
+            let columns = row.columns().into_iter().map(|column| column.map(String::from_utf8));
+            format!("{:?}", columns.collect::<Vec<_>>())
+        };
+        let mut answer: Vec<String> = messages.iter().filter(|m| m.kind == 'D').map(text).collect();
+        if !query.is_ordered() {
+            answer.sort();
+        }
+        answer.extend(messages.iter().filter(|m| m.kind == 'C').map(Message::text));
+        answer
+    }
+
+    /// The median of so many runs.
+    pub fn time(&mut self, query: &Query, form: Form, rows: u64, runs: usize) -> Duration {
+        let mut times: Vec<Duration> = self.with_statement(query, form, rows, |session| {
+            let timed = |session: &mut Session| {
+                let begun = Instant::now();
+                session.execute(query, form);
+                begun.elapsed()
+            };
+            (0..runs).map(|_| session.rolled_back(query, timed)).collect()
+        });
+        times.sort();
+        times[runs / 2]
+    }
+
+    /// Selects the tables, and prepares the query as `q` if the form asks for it.
+    fn with_statement<T>(
+        &mut self,
+        query: &Query,
+        form: Form,
+        rows: u64,
+        body: impl FnOnce(&mut Session) -> T,
+    ) -> T {
+        self.run(&format!("DEALLOCATE ALL; SET search_path = rows_{rows}"));
+        if form == Form::Prepared {
+            self.exchange(query, &[frontend::parse("q", &query.prepared, &query.types)]);
+        }
+        body(self)
+    }
+
+    fn rolled_back<T>(&mut self, query: &Query, body: impl FnOnce(&mut Session) -> T) -> T {
+        self.run(if query.as_member { "BEGIN; SET LOCAL ROLE member" } else { "BEGIN" });
+        let result = body(self);
+        self.run("ROLLBACK");
+        result
+    }
+
+    fn execute(&mut self, query: &Query, form: Form) -> Vec<Message> {
+        let values: Vec<&str> = query.values.iter().map(String::as_str).collect();
+        let messages = match form {
+            Form::Simple => self.run(&query.simple),
+            Form::Prepared => {
+                self.exchange(query, &[frontend::bind("", "q", &values), frontend::execute("", 0)])
+            }
+        };
+        if query.is_cursor() { self.run("FETCH 10 FROM rows; CLOSE rows") } else { messages }
+    }
+
+    fn exchange(&mut self, query: &Query, parts: &[Vec<u8>]) -> Vec<Message> {
+        let messages = self.0.exchange(&[parts.concat(), frontend::sync()]);
+        assert_eq!(errors(&messages), "", "{}", query.name);
+        messages
+    }
+}
