@@ -47,7 +47,7 @@ fn digest_query<'c>(table: &str, columns: impl Iterator<Item = &'c Column>) -> S
     format!("(SELECT count(*) || ' ' || coalesce(sum({hash}), 0) FROM ONLY {table} t)")
 }
 
-/// A statement that fails unless the table has exactly the rows that the commit at `tau` rewrote.
+/// Statements that fail unless the table has exactly the rows that the commit at `tau` rewrote.
 pub fn check_rows(
     services: &Services,
     (printer, table): (&Printer, &Arc<Relation>),
@@ -64,7 +64,7 @@ pub fn check_rows(
     })?;
     let name = printer.relation(table);
     let differs = format!("{} <> '{count} {sum}'", digest_query(&name, columns.into_iter()));
-    Ok(fail_if(&differs, &message(&name)))
+    Ok(lock(&name) + &fail_if(&differs, &message(&name)))
 }
 
 fn key_columns(table: &Relation) -> Vec<&Column> {
@@ -76,26 +76,50 @@ fn key_columns(table: &Relation) -> Vec<&Column> {
     columns.collect()
 }
 
-/// For an export that no longer knows the old rows: one statement before the replacement, and one after it that fails if the
-/// table has lost a key. Only the rows are counted in a table that has no key, or whose key changes its form.
-pub fn check_keys(
+/// For an export that no longer knows the old rows: statements before the replacement, and statements after it that fail if it
+/// has changed a key or a value. Only the rows are counted in a table that has no key, or whose key changes its form.
+///
+/// A changed value is either the rewrite's own work or a write of the new primary. Only the operator can tell, and so may
+/// waive that comparison.
+pub fn check_unchanged(
     (old, before): (&Printer, &Relation),
     (new, after): (&Printer, &Relation),
 ) -> (String, String) {
-    let (mut old_key, mut new_key) = (key_columns(before), key_columns(after));
+    let (old_name, name) = (old.relation(before), new.relation(after));
+    let compare = |what: &str, (old_columns, new_columns): (Vec<&Column>, Vec<&Column>)| {
+        let setting = format!("'replay.{what}_{}'", after.oid);
+        let first = digest_query(&old_name, old_columns.into_iter());
+        let last = digest_query(&name, new_columns.into_iter());
+        (
+            format!("SELECT set_config({setting}, {first}, true);\n"),
+            format!("{last} <> current_setting({setting})"),
+        )
+    };
+    let keys = (key_columns(before), key_columns(after));
     let form = |key: &[&Column]| {
         Vec::from_iter(key.iter().map(|one| (one.number, one.type_oid, one.modifier)))
     };
-    if form(&old_key) != form(&new_key) {
-        (old_key, new_key) = (Vec::new(), Vec::new());
-    }
-    let (setting, name) = (format!("'replay.rows_{}'", after.oid), new.relation(after));
-    let first = digest_query(&old.relation(before), old_key.into_iter());
-    let last = digest_query(&name, new_key.into_iter());
+    let keys = if form(&keys.0) == form(&keys.1) { keys } else { Default::default() };
+    let (note_keys, keys_differ) = compare("keys", keys);
+    let kept = before.live_columns().filter(|one| !one.is_generated()).filter_map(|one| {
+        Some((one, after.column_by_number(one.number).filter(|kept| !kept.dropped)?))
+    });
+    let (note_values, values_differ) = compare("values", kept.unzip());
+    let is_guarded = "current_setting('replay.overwrite', true) IS DISTINCT FROM 'on'";
+    let doubt = format!(
+        "a rewrite of {name} has other values than the rows here, which may have been updated since the failover; run the \
+         original statements instead of this transaction, or add SET LOCAL replay.overwrite = on to it"
+    );
     (
-        format!("SELECT set_config({setting}, {first}, true);\n"),
-        fail_if(&format!("{last} <> current_setting({setting})"), &message(&name)),
+        format!("{}{note_keys}{note_values}", lock(&old_name)),
+        fail_if(&keys_differ, &message(&name))
+            + &fail_if(&format!("{is_guarded} AND {values_differ}"), &doubt),
     )
+}
+
+/// Under READ COMMITTED, a row that is written after the comparison would be deleted unseen.
+fn lock(table: &str) -> String {
+    format!("LOCK TABLE ONLY {table};\n")
 }
 
 fn message(table: &str) -> String {

@@ -39,6 +39,8 @@ const SCHEMA: &str = r#"
     insert into big select g, g, repeat('v', 400) from generate_series(1, 300) g;
     insert into emptied select from generate_series(1, 3); insert into widened values (1, 10), (2, 20);
     create table blue (id serial primary key, a int, b text); create table green (id serial primary key, c text);
+    create table ranged (v int constraint low check (v > 0) constraint high check (v < 9), a int unique, b int unique);
+    create schema one; create schema two; create table one.t (v int); create table two.t (w text);
     create index blue_a on blue (a); insert into blue (a, b) values (1, 'it''s'), (2, null); insert into green (c) values ('g');
     alter default privileges grant select on tables to reader"#;
 
@@ -76,6 +78,11 @@ const LOST: &[&str] = &[
      alter index blue_pkey rename to x; alter index green_pkey rename to blue_pkey; alter index x rename to green_pkey;
      alter index blue_a rename to green_a; insert into blue (c) values ('swapped')",
     "alter table green rename a to x; alter table green rename b to a; alter table green rename x to b",
+    "alter table ranged rename constraint low to x; alter table ranged rename constraint high to low;
+     alter table ranged rename constraint x to high; alter table ranged rename constraint ranged_a_key to x;
+     alter table ranged rename constraint ranged_b_key to ranged_a_key; alter table ranged rename constraint x to ranged_b_key",
+    "alter schema one rename to x; alter schema two rename to one; alter schema x rename to two;
+     insert into one.t (w) values ('swapped'); insert into two.t (v) values (2)",
     "alter type mood add value 'fair' before 'bad'",
     "update parent set m = 'fair' where id = 1",
     "grant select, update (hits) on page to reader",
@@ -89,7 +96,7 @@ const LOST: &[&str] = &[
 
 /// All rows, and the definitions of the tables.
 async fn contents(client: &Client) -> Vec<String> {
-    let users = "relnamespace::regnamespace::text in ('public', 's')";
+    let users = "relnamespace::regnamespace::text in ('public', 's', 'one', 'two')";
     let tables = format!(
         "select oid::regclass::text from pg_class where relkind in ('r', 'v') and {users} order by 1"
     );
@@ -128,6 +135,11 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
         }
     }
     None
+}
+
+/// Lets the rewrites of a late export change values.
+fn overwriting(script: &str) -> String {
+    script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
 }
 
 /// Waits until an export can no longer read the present rows. `write` is repeated meanwhile.
@@ -185,6 +197,7 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
         collect_versions(&old, "page", "update page set hits = hits + 1 where id = 99").await;
     }
     let (script, json) = export(&mut old, &mut new);
+    let script = if is_late { overwriting(&script) } else { script };
     let error = replay(&new, &script).await.expect("the domain stops the script");
     assert!(error.contains("cannot replay: type positive was created"), "{error}");
     let (client, other) = (connect(&new).await, connect_to(&new, OTHER_DATABASE).await);
@@ -243,9 +256,49 @@ async fn the_replay_of_a_rewrite_stops_before_it_deletes_rows_of_the_new_primary
         assert!(error.contains("message: \"cannot replay: all rows of public.t"), "{error}");
         assert_eq!(rows(&client, all).await, ["1|1", "3|2"]);
         run(&new, "update t set id = 2 where id = 3").await;
-        assert_eq!(replay(&new, &script).await, None);
+        assert_eq!(replay(&new, &overwriting(&script)).await, None);
         assert_eq!(rows(&client, all).await, ["1|10", "2|20"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_rewrite_stops_before_it_overwrites_values_of_the_new_primary() {
+    let mut old = Server::start(small().with(&["--version-retention", "1s"]));
+    let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
+                  create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
+                  create table other (v int)";
+    run(&old, schema).await;
+    let mut new = global::standby(&old, small());
+    catch_up(&old, &new).await;
+    new.kill();
+    let rewrites = "alter table keyed alter v type text; alter table keyed rename v to renamed;
+                    alter table heap alter v type text, drop w, add r float8 default random()";
+    run(&old, rewrites).await;
+    collect_versions(&old, "other", "insert into other values (1)").await;
+    let (script, _) = export(&mut old, &mut new);
+
+    let client = connect(&new).await;
+    for (table, write, undo) in [
+        ("keyed", "update keyed set v = 7", "update keyed set v = 1"),
+        (
+            "heap",
+            "delete from heap where v = 2; insert into heap values (7)",
+            "update heap set v = 2 where v = 7",
+        ),
+    ] {
+        run(&new, write).await;
+        let error = replay(&new, &script).await.expect("it stops");
+        let expected = format!("message: \"cannot replay: a rewrite of public.{table} has other");
+        assert!(error.contains(&expected), "{error}");
+        assert_eq!(rows(&client, &format!("select max(v) from {table}")).await, ["7"]);
+        run(&new, undo).await;
+    }
+    assert_eq!(replay(&new, &script).await, None);
+    assert_eq!(rows(&client, "select renamed || '!' from keyed").await, ["1!"]);
+    assert_eq!(
+        rows(&client, "select v || '!' from heap where r < 1 order by 1").await,
+        ["1!", "2!"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -194,7 +194,7 @@ impl<'a> Planner<'a> {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
         } else {
-            let (first, last) = rewrites::check_keys((self.old, before), (self.new, after));
+            let (first, last) = rewrites::check_unchanged((self.old, before), (self.new, after));
             self.add_lines(Step::Empty, &first);
             self.add_lines(Step::Constrain, &last);
         }
