@@ -109,8 +109,8 @@ impl Access {
         let clients = rules
             .want_certificates()
             .then(|| (credentials.store.authorities(), credentials.revoked()));
-        let sql = certificates::identity(&credentials.folder, clients)?;
-        let mut config = (*certificates::identity(&credentials.folder, None)?.server).clone();
+        let sql = certificates::identity(credentials.presented(), clients)?;
+        let mut config = (*certificates::identity(credentials.presented(), None)?.server).clone();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let https =
             web_console::Tls { config: Arc::new(config), names: credentials.chain().own.names };

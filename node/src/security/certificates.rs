@@ -1,6 +1,6 @@
 //! The SQL listener's TLS configuration, and the CA and certificate generated at first start.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gateway::TlsIdentity;
@@ -68,23 +68,37 @@ pub fn names(hosts: &[String], node: u64) -> Vec<String> {
     names
 }
 
+/// The contents of `node.crt` and `node.key`. They are kept, so that new rules and revocations apply while the files are unusable.
+#[derive(Clone)]
+pub struct Presented {
+    file: PathBuf,
+    certificate_pem: Vec<u8>,
+    key_pem: Vec<u8>,
+}
+
+impl Presented {
+    pub fn read(folder: &Path) -> Result<Presented, Exit> {
+        let [file, key] = Kind::Node.files(folder);
+        let read = |file: &Path| std::fs::read(file).map_err(|error| from_io(file, "read", &error));
+        Ok(Presented { certificate_pem: read(&file)?, key_pem: read(&key)?, file })
+    }
+}
+
 /// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `clients`,
 /// a client may present a certificate that those authorities have signed and that is not revoked.
 pub fn identity(
-    folder: &Path,
+    presented: Presented,
     clients: Option<(Arc<RootCertStore>, Revoked)>,
 ) -> Result<TlsIdentity, Exit> {
-    let [certificate, key] = Kind::Node.files(folder);
+    let Presented { file, certificate_pem, key_pem } = presented;
     let unusable = |error: &dyn std::fmt::Display| {
-        let message = format!("{} cannot be used: {error}", certificate.display());
+        let message = format!("{} cannot be used: {error}", file.display());
         Exit::new(Code::DataDirectory, message)
     };
-    let certificate_pem =
-        std::fs::read(&certificate).map_err(|error| from_io(&certificate, "read", &error))?;
     let chain = CertificateDer::pem_slice_iter(&certificate_pem)
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| unusable(&error))?;
-    let key = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(&key_pem).map_err(|error| unusable(&error))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match clients {
         None => WebPkiClientVerifier::no_client_auth(),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use transport::{CertificateStore, Security};
 
+use super::certificates::Presented;
 use super::expiry::Chain;
 use super::renewal::{ROTATION_FILE, Renewal};
 use super::revocation::{LIST_FILE, Revoked};
@@ -33,6 +34,7 @@ struct Watch {
 #[derive(Clone)]
 struct InUse {
     chain: Chain,
+    presented: Presented,
     revoked: Revoked,
     /// Why the last reload did not succeed in full.
     failure: Option<String>,
@@ -40,7 +42,7 @@ struct InUse {
 
 pub struct Credentials {
     pub store: Arc<CertificateStore>,
-    pub folder: PathBuf,
+    folder: PathBuf,
     renewal: Option<Renewal>,
     /// Locked during I/O.
     watch: Mutex<Watch>,
@@ -52,13 +54,18 @@ impl Credentials {
     pub fn open(options: &StartOptions, security: &Security) -> Result<Option<Credentials>, Exit> {
         let Security::Tls(store) = security else { return Ok(None) };
         let folder = certificate_folder(options);
-        let chain = Chain::read(&folder)?;
+        let (chain, presented) = (Chain::read(&folder)?, Presented::read(&folder)?);
         let credentials = Credentials {
             store: store.clone(),
             folder,
             renewal: Renewal::of(options),
             watch: Mutex::default(),
-            in_use: Mutex::new(InUse { chain, revoked: Revoked::default(), failure: None }),
+            in_use: Mutex::new(InUse {
+                chain,
+                presented,
+                revoked: Revoked::default(),
+                failure: None,
+            }),
         };
         credentials.load(&mut credentials.watch.lock())?;
         Ok(Some(credentials))
@@ -134,7 +141,11 @@ impl Credentials {
     /// After an operator's change, connections move to the new certificate, so that the old one can be revoked. A renewal
     /// leaves them alone.
     fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
-        let chain = Chain::read(&self.folder)?;
+        let (chain, presented) = (Chain::read(&self.folder)?, Presented::read(&self.folder)?);
+        if let Some(reason) = objection(&self.chain(), &chain).filter(|_| self.renewal.is_none()) {
+            let file = chain.own.file.display();
+            return Err(Exit::failure(format!("{file} cannot be used: {reason}")));
+        }
         let is_new = chain.own.der != self.chain().own.der;
         let loaded = match is_new && is_changed {
             true => self.store.reload(),
@@ -144,8 +155,13 @@ impl Credentials {
         if is_new {
             tracing::info!(expires = %chain.own.expires, "using a new certificate");
         }
-        self.in_use.lock().chain = chain;
+        let mut in_use = self.in_use.lock();
+        (in_use.chain, in_use.presented) = (chain, presented);
         Ok(())
+    }
+
+    pub fn presented(&self) -> Presented {
+        self.in_use.lock().presented.clone()
     }
 
     pub fn chain(&self) -> Chain {
@@ -166,6 +182,26 @@ impl Credentials {
         );
         warnings
     }
+}
+
+/// Why other nodes would refuse `new`, although they accept `old`. A certificate without a node's name is for the clients of a
+/// lone node, and may have any issuer.
+fn objection(old: &Chain, new: &Chain) -> Option<String> {
+    let node_names = |chain: &Chain| -> Vec<String> {
+        let is_of_node =
+            |name: &&String| name.starts_with("node-") && name.ends_with(".quorate.internal");
+        chain.own.names.iter().filter(is_of_node).cloned().collect()
+    };
+    if new.own.seconds_left() < 0 && old.own.seconds_left() >= 0 {
+        return Some("it has expired".to_owned());
+    }
+    let (own, given) = (node_names(old), node_names(new));
+    let (own_name, given_name) = own.first().zip(given.first())?;
+    if !own.iter().any(|name| given.contains(name)) {
+        return Some(format!("it is for {given_name}, and this node is {own_name}"));
+    }
+    (old.signer.is_some() && new.signer.is_none())
+        .then(|| "no CA in ca.crt has signed it".to_owned())
 }
 
 /// For a node that waits for its cluster or its primary, which may take longer than a certificate lasts.

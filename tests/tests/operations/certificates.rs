@@ -124,6 +124,39 @@ fn the_status_describes_the_served_certificate_while_the_files_are_unusable() {
     until("has been revoked", true);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_keeps_its_certificate_instead_of_a_wrong_one_and_still_follows_revocations() {
+    let (directory, foreign) = (authority("100"), authority("100"));
+    let (ca, folder) = (directory.path(), directory.path().join("node-1"));
+    for (ca, node) in [(ca, "1"), (ca, "2"), (foreign.path(), "1")] {
+        cert(ca, &["create-node", "--node-id", node, "localhost", "127.0.0.1"]);
+    }
+    cert(ca, &["create-client", "ann"]);
+    let rules = ca.join("rules");
+    std::fs::write(&rules, "hostssl all admin all scram-sha-256\nhostssl all all all cert")
+        .expect("written");
+    let options = with_path(Options::secure(), "--certs-dir", &folder);
+    let server = Server::start(with_path(options, "--hba-file", &rules));
+    rows(&connect(&server).await, "create role ann login").await;
+    let ann = Tls::presenting(&server, &ca.join("client-ann"));
+    for (source, reason) in [
+        (ca.join("node-2"), "it is for node-2"),
+        (foreign.path().join("node-1"), "no CA in ca.crt has signed it"),
+    ] {
+        for file in ["node.key", "node.crt"] {
+            std::fs::copy(source.join(file), folder.join(file)).expect("copied");
+        }
+        let refused = poll(LIMIT, || messages(&server).contains(reason).then_some(()));
+        assert!(refused.is_some(), "{reason}: {}", messages(&server));
+        until_login_is(true, &server, "ann", &ann).await;
+    }
+    std::fs::write(folder.join("node.key"), "").expect("written");
+    cert(ca, &["revoke-client", "ann"]);
+    std::fs::copy(ca.join("ca.crl"), folder.join("ca.crl")).expect("copied");
+    until_login_is(false, &server, "ann", &ann).await;
+    assert_eq!(rows(&connect(&server).await, "select 1").await, ["1"]);
+}
+
 #[test]
 fn an_endless_rules_file_is_refused() {
     let mut server = Server::prepare(Options::secure().with(&["--hba-file", "/dev/zero"]));
