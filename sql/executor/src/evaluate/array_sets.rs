@@ -1,8 +1,7 @@
 //! Hashes the array of `= ANY` or `<> ALL` when it is the same for many rows, as a constant or a parameter is.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use parking_lot::Mutex;
 use types::{Array, Datum, Oid};
 
 use super::{HASHED_LIST_LENGTH, InSet};
@@ -69,7 +68,7 @@ impl ArraySets {
 
     fn set_of(&self, expression: usize, array: &Arc<Array>) -> Option<Arc<InSet>> {
         let new = || Searched { array: Arc::clone(array), searches: 0, set: None };
-        let mut known = self.0.lock();
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let searched = known.entry(expression).or_insert_with(new);
         if !Arc::ptr_eq(&searched.array, array) {
             *searched = new();
