@@ -20,7 +20,7 @@ use crate::walk::type_of;
 pub enum CteKind {
     /// Bound once; whether it is computed once or put in place is decided when all uses are known.
     Shared { id: usize, columns: Vec<(String, SqlType)>, returns: bool },
-    /// It uses columns of the query around it: bound anew at each use.
+    /// It uses columns of the query around it, or is NOT MATERIALIZED: bound anew at each use.
     Inline { table: Rc<ast::CommonTable>, recursive: bool, levels: usize, visible: usize },
     /// It uses columns of the query around it and is volatile.
     Buffered(Box<super::cte_buffers::CteBuffer>),
@@ -159,6 +159,18 @@ impl Binder<'_> {
             .map(|output| (output.name.clone(), self.columns.facts[output.id].ty))
             .collect();
         rename(&mut columns, table)?;
+        if table.materialized == Some(false)
+            && !recursive
+            && let Bound::Query { input, .. } = &mut bound
+            && !crate::tree::is_volatile(input, &mut self.columns.subqueries)
+        {
+            return Ok(CteKind::Inline {
+                table: Rc::new(table.clone()),
+                recursive,
+                levels: self.levels.len(),
+                visible: self.ctes.len(),
+            });
+        }
         if let Bound::Query { outputs, .. } = &mut bound {
             for (output, column) in outputs.iter_mut().zip(&columns) {
                 output.name.clone_from(&column.0);

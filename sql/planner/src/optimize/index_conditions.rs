@@ -132,35 +132,44 @@ impl Planner<'_> {
                 if Family::of_operator(equal).is_none() || !list.iter().all(free) {
                     return None;
                 }
-                let element = searched_type(key, operand);
-                let items: Option<Vec<Expr>> =
-                    list.iter().map(|item| self.search_value(item, element, key)).collect();
-                let items = items?;
-                let array = functions::type_catalog::array_type(self.catalog.types(), element);
-                let values: Option<Vec<Datum>> = items
-                    .iter()
-                    .map(|item| match item {
-                        Expr::Constant { value, .. } => Some(value.clone()),
-                        _ => None,
-                    })
-                    .collect();
-                Some(Use::Equal(EqualTo::AnyOf(match values {
-                    Some(values) => Expr::Constant {
-                        value: Datum::Array(Array::from_elements(element, values).into()),
-                        ty: SqlType::new(array),
-                    },
-                    None => Expr::Array { elements: items, element, nested: false },
-                })))
+                self.any_of(list, searched_type(key, operand), key)
+            }
+            // Values of a wider type make the list convert the column, but they have the same keys.
+            Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
+                let wide = type_of(operand).oid;
+                let fits = Family::of_operator(equal).is_some()
+                    && has_same_keys(key, wide)
+                    && list.iter().all(free);
+                fits.then(|| self.any_of(list, wide, key))?
             }
             Expr::AnyAll { operand, array, function, all: false } if is_key(operand) => {
-                let equal = crate::explain::deparse::operator_name(function.oid) == Some("=");
+                if crate::explain::deparse::operator_name(function.oid) != Some("=") || !free(array)
+                {
+                    return None;
+                }
                 let element =
                     functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
-                let fits = element == searched_type(key, operand)
+                let searched = searched_type(key, operand);
+                if element == searched
                     || has_same_keys(key, element)
-                    || Family::of_operator(function) == Some(Family::Text);
-                (equal && fits && free(array))
-                    .then(|| Use::Equal(EqualTo::AnyOf((**array).clone())))
+                    || Family::of_operator(function) == Some(Family::Text)
+                {
+                    return Some(Use::Equal(EqualTo::AnyOf((**array).clone())));
+                }
+                let (Expr::Constant { value: Datum::Array(dates), .. }, oid::DATE) =
+                    (&**array, element)
+                else {
+                    return None;
+                };
+                let ty = SqlType::new(element);
+                let list =
+                    dates.elements.iter().map(|day| Expr::Constant { value: day.clone(), ty });
+                self.any_of(&list.collect::<Vec<_>>(), searched, key)
+            }
+            Expr::BooleanTest { operand, value: Some(value), negated: false }
+                if ty.oid == oid::BOOL && is_key(operand) =>
+            {
+                Some(Use::Equal(EqualTo::Value(Expr::Constant { value: Datum::Bool(*value), ty })))
             }
             _ if ty.oid == oid::BOOL && is_key(term) => {
                 Some(Use::Equal(EqualTo::Value(Expr::Constant {
@@ -178,6 +187,27 @@ impl Planner<'_> {
             },
             _ => None,
         }
+    }
+
+    /// A search for each of the values, converted to `element`.
+    fn any_of(&self, list: &[Expr], element: Oid, key: &KeyShape) -> Option<Use> {
+        let items = list.iter().map(|item| self.search_value(item, element, key));
+        let items: Vec<Expr> = items.collect::<Option<_>>()?;
+        let array = functions::type_catalog::array_type(self.catalog.types(), element);
+        let values: Option<Vec<Datum>> = items
+            .iter()
+            .map(|item| match item {
+                Expr::Constant { value, .. } => Some(value.clone()),
+                _ => None,
+            })
+            .collect();
+        Some(Use::Equal(EqualTo::AnyOf(match values {
+            Some(values) => Expr::Constant {
+                value: Datum::Array(Array::from_elements(element, values).into()),
+                ty: SqlType::new(array),
+            },
+            None => Expr::Array { elements: items, element, nested: false },
+        })))
     }
 
     fn comparison_use(
@@ -221,8 +251,8 @@ fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     )
 }
 
-/// Without the conversion to a wider integer that a row comparison adds.
-fn unwidened(operand: &Expr) -> &Expr {
+/// Without the conversion to a wider integer that a row comparison or a list adds.
+pub fn unwidened(operand: &Expr) -> &Expr {
     let Expr::Cast(cast) = operand else { return operand };
     match (type_of(&cast.operand).oid, cast.ty.oid) {
         (oid::INT2, oid::INT4 | oid::INT8) | (oid::INT4, oid::INT8) => &cast.operand,

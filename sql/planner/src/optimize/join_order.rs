@@ -9,7 +9,9 @@
 
 use super::access::index_joinable;
 use super::index_shape::KeyShape;
-use super::physical::{Need, Planner};
+use super::limiting::UNKNOWN_LIMIT_ROWS;
+use super::physical::{Need, Planner, function_rows};
+use super::searched_join::is_search_term;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SortKey};
@@ -88,7 +90,7 @@ struct Leaf {
     /// Of a semi- or anti-join's right side: the fraction of rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// If it is not a table: sets of inputs that give it a key, with the cost of the rows for one key.
+    /// Other ways to search it: sets of inputs that say what for, with the cost of one search.
     keyed: Vec<(u64, f64)>,
 }
 
@@ -356,7 +358,14 @@ pub fn best(
         .collect();
     for (place, node) in nodes.iter().enumerate() {
         leaves[place].lookups = lookups(planner, node, place, &terms, &joined);
-        if !matches!(node, Logical::Table(_)) {
+        if let Logical::Table(table) = node {
+            let searching: Vec<&Expr> =
+                terms.iter().copied().filter(|term| is_search_term(term, table)).collect();
+            let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
+            let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
+            let cost = planner.search_cost(table, &searching).filter(|_| others != 0);
+            leaves[place].keyed.extend(cost.map(|cost| (others, cost)));
+        } else {
             let keyed = terms.iter().zip(&joined).filter_map(|(term, about)| {
                 let cost = planner.cost_by_keys(node, std::slice::from_ref(*term))?;
                 Some((about.set & !(1 << place), cost))
@@ -519,7 +528,8 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
                 Some(Expr::Constant { value: types::Datum::Int8(count), .. }) => {
                     (rows.min(*count as f64).max(1.0), cost)
                 }
-                _ => (rows, cost),
+                None | Some(Expr::Constant { .. }) => (rows, cost),
+                Some(_) => (rows.min(UNKNOWN_LIMIT_ROWS), cost),
             }
         }
         Logical::SetOperation(operation) => operation
@@ -540,7 +550,20 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             let hash = left_cost + right_cost + (left + right) * planner.settings.cpu_row;
             (rows, by_left.into_iter().chain(by_right).flatten().fold(hash, f64::min))
         }
-        _ => (200.0, 100.0),
+        Logical::Function { calls, .. } => {
+            let rows = function_rows(calls.iter());
+            (rows, rows * planner.settings.cpu_row)
+        }
+        Logical::ProjectSet { input, calls } => {
+            let (rows, cost) = size(planner, input);
+            let rows = rows * function_rows(calls.iter().map(|call| &call.1));
+            (rows, cost + rows * planner.settings.cpu_row)
+        }
+        Logical::WorkingTable { id, .. } => {
+            let rows = planner.working_rows.get(*id).copied().unwrap_or(100.0);
+            (rows, rows * 0.02)
+        }
+        Logical::Recursive(_) => (200.0, 100.0),
     }
 }
 

@@ -318,12 +318,24 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     let runs = left_goal.unwrap_or(left_rows).max(1.0);
     let may_push_keys =
         index_joinable(kind) && !lateral && !is_reference && planner.settings.nested_loop;
-    if let Some(keyed) = may_push_keys.then(|| planner.keyed(&mut right, &on, runs)).flatten() {
+    let keyed = match &mut right {
+        _ if !may_push_keys => None,
+        Logical::Table(table) if keys.is_empty() => planner.searched(table, &on),
+        other => planner.keyed(other, &on, runs),
+    };
+    if let Some(keyed) = keyed {
         let limit = (only_left && keyed.on.is_empty()).then_some(1.0);
         let need = Need { limit, ..right_need.clone() };
         let (right_plan, mut parameters) = plan_right(planner, keyed.right, &need, parameterized)?;
         let (right_rows, whole_cost) = size(planner, &right);
-        if runs * (right_plan.plan.estimate.total_cost + RUN) < whole_cost {
+        let pairs = runs * right_rows * PAIR;
+        let joining = match (keys.is_empty(), keeps_order) {
+            (true, _) => pairs,
+            (false, true) => pairs
+                .min(left_plan.plan.estimate.total_cost + planner.settings.sort_cost(left_rows)),
+            (false, false) => 0.0,
+        };
+        if runs * (right_plan.plan.estimate.total_cost + RUN) < whole_cost + joining {
             parameters.extend(keyed.parameters);
             let rows =
                 join_order::joined_rows(planner, kind, (&right, &on), (left_rows, right_rows));

@@ -9,6 +9,9 @@ use crate::logical::{Limit, Logical};
 use crate::plan::{Estimate, Operator, Plan, SetKind};
 use crate::walk;
 
+/// Rows assumed for a LIMIT that is not a constant.
+pub const UNKNOWN_LIMIT_ROWS: f64 = 100.0;
+
 impl Planner<'_> {
     pub(super) fn limit(&mut self, limit: Limit, need: &Need) -> SqlResult<Physical> {
         limits::check();
@@ -24,9 +27,9 @@ impl Planner<'_> {
         let mut inner =
             need.unordered().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
         inner.limit = match (&limit.limit, total) {
-            (None, _) => None,
+            (None | Some(Expr::Constant { value: Datum::Null, .. }), _) => None,
             (Some(_), Some(total)) => Some(total as f64),
-            (Some(_), None) => Some(100.0),
+            (Some(_), None) => Some(UNKNOWN_LIMIT_ROWS),
         };
         let mut input = self.plan(limit.input, &inner)?;
         let (mut count, mut offset) = (limit.limit, limit.offset);
@@ -39,7 +42,8 @@ impl Planner<'_> {
         }
         let mut estimate = input.plan.estimate;
         let rows = estimate.rows.max(1.0);
-        let wanted = total.map_or(rows * 0.1, |total| total as f64).min(rows).max(1.0);
+        let unknown = inner.limit.map_or(rows, |goal| goal.min(rows * 0.1));
+        let wanted = total.map_or(unknown, |total| total as f64).min(rows).max(1.0);
         estimate.total_cost =
             estimate.startup_cost + (estimate.total_cost - estimate.startup_cost) * wanted / rows;
         estimate.rows = wanted;

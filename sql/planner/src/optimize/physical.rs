@@ -14,7 +14,9 @@ use super::index_shape::IndexShape;
 use super::join_order::{kept_of, least_kept, size};
 use super::order::{Presorted, has_one_value, never_null, provided};
 use super::selectivity::{Estimator, as_column};
-use super::{disjunctions, fold, joins, postpone, push, semi_join, sublinks, windows};
+use super::{
+    disjunctions, fold, joins, laterals, postpone, push, row_goal, semi_join, sublinks, windows,
+};
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Table};
@@ -121,6 +123,7 @@ impl<'a> Planner<'a> {
             return self.plan(node, need);
         }
         self.fold_tree(&mut node);
+        laterals::flatten(&mut node, &mut self.columns.subqueries);
         sublinks::flatten(&mut node, &mut self.columns);
         let mut node = push::push(node, Vec::new());
         postpone::projections(&mut node, &mut self.columns.subqueries);
@@ -165,7 +168,7 @@ impl<'a> Planner<'a> {
                     }
                     finished.push(call);
                 }
-                let rows = function_rows(&finished);
+                let rows = function_rows(finished.iter());
                 let operator = Operator::FunctionScan { functions: finished, ordinality };
                 Ok(self.leaf(operator, columns, rows, 0.01))
             }
@@ -319,7 +322,10 @@ impl<'a> Planner<'a> {
         if table.relation.is_virtual() {
             return self.virtual_table(table, &wanted, need);
         }
-        let accesses = self.accesses(&table, &[], &|id| wanted.has(id));
+        let mut accesses = self.accesses(&table, &[], &|id| wanted.has(id));
+        if need.limit.is_some() {
+            row_goal::keep_narrowest(&table, &mut accesses);
+        }
         let mut best: Option<(f64, Access)> = None;
         for access in accesses {
             let Estimate { total_cost, rows, .. } = access.estimate;
@@ -536,9 +542,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn function_rows(calls: &[crate::plan::SetCall]) -> f64 {
+pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::SetCall>) -> f64 {
     calls
-        .iter()
         .map(|call| {
             if call.function.kind != functions::FunctionKind::SetReturning {
                 return 1.0;
@@ -549,6 +554,7 @@ fn function_rows(calls: &[crate::plan::SetCall]) -> f64 {
                 _ => None,
             };
             match (&*call.function.name, number(0), number(1)) {
+                (name, _, _) if name.starts_with("json") => 100.0,
                 ("generate_series", Some(first), Some(last)) => (last - first + 1.0).max(1.0),
                 ("unnest", _, _) => match call.arguments.first() {
                     Some(Expr::Constant { value: Datum::Array(array), .. }) => {

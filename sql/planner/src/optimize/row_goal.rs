@@ -4,6 +4,7 @@
 //! estimates are made on the logical tree, so that a choice between plans does not have to build each of them.
 
 use super::access::Access;
+use super::cost::DISABLED;
 use super::join_order::{lookup_cost, size};
 use super::order::{grouping_order, provided};
 use super::physical::Planner;
@@ -11,7 +12,7 @@ use super::push::{renamed, substituted};
 use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
-use crate::plan::{Estimate, JoinKind, SetKind};
+use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
 use crate::walk;
 
 /// The goal of a cursor is at most this. Its client waits for the first rows only, however many follow.
@@ -171,6 +172,24 @@ impl Planner<'_> {
         }
         streams.then_some(total)
     }
+}
+
+/// Drops an access if the same index can be searched by more conditions. The cost of the first rows supposes that matches
+/// are spread evenly, but those of a condition on the key are all in one place, perhaps at the far end.
+pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
+    let primary = table.relation.indexes.iter().position(|index| index.primary);
+    let is_narrower = |one: &Access, other: &Access| {
+        let mut columns = one.ranges.iter().flat_map(|range| &range.equal);
+        one.consumed.len() > other.consumed.len()
+            && one.index.is_some()
+            && one.index == other.index.or(primary.filter(|_| other.consumed.is_empty()))
+            && one.estimate.total_cost < DISABLED
+            && !columns.any(|to| matches!(to, EqualTo::Each))
+            && other.consumed.iter().all(|term| one.consumed.iter().any(|t| walk::same(t, term)))
+    };
+    let is_dropped = |other: &Access| accesses.iter().any(|one| is_narrower(one, other));
+    let mut dropped = accesses.iter().map(is_dropped).collect::<Vec<bool>>().into_iter();
+    accesses.retain(|_| dropped.next() == Some(false));
 }
 
 /// The [`grouping_order`] of an aggregation, over its input's columns; `None` for grouping sets and without keys.

@@ -332,6 +332,10 @@ impl Estimator<'_> {
                 if *negated { 1.0 - nulls } else { nulls }
             }
             Expr::Column { index, .. } => self.common(*index, &Datum::Bool(true)).unwrap_or(0.5),
+            Expr::BooleanTest { operand, value: Some(value), negated } => {
+                let is_true = self.of(operand);
+                if value == negated { 1.0 - is_true } else { is_true }
+            }
             Expr::BooleanTest { .. } => 0.5,
             Expr::RowCompare { operator, pairs } => pairs.first().map_or(0.5, |(left, right)| {
                 let kind = match operator {
@@ -345,7 +349,7 @@ impl Estimator<'_> {
                 self.compared(as_column(left), kind, self.value(right).as_deref())
             }),
             Expr::InList { operand, list, negated, .. } => {
-                let column = as_column(operand);
+                let column = as_column(super::index_conditions::unwidened(operand));
                 let one = |item: &Expr| match column {
                     Some(id) => self.equal(id, self.value(item).as_deref()),
                     None => EQUAL,

@@ -15,8 +15,6 @@ use crate::plan::JoinKind;
 /// A full scan is taken to cost at least this much. A queue table may have been analyzed while it was empty, and a scan also
 /// reads its tombstones.
 const SCAN_COST_MIN: f64 = 64.0;
-/// Rows assumed for a LIMIT that is not a constant.
-const UNKNOWN_LIMIT_ROWS: f64 = 100.0;
 
 pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
     let mut free = Vec::new();
@@ -38,7 +36,7 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     };
     let alone = planner.accesses(table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
     let alone = alone.chain(first_rows_cost(planner, &join, need)).fold(f64::INFINITY, f64::min);
-    if subquery_rows(planner, &join.right) * per_row >= alone {
+    if size(planner, &join.right).0 * per_row >= alone {
         return plan_pair(planner, join, need);
     }
     keys.sort_unstable();
@@ -65,7 +63,7 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     let keys: Option<Vec<ColumnId>> = join.on.iter().map(|term| right_key(term, join)).collect();
     let per_row = planner.cost_by_keys(&join.left, &join.on);
     let (Some(mut keys), Some(per_row), true) = (keys, per_row, free.is_empty()) else { return };
-    if subquery_rows(planner, &join.right) * per_row < size(planner, &join.left).1 {
+    if size(planner, &join.right).0 * per_row < size(planner, &join.left).1 {
         keys.sort_unstable();
         keys.dedup();
         let input = Box::new(std::mem::replace(&mut join.right, Logical::one_row()));
@@ -91,16 +89,4 @@ fn right_key(term: &Expr, join: &Join) -> Option<ColumnId> {
     Family::of_comparison(term)?;
     let (first, _, second) = comparison(term)?;
     [first, second].into_iter().filter_map(as_column).find(|id| join.right.makes(*id))
-}
-
-fn subquery_rows(planner: &Planner<'_>, node: &Logical) -> f64 {
-    match node {
-        Logical::Project { input, .. } | Logical::Lock { input, .. } => {
-            subquery_rows(planner, input)
-        }
-        Logical::Limit(limit) if !matches!(limit.limit, None | Some(Expr::Constant { .. })) => {
-            size(planner, node).0.min(UNKNOWN_LIMIT_ROWS)
-        }
-        other => size(planner, other).0,
-    }
 }

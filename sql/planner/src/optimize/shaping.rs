@@ -2,7 +2,7 @@
 
 use types::SqlResult;
 
-use super::physical::{Need, Physical, Planner};
+use super::physical::{Need, Physical, Planner, function_rows};
 use super::push;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical};
@@ -94,6 +94,7 @@ impl Planner<'_> {
         let passed = inner.columns.clone();
         let inner = inner.with(calls.iter().flat_map(|call| &call.1.arguments));
         let input = self.plan(input, &inner)?;
+        let per_row = function_rows(calls.iter().map(|call| &call.1));
         let mut layout = Vec::new();
         let mut items = Vec::new();
         for id in passed {
@@ -113,7 +114,7 @@ impl Planner<'_> {
             items.push(ProjectSetItem::Set(call));
         }
         let mut estimate = input.plan.estimate;
-        estimate.rows *= 1_000.0;
+        estimate.rows *= per_row;
         estimate.total_cost += estimate.rows * self.settings.cpu_row / 2.0;
         estimate.width = 0;
         let operator = Operator::ProjectSet { input: Box::new(input.plan), items };

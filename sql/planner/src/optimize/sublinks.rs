@@ -112,6 +112,9 @@ fn as_join(
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
     if correlated {
+        if is_exists {
+            input = without_limit(input);
+        }
         if !is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries) {
             return None;
         }
@@ -136,6 +139,20 @@ fn as_join(
     }
     let kind = if negated { JoinKind::Anti } else { JoinKind::Semi };
     Some((kind, input, on))
+}
+
+/// A LIMIT of at least one row does not change whether there is any.
+fn without_limit(subquery: Logical) -> Logical {
+    match subquery {
+        Logical::Limit(limit)
+            if limit.offset.is_none()
+                && matches!(limit.limit, Some(Expr::Constant { value: Datum::Int8(1..), .. })) =>
+        {
+            limit.input
+        }
+        Logical::Project { input, items } => without_limit(*input).projected(items),
+        other => other,
+    }
 }
 
 /// The join conditions of a correlated IN with these `tests`. What may fail is evaluated only for the rows that the

@@ -1,0 +1,40 @@
+//! Turns an inner join with a LATERAL subquery that only filters by the left row into an ordinary join, so that either
+//! side can come first.
+
+use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
+use crate::logical::{Join, Logical, Subquery};
+use crate::plan::JoinKind;
+use crate::tree;
+
+pub fn flatten(node: &mut Logical, subqueries: &mut [Option<Subquery>]) {
+    for input in node.inputs_mut() {
+        flatten(input, subqueries);
+    }
+    let Logical::Join(join) = node else { return };
+    let Join { kind: JoinKind::Inner, left, right, on } = &mut **join else { return };
+    let is_left = |id| left.makes(id);
+    if !only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right, subqueries)
+    {
+        return;
+    }
+    let (mut plain, mut correlation) = (right.clone(), Vec::new());
+    extract(&mut plain, &|term| uses_any_of(term, &is_left), &mut correlation);
+    if !uses_outer(&mut plain, &is_left) && !may_fail_within(&mut plain) {
+        *right = plain;
+        on.extend(correlation);
+    }
+}
+
+/// Whether the tree joins, filters and projects tables, and has no order to keep.
+fn only_filters(node: &Logical) -> bool {
+    limits::check();
+    match node {
+        Logical::Table(_) => true,
+        Logical::Filter { input, .. } | Logical::Project { input, .. } => only_filters(input),
+        Logical::Join(join) => {
+            join.kind == JoinKind::Inner && only_filters(&join.left) && only_filters(&join.right)
+        }
+        // Anything else runs for each left row.
+        _ => false,
+    }
+}

@@ -1,0 +1,75 @@
+//! Searches a table for each row of a join's other side by conditions that are not equalities: an OR over several
+//! indexes, a range, or an operator of an inverted index.
+
+use super::join_keys::{Keyed, RUN};
+use super::physical::Planner;
+use super::selectivity::{Comparison, comparison};
+use crate::expression::Expr;
+use crate::logical::{ColumnId, Logical, Table};
+use crate::walk;
+
+fn is_own(table: &Table, id: ColumnId) -> bool {
+    (table.first..table.end()).contains(&id)
+}
+
+/// Whether a join's term may become a condition of the table's scan.
+pub fn is_search_term(term: &Expr, table: &Table) -> bool {
+    !matches!(comparison(term), Some((_, Comparison::Equal, _)))
+        && !walk::all_columns(term, &|id| is_own(table, id))
+        && !walk::all_columns(term, &|id| !is_own(table, id))
+        && !walk::is_volatile(term)
+        && !walk::has_subplan(term)
+        && (!table.guarded || !walk::leaks(term))
+}
+
+/// The term with a parameter for each column of another table.
+fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> usize) -> Expr {
+    let mut term = term.clone();
+    walk::replace(&mut term, &mut |part| match part {
+        Expr::Column { index, ty } if !is_own(table, *index) => {
+            Some(Expr::ExecParameter { id: slot(part), ty: *ty })
+        }
+        _ => None,
+    });
+    term
+}
+
+impl Planner<'_> {
+    /// The cost of one search by these terms; `None` if no index uses any of them.
+    pub(super) fn search_cost(&self, table: &Table, terms: &[&Expr]) -> Option<f64> {
+        if terms.is_empty() || table.relation.is_virtual() {
+            return None;
+        }
+        let mut count = self.columns.exec_parameters;
+        let mut unused_slot = |_: &Expr| {
+            count += 1;
+            count
+        };
+        let mut searched = table.clone();
+        let own = table.filter.len();
+        searched
+            .filter
+            .extend(terms.iter().map(|term| with_parameters(term, table, &mut unused_slot)));
+        let is_joining = |used: &Expr| searched.filter[own..].iter().any(|t| walk::same(t, used));
+        let accesses = self.accesses(&searched, &[], &|_| true);
+        let searches = accesses.iter().filter(|access| access.consumed.iter().any(is_joining));
+        searches.map(|access| access.estimate.total_cost + RUN).min_by(f64::total_cmp)
+    }
+
+    /// The table with the join's conditions in its scan, if an index can use them.
+    pub(super) fn searched(&mut self, table: &Table, on: &[Expr]) -> Option<Keyed> {
+        let (terms, others): (Vec<&Expr>, Vec<&Expr>) =
+            on.iter().partition(|term| is_search_term(term, table));
+        self.search_cost(table, &terms)?;
+        let (mut searched, mut parameters) = (table.clone(), Vec::new());
+        for term in terms {
+            searched.filter.push(with_parameters(term, table, &mut |column| {
+                let id = self.columns.slot();
+                parameters.push((id, column.clone()));
+                id
+            }));
+        }
+        let on = others.into_iter().cloned().collect();
+        Some(Keyed { right: Logical::Table(Box::new(searched)), parameters, on })
+    }
+}
