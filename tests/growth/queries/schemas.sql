@@ -52,7 +52,7 @@ SELECT p.id, c.id FROM (SELECT id FROM posts WHERE author_id = $(int8:21)) p FUL
 SELECT p.id FROM users u JOIN posts p ON p.author_id = u.id OR p.id = u.manager_id WHERE u.email = $(:user42@example.com);
 -- join on a range
 SELECT p.id FROM posts a JOIN posts p ON p.created_at BETWEEN a.created_at AND a.created_at + interval '5 minutes' WHERE a.id = $(int8:42);
--- series of minutes
+-- series of minutes [grows]
 SELECT m, count(p.id) FROM generate_series(timestamp '2020-01-01 01:00', '2020-01-01 01:04', interval '1 minute') m
 LEFT JOIN posts p ON p.created_at = m GROUP BY m;
 -- tenant, a page with lines
@@ -100,3 +100,72 @@ DELETE FROM sessions WHERE id < $(int8:10);
 DECLARE rows CURSOR FOR SELECT id FROM events ORDER BY at DESC;
 -- cursor over a view
 DECLARE rows CURSOR FOR SELECT * FROM live_posts ORDER BY id;
+-- keyset within a tenant
+SELECT id FROM jobs WHERE state = 'available' AND queue = 'default' AND (priority, scheduled_at, id) > ($(int2:3), $(timestamptz:2020-01-01 00:00Z), $(int8:0))
+ORDER BY priority, scheduled_at, id LIMIT 10;
+-- keyset from the far end
+SELECT id FROM users WHERE id < $(int8:900) ORDER BY id DESC LIMIT 10;
+-- keyset through a join
+SELECT p.id, u.name FROM posts p JOIN users u ON u.id = p.author_id WHERE p.id < $(int8:900) ORDER BY p.id DESC LIMIT 10;
+-- keyset over partitions
+SELECT id FROM events WHERE (at, id) < ($(timestamptz:2024-12-30 23:00Z), $(int8:360)) ORDER BY at DESC, id DESC LIMIT 10;
+-- int key in a list of longs
+SELECT id FROM profiles WHERE user_id IN ($(int8:1), $(int8:2), $(int8:5000000000));
+-- exists over a list
+SELECT id FROM users u WHERE EXISTS (SELECT 1 FROM unnest($(int8[]:{1,2,3})) k WHERE k = u.id);
+-- two subqueries, of which the second is selective
+SELECT id FROM posts WHERE id IN (SELECT post_id FROM post_tags) AND author_id IN (SELECT id FROM users WHERE email = $(:user21@example.com));
+-- subquery above an outer join
+SELECT p.id, c.id FROM posts p LEFT JOIN comments c ON c.post_id = p.id WHERE p.author_id IN (SELECT id FROM users WHERE manager_id = $(int8:20));
+-- subquery above an inner join
+SELECT p.id, c.id FROM posts p JOIN comments c ON c.post_id = p.id WHERE p.author_id IN (SELECT id FROM users WHERE manager_id = $(int8:20));
+-- exists with a second condition [grows]
+SELECT id FROM posts p WHERE EXISTS (SELECT 1 FROM comments c WHERE c.post_id = p.id AND c.author_id = $(int8:42) AND c.author_id <> p.author_id);
+-- in a union
+SELECT id FROM users WHERE id IN (SELECT author_id FROM posts WHERE id = $(int8:42) UNION SELECT author_id FROM comments WHERE post_id = $(int8:42));
+-- in a grouped subquery
+SELECT id FROM posts WHERE id IN (SELECT post_id FROM comments WHERE author_id = $(int8:42) GROUP BY post_id HAVING count(*) > 0);
+-- in the greatest of each group
+SELECT body FROM comments WHERE id IN (SELECT max(id) FROM comments WHERE post_id IN ($(int8:3), $(int8:6)) GROUP BY post_id);
+-- in an expression
+SELECT id FROM users WHERE id IN (SELECT author_id + 1 FROM posts WHERE pinned);
+-- row in a subquery
+SELECT total FROM orders WHERE (tenant_id, id) IN (SELECT tenant_id, order_id FROM order_lines WHERE tenant_id = 2 AND order_id < $(int4:5));
+-- join on a cast
+SELECT u.id FROM sessions s JOIN users u ON u.id = substr(s.data, 6)::bigint WHERE s.id = $(int8:42);
+-- join on an array
+SELECT u.id FROM posts p JOIN users u ON u.id = ANY (ARRAY[p.author_id, p.id]) WHERE p.id = $(int8:42);
+-- join on a list
+SELECT u.id FROM posts p JOIN users u ON u.id IN (p.author_id, p.id) WHERE p.id = $(int8:42);
+-- right join
+SELECT p.id, u.id FROM posts p RIGHT JOIN users u ON u.id = p.author_id ORDER BY u.id, p.id LIMIT 10;
+-- derived table with its own order
+SELECT * FROM (SELECT id, title FROM posts ORDER BY created_at DESC) p LIMIT 10;
+-- page, then joins
+SELECT p.id, c.id FROM (SELECT id FROM posts ORDER BY id DESC LIMIT 5) p LEFT JOIN comments c ON c.post_id = p.id LEFT JOIN users u ON u.id = c.author_id;
+-- having, a page
+SELECT post_id FROM comments GROUP BY post_id HAVING count(*) > 1 ORDER BY post_id LIMIT 5;
+-- distinct on, a page
+SELECT DISTINCT ON (post_id) post_id, id FROM comments ORDER BY post_id DESC, id DESC LIMIT 5;
+-- greatest of a join's one row
+SELECT u.id, (SELECT max(at) FROM events e WHERE e.user_id = u.id) FROM users u ORDER BY u.id LIMIT 5;
+-- exists without a correlation
+SELECT EXISTS (SELECT 1 FROM posts p JOIN comments c ON c.post_id = p.id WHERE c.score = $(int4:3));
+-- is null on an index
+SELECT id FROM users WHERE manager_id IS NULL ORDER BY id LIMIT 5;
+-- false condition
+SELECT id FROM posts WHERE 1 = 0;
+-- empty array
+SELECT id FROM posts WHERE author_id = ANY ($(int8[]:{}));
+-- limit zero
+SELECT p.id FROM posts p JOIN comments c ON c.post_id = p.id ORDER BY c.body LIMIT 0;
+-- update through a view
+UPDATE active_users SET name = 'new' WHERE id = $(int8:42);
+-- delete orphans of one author
+DELETE FROM posts p WHERE author_id = $(int8:21) AND NOT EXISTS (SELECT 1 FROM comments c WHERE c.post_id = p.id);
+-- outer joins of five tables
+SELECT u.id, p.id, c.id, a.name, f.bio FROM users u LEFT JOIN posts p ON p.author_id = u.id LEFT JOIN comments c ON c.post_id = p.id
+LEFT JOIN users a ON a.id = c.author_id LEFT JOIN profiles f ON f.user_id = a.id ORDER BY u.id, p.id, c.id LIMIT 10;
+-- filter on the last of mixed joins
+SELECT c.id, f.bio, t.tag_id FROM comments c JOIN users a ON a.id = c.author_id LEFT JOIN profiles f ON f.user_id = a.id
+JOIN posts p ON p.id = c.post_id LEFT JOIN post_tags t ON t.post_id = p.id JOIN users w ON w.id = p.author_id WHERE w.email = $(:user21@example.com);
