@@ -84,7 +84,9 @@ impl Job {
             relations.extend(catalog.relations().map(|relation| (catalog, relation)));
         }
         for (catalog, relation) in relations {
-            if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) {
+            if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
+                || relation.options.iter().any(turns_autovacuum_off)
+            {
                 continue;
             }
             let known = services.statistics.of(services, relation.oid);
@@ -112,6 +114,11 @@ impl Job {
         }
         Ok(())
     }
+}
+
+fn turns_autovacuum_off((name, value): &(String, String)) -> bool {
+    name == "autovacuum_enabled"
+        && ["false", "off", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// A setting of the node.

@@ -54,7 +54,7 @@ const OF_VIEWS: &[(&str, Domain)] = &[
     ("check_option", Domain::Word(&["local", "cascaded"])),
 ];
 
-/// Whether the parameter is only kept and shown, so that writers need not know of a change.
+/// Whether the parameter changes no stored data, so that writers need not know of a change.
 pub(crate) fn has_no_effect(option: &OptionItem) -> bool {
     let found = OF_TABLES.iter().find(|(name, _)| *name == option.name);
     found.is_some_and(|(_, domain)| !matches!(domain, Domain::Region))
