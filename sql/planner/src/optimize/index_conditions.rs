@@ -4,6 +4,7 @@ use functions::{CastContext, CastPath, apply_cast, find_cast};
 use types::{Array, Datum, Oid, SqlType, oid};
 
 use super::index_shape::KeyShape;
+use super::patterns;
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::expression::{Cast, Expr};
@@ -181,6 +182,10 @@ impl Planner<'_> {
                 value: Datum::Bool(false),
                 ty: SqlType::new(oid::BOOL),
             }))),
+            Expr::Not(inner) if !self.holds_text_search(ty.oid) => {
+                let (left, kind, right) = comparison(inner)?;
+                self.comparison_use(table, (left, opposite(kind), right), key)
+            }
             Expr::Call(call) => match comparison(term) {
                 Some(parts) => self.comparison_use(table, parts, key),
                 None => like_prefix(call, key),
@@ -232,7 +237,12 @@ impl Planner<'_> {
             let bound = |inclusive| Some(Bound { value: value.clone(), inclusive });
             Some(match kind {
                 Comparison::Equal => Use::Equal(EqualTo::Value(value)),
-                Comparison::NotEqual => return None,
+                Comparison::NotEqual => {
+                    let Expr::Constant { value: Datum::Bool(value), ty } = value else {
+                        return None;
+                    };
+                    Use::Equal(EqualTo::Value(Expr::Constant { value: Datum::Bool(!value), ty }))
+                }
                 Comparison::Greater => Use::Between(bound(false), None, true),
                 Comparison::GreaterOrEqual => Use::Between(bound(true), None, true),
                 Comparison::Less => Use::Between(None, bound(false), true),
@@ -240,6 +250,18 @@ impl Planner<'_> {
             })
         };
         search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
+    }
+}
+
+/// The comparison that is true exactly where this one is false.
+fn opposite(kind: Comparison) -> Comparison {
+    match kind {
+        Comparison::Equal => Comparison::NotEqual,
+        Comparison::NotEqual => Comparison::Equal,
+        Comparison::Less => Comparison::GreaterOrEqual,
+        Comparison::LessOrEqual => Comparison::Greater,
+        Comparison::Greater => Comparison::LessOrEqual,
+        Comparison::GreaterOrEqual => Comparison::Less,
     }
 }
 
@@ -287,34 +309,34 @@ fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
 }
 
-/// `column LIKE 'prefix%'`: strings are ordered by their bytes.
+/// A pattern with a fixed start: strings are ordered by their bytes.
 fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
     let ty = key.ty;
-    if crate::explain::deparse::operator_name(call.function.oid) != Some("~~")
-        || !matches!(ty.oid, oid::TEXT | oid::VARCHAR)
-    {
-        return None;
-    }
     let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()
     else {
         return None;
     };
-    if !walk::same(stripped(operand), stripped(&key.expression)) {
+    if !matches!(ty.oid, oid::TEXT | oid::VARCHAR)
+        || type_of(operand).oid == oid::BPCHAR
+        || !walk::same(stripped(operand), stripped(&key.expression))
+    {
         return None;
     }
-    let end = pattern.find(['%', '_', '\\'])?;
-    if end == 0 || pattern.as_bytes()[end] == b'\\' {
-        return None;
+    let (prefix, is_whole) = match crate::explain::deparse::operator_name(call.function.oid)? {
+        "~~" => patterns::like_start(pattern)?,
+        "~" => (patterns::regular_start(pattern)?, false),
+        "^@" => (pattern.to_string(), false),
+        _ => return None,
+    };
+    let bound = |text: String, inclusive| {
+        let value = Expr::Constant { value: Datum::text(text), ty: SqlType::new(ty.oid) };
+        Some(Bound { value, inclusive })
+    };
+    if is_whole {
+        return Some(Use::Between(bound(prefix.clone(), true), bound(prefix, true), false));
     }
-    let prefix = &pattern[..end];
-    let mut last: Vec<char> = prefix.chars().collect();
-    let top = last.pop()?;
-    let next = (u32::from(top) + 1..=0x10_ffff).find_map(char::from_u32)?;
-    last.push(next);
-    let text = |text: String| Expr::Constant { value: Datum::text(text), ty: SqlType::new(ty.oid) };
-    Some(Use::Between(
-        Some(Bound { value: text(prefix.to_owned()), inclusive: true }),
-        Some(Bound { value: text(last.into_iter().collect()), inclusive: false }),
-        false,
-    ))
+    let mut end = prefix.clone();
+    let top = end.pop()?;
+    end.push((u32::from(top) + 1..=0x10_ffff).find_map(char::from_u32)?);
+    Some(Use::Between(bound(prefix, true), bound(end, false), false))
 }

@@ -12,7 +12,8 @@ use super::physical::Planner;
 use super::selectivity::{Comparison, as_column};
 use crate::expression::{Expr, RowOperator};
 use crate::logical::Table;
-use crate::plan::{EqualTo, IndexRange};
+use crate::plan::{Bound, EqualTo, IndexRange};
+use crate::{families, walk};
 
 /// A skip scan is considered if the skipped columns have at most so many combinations of values.
 const SKIPPED_VALUES_MAX: f64 = 1_000.0;
@@ -196,20 +197,27 @@ impl Planner<'_> {
 }
 
 impl Matched {
-    /// Takes the first lower and the first upper bound.
+    /// Of several bounds on one side the scan takes the tightest, and their conditions stay in its filter.
     fn add_bounds(&mut self, uses: Vec<(usize, Use)>) {
         let range = &mut self.range;
+        // The conditions that the lower and the upper bound come from.
+        let mut sources = [0; 2];
         for (place, found) in uses {
             match found {
-                Use::Between(low, high, is_exact) => {
-                    if low.is_some() && range.low.is_some()
-                        || high.is_some() && range.high.is_some()
-                    {
-                        continue;
+                Use::Between(low, high, mut is_exact) => {
+                    let sides = [(low, &mut range.low, true), (high, &mut range.high, false)];
+                    for ((new, bound, is_low), source) in sides.into_iter().zip(&mut sources) {
+                        let Some(new) = new else { continue };
+                        let Some(known) = bound else {
+                            (*bound, *source, self.used[place]) = (Some(new), place, true);
+                            continue;
+                        };
+                        is_exact = false;
+                        if let Some(both) = tightest(known, &new, is_low) {
+                            (*known, self.exact[*source], self.used[place]) = (both, false, true);
+                        }
                     }
-                    range.low = low.or(range.low.take());
-                    range.high = high.or(range.high.take());
-                    (self.used[place], self.exact[place]) = (true, is_exact);
+                    self.exact[place] = is_exact;
                 }
                 Use::NotNull => {
                     range.not_null = true;
@@ -219,6 +227,13 @@ impl Matched {
             }
         }
     }
+}
+
+fn tightest(one: &Bound, other: &Bound, is_low: bool) -> Option<Bound> {
+    let (one, other) = families::as_one_type(&one.value, &other.value)?;
+    let ty = walk::type_of(&one);
+    let value = Expr::Extreme { greatest: is_low, arguments: vec![one, other], ty };
+    (ty.oid < types::oid::FIRST_USER_OID).then_some(Bound { value, inclusive: true })
 }
 
 /// The alternatives of an OR or a row comparison: the term is true exactly if all conditions of one of them are.

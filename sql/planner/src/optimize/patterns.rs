@@ -69,6 +69,32 @@ pub fn is_plain(pattern: &str) -> bool {
     !pattern.contains(['%', '_', '\\'])
 }
 
+/// What all matches of a LIKE pattern start with, and whether that is all of them. `None` for a malformed start.
+pub fn like_start(pattern: &str) -> Option<(String, bool)> {
+    let (mut start, mut characters) = (String::new(), pattern.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            '%' | '_' => return Some((start, false)),
+            '\\' => start.push(characters.next()?),
+            other => start.push(other),
+        }
+    }
+    Some((start, true))
+}
+
+/// What all matches of an anchored regular expression start with.
+pub fn regular_start(pattern: &str) -> Option<String> {
+    let rest = pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
+    let is_literal =
+        |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
+    let mut start: String = rest.chars().take_while(is_literal).collect();
+    // A quantifier may make the last character optional, also after a comment in parentheses.
+    if rest[start.len()..].starts_with(['*', '?', '{', '(']) {
+        start.pop();
+    }
+    Some(start)
+}
+
 #[cfg(test)]
 mod tests {
     use types::Datum;
@@ -95,6 +121,24 @@ mod tests {
         match value {
             Datum::Text(value) => Some(value.starts_with(prefix)),
             _ => None,
+        }
+    }
+
+    #[test]
+    fn the_start_of_a_pattern_is_in_every_match() {
+        assert_eq!(like_start(r"a\_b%c"), Some(("a_b".to_owned(), false)));
+        assert_eq!(like_start(r"a\%"), Some(("a%".to_owned(), true)));
+        assert_eq!(like_start("a\\"), None);
+        for (pattern, start) in [
+            ("^abc.", Some("abc")),
+            ("^abc+", Some("abc")),
+            ("^abc?", Some("ab")),
+            ("^abc{0,1}", Some("ab")),
+            ("^abc|d", None),
+            ("abc", None),
+            ("(?i)^abc", None),
+        ] {
+            assert_eq!(regular_start(pattern).as_deref(), start, "{pattern}");
         }
     }
 

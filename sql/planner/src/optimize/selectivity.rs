@@ -280,7 +280,8 @@ impl Estimator<'_> {
             return unknown;
         };
         let Some(id) = as_column(operand) else {
-            return unknown;
+            let is_anchored = name == "~~" && !text.starts_with('%');
+            return if is_anchored { patterns::guess_like(text) } else { unknown };
         };
         if matches!(name, "~~" | "!~~") && patterns::is_plain(text) {
             let kind = if negated { Comparison::NotEqual } else { Comparison::Equal };
@@ -408,7 +409,9 @@ impl Estimator<'_> {
                     self.compared(column, kind, self.value(other).as_deref())
                 }
                 None => match crate::explain::deparse::operator_name(call.function.oid) {
-                    Some(name @ ("~~" | "~~*" | "~" | "~*")) => self.pattern(call, name, false),
+                    Some(name @ ("~~" | "~~*" | "~" | "~*" | "^@")) => {
+                        self.pattern(call, name, false)
+                    }
                     Some(name @ ("!~~" | "!~~*" | "!~" | "!~*")) => self.pattern(call, name, true),
                     Some("@>" | "<@" | "@@") => CONTAINS,
                     Some("&&" | "?" | "?|" | "?&" | "@?" | "%") => MATCHES,

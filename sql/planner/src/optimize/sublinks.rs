@@ -5,6 +5,7 @@
 use types::{Datum, SqlType};
 
 use super::failures::{may_fail, may_fail_for, may_fail_without_overflow};
+use super::index_conditions::unwidened;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::{decorrelate, postpone};
@@ -22,6 +23,14 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     }
     for input in node.inputs_mut() {
         flatten(input, columns);
+    }
+    // The conditions of an inner join are a filter above it.
+    if let Logical::Join(join) = node
+        && join.kind == JoinKind::Inner
+        && join.on.iter().any(is_sublink)
+    {
+        let conditions = std::mem::take(&mut join.on);
+        *node = std::mem::replace(node, Logical::one_row()).filtered(conditions);
     }
     match node {
         Logical::Filter { input, conditions } => {
@@ -61,6 +70,11 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
         }
         _ => {}
     }
+}
+
+fn is_sublink(term: &Expr) -> bool {
+    let test = if let Expr::Not(inner) = term { &**inner } else { term };
+    matches!(test, Expr::SubPlan(_))
 }
 
 /// Whether a subquery stands in more than one place (as an operand of BETWEEN): its columns could be made only once.
@@ -113,7 +127,7 @@ fn as_join(
     let correlated = !plan.parameters.is_empty();
     if correlated {
         if is_exists {
-            input = without_limit(input);
+            input = any_rows(input);
         }
         if !is_plain(&input) || tree::is_volatile(&mut input, &mut columns.subqueries) {
             return None;
@@ -141,18 +155,22 @@ fn as_join(
     Some((kind, input, on))
 }
 
-/// A LIMIT of at least one row does not change whether there is any.
-fn without_limit(subquery: Logical) -> Logical {
+/// DISTINCT, ORDER BY and a LIMIT of at least one row do not change whether there is a row.
+fn any_rows(subquery: Logical) -> Logical {
     match subquery {
         Logical::Limit(limit)
-            if limit.offset.is_none()
-                && matches!(limit.limit, Some(Expr::Constant { value: Datum::Int8(1..), .. })) =>
+            if limit.offset.is_none() && limit.limit.as_ref().is_some_and(is_positive) =>
         {
-            limit.input
+            any_rows(limit.input)
         }
-        Logical::Project { input, items } => without_limit(*input).projected(items),
+        Logical::Distinct { input, .. } | Logical::Sort { input, .. } => any_rows(*input),
+        Logical::Project { input, items } => any_rows(*input).projected(items),
         other => other,
     }
+}
+
+fn is_positive(count: &Expr) -> bool {
+    matches!(unwidened(count), Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
 }
 
 /// The join conditions of a correlated IN with these `tests`. What may fail is evaluated only for the rows that the
