@@ -169,3 +169,33 @@ LEFT JOIN users a ON a.id = c.author_id LEFT JOIN profiles f ON f.user_id = a.id
 -- filter on the last of mixed joins
 SELECT c.id, f.bio, t.tag_id FROM comments c JOIN users a ON a.id = c.author_id LEFT JOIN profiles f ON f.user_id = a.id
 JOIN posts p ON p.id = c.post_id LEFT JOIN post_tags t ON t.post_id = p.id JOIN users w ON w.id = p.author_id WHERE w.email = $(:user21@example.com);
+-- prefix of an expression
+SELECT id FROM users WHERE upper(email) LIKE $(:USER42@%);
+-- regular expression
+SELECT id FROM users WHERE email ~ $(:^user42@);
+-- starts_with
+SELECT id FROM users WHERE starts_with(email, $(:user42@));
+-- LIKE without a wildcard
+SELECT id FROM users WHERE email LIKE $(:user42@example.com);
+-- LIKE with an escape
+SELECT id FROM users WHERE email LIKE $(:user42\@%);
+-- negated bound
+SELECT id FROM users WHERE NOT (id > $(int8:10));
+-- not false
+SELECT id FROM posts WHERE pinned <> false;
+-- two upper bounds
+SELECT id FROM users WHERE id <= $(int8:100000) AND id < $(int4:10);
+-- two lower bounds
+SELECT id FROM users WHERE id >= $(int8:5) AND id > (SELECT max(id) - 5 FROM users) ORDER BY id LIMIT 5;
+-- a NULL among two bounds
+SELECT id FROM users WHERE id < 10 AND id < (SELECT max(id) FROM users WHERE id < 0);
+-- exists with DISTINCT
+SELECT id FROM users u WHERE EXISTS (SELECT DISTINCT 1 FROM posts p WHERE p.author_id = u.id AND pinned ORDER BY 1);
+-- exists in a join's condition
+SELECT u.id FROM users u JOIN posts p ON p.author_id = u.id AND EXISTS (SELECT 1 FROM comments c WHERE c.post_id = p.id AND c.author_id = $(int8:42));
+-- in a series
+SELECT id FROM users WHERE id = ANY (SELECT generate_series(1, 5));
+-- in a list of values
+UPDATE orders SET total = 0 WHERE (tenant_id, id) IN (VALUES (1, 5), (2, 6));
+-- numbered page
+SELECT * FROM (SELECT id, row_number() OVER (ORDER BY created_at DESC) n FROM posts) x WHERE n BETWEEN 11 AND 20;

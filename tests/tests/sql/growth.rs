@@ -55,7 +55,7 @@ fn the_count_includes_subqueries_lookups_modifications_and_cascades() {
     let mut session = Session::start(&node);
     session.run(
         "CREATE SCHEMA rows_100; SET search_path = rows_100;
-         CREATE TABLE parent (id int PRIMARY KEY, n int);
+         CREATE TABLE parent (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = false);
          CREATE TABLE child (id int PRIMARY KEY, parent_id int REFERENCES parent ON DELETE CASCADE);
          INSERT INTO parent SELECT g, g FROM generate_series(1, 100) g;
          INSERT INTO child SELECT g, g FROM generate_series(1, 30) g",
