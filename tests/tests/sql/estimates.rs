@@ -5,7 +5,8 @@ use tests::{Options, Server};
 use tokio_postgres::Client;
 
 /// Nine tenths of the rows have owner 0, and ten are open.
-const TASKS: &str = "
+/// It is committed first, because automatic ANALYZE removes the statistics of tables that it cannot see.
+const TASKS: &str = "begin;
     create table task (id int primary key, owner int, state text, name text, at timestamptz);
     insert into task
         select n, case when n % 10 = 0 then n else 0 end, case when n % 500 = 0 then 'open' else 'done' end,
@@ -15,6 +16,7 @@ const TASKS: &str = "
     create index on task (at);
     create index on task (name text_pattern_ops);
     create index on task (at) where state = 'open';
+    commit;
     analyze task";
 
 /// In one process, the statistics views are up to date at once.
@@ -112,9 +114,11 @@ async fn added_rows_are_expected_after_the_histogram_of_a_serial_or_time_column(
     }
 }
 
-const SMALL_TABLE: &str = "create table item (id int primary key, code int);
+const SMALL_TABLE: &str = "begin;
+    create table item (id int primary key, code int);
     create index on item (code);
     insert into item values (1, 1), (2, 2), (3, 3);
+    commit;
     analyze item";
 const FILL: &str = "insert into item select n, n from generate_series(4, 2000) n";
 const FIND: &str = "prepare find (int) as select * from item where code = $1";
