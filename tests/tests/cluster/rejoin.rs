@@ -98,7 +98,8 @@ async fn a_serving_member_stays_when_its_join_address_turns_into_another_cluster
     servers[1].restart();
     // Only a directory that its first start has created can be claimed.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
-    let initialized = run(&servers[0].data_directory(), &["init", "--insecure"]);
+    let initialized =
+        run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);
     assert_eq!(initialized.code, Some(0), "{initialized:?}");
     servers[0].spawn();
     let has_noticed = || servers[1].log().contains("belongs to another cluster").then_some(());
