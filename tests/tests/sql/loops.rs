@@ -43,6 +43,7 @@ async fn a_transaction_that_consumes_a_queue_finds_rows_that_return_to_its_head(
         delete from jobs where id = (select id from jobs order by id limit 1); end loop; end $$";
     run("create table jobs (id int primary key)").await;
     run("insert into jobs select generate_series(2, 400, 2)").await;
+    run("set quorate.concurrency = locking").await;
     run("begin isolation level read committed").await;
     run(pop).await;
     run("declare rest cursor for select id from jobs order by id; savepoint half").await;
