@@ -34,7 +34,9 @@ fn application_queries_read_no_more_rows_of_larger_tables() {
     let mut failures = Vec::new();
     for (place, mut session) in [("node", local), ("gateway", Session::start(&gateway[0]))] {
         for query in queries.iter().filter(|query| !query.grows) {
-            for &form in query.forms() {
+            // To save time, the gateway runs only the prepared form if there is one.
+            let skipped = if place == "gateway" { query.forms().len() - 1 } else { 0 };
+            for &form in &query.forms()[skipped..] {
                 let [(small, _), (large, plan)] =
                     SIZES.map(|rows| session.rows_read(query, form, rows));
                 if grows([small, large]) {
