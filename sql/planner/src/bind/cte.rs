@@ -123,6 +123,7 @@ impl Binder<'_> {
         if let ast::Statement::Query(query) = &*table.statement {
             super::select::refuse_into(query)?;
         }
+        let working_uses = self.columns.working_uses.clone();
         let mut level = Level::new(Boundary::SubPlan(Vec::new()));
         level.of_with = true;
         self.levels.push(level);
@@ -159,8 +160,10 @@ impl Binder<'_> {
             .map(|output| (output.name.clone(), self.columns.facts[output.id].ty))
             .collect();
         rename(&mut columns, table)?;
+        // A reference to an enclosing recursion may be bound only once.
         if table.materialized == Some(false)
             && !recursive
+            && self.columns.working_uses.starts_with(&working_uses)
             && let Bound::Query { input, .. } = &mut bound
             && !crate::tree::is_volatile(input, &mut self.columns.subqueries)
         {
