@@ -125,6 +125,8 @@ fn as_join(
     let mut input = columns.subqueries[id].as_ref()?.input.clone();
     let is_exists = matches!(plan.kind, SubPlanKind::Exists);
     let correlated = !plan.parameters.is_empty();
+    // Under a LIMIT or DISTINCT, as in an IN, a condition must not fail for a row that the correlation excludes.
+    let is_protected = !is_exists || !is_plain(&input);
     if correlated {
         if is_exists {
             input = any_rows(input);
@@ -136,6 +138,10 @@ fn as_join(
         let is_outer = |id: ColumnId| outer.makes(id);
         if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
+            let fails = |term: &Expr| may_fail_without_overflow(term, &|id| !is_outer(id));
+            if is_protected && on.iter().any(fails) {
+                return None;
+            }
         } else {
             on = correlated_in(&mut input, on, &is_outer, columns);
         }
@@ -148,7 +154,7 @@ fn as_join(
     }
     // Now that it is an input of a join, its own subqueries can become joins too.
     flatten(&mut input, columns);
-    if correlated && !is_exists && may_fail_within(&mut input) {
+    if correlated && is_protected && may_fail_within(&mut input) {
         return None;
     }
     let kind = if negated { JoinKind::Anti } else { JoinKind::Semi };
