@@ -211,8 +211,12 @@ pub async fn replace(services: &Services, seen: &Job, job: &Job) -> SqlResult<bo
 }
 
 pub fn all(services: &Services) -> SqlResult<Vec<Job>> {
+    all_at(services, services.storage.watermark())
+}
+
+fn all_at(services: &Services, tau: Timestamp) -> SqlResult<Vec<Job>> {
     let start = prefix(JOB_TABLE, PRIMARY_INDEX).to_vec();
-    let stored = services.rows_below(start, services.storage.watermark())?;
+    let stored = services.rows_below(start, tau)?;
     Ok(stored.iter().filter_map(|row| Job::decode(&row.value)).collect())
 }
 
@@ -226,7 +230,9 @@ pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlRe
 
 /// What `sys.jobs` shows to the current role.
 pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    match all(&environment.services) {
+    // Storage may have a job's end before new snapshots have what the job has made.
+    let tau = environment.services.readable_up_to().max(environment.snapshot());
+    match all_at(&environment.services, tau) {
         Ok(jobs) => {
             jobs.into_iter().filter(|job| job.is_visible_in(environment)).map(Job::shown).collect()
         }
