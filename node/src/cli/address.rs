@@ -10,13 +10,18 @@ pub enum AddressError {
     #[error("expected HOST:PORT, such as db1.example.com:{0}, 0.0.0.0:{0} or [::1]:{0}")]
     Syntax(u16),
     #[error("could not resolve host name \"{host}\": {reason}")]
-    Unresolved { host: String, reason: String },
+    Unresolved {
+        host: String,
+        reason: String,
+        /// It is one word without a port, and not the machine's name.
+        is_likely_typo: bool,
+    },
 }
 
 /// The failed look-up that made an option invalid, if that was the cause. It may succeed later, unlike a usage error.
 pub fn failed_lookup(error: &clap::Error) -> Option<&AddressError> {
     let cause = std::error::Error::source(error)?.downcast_ref::<AddressError>()?;
-    matches!(cause, AddressError::Unresolved { .. }).then_some(cause)
+    matches!(cause, AddressError::Unresolved { is_likely_typo: false, .. }).then_some(cause)
 }
 
 fn host_name() -> String {
@@ -102,7 +107,11 @@ pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, Addre
             return Ok(ListenAddress { socket, name: None });
         }
         let (host, port) = split(text, default_port)?;
-        let unresolved = |reason| AddressError::Unresolved { host: host.to_owned(), reason };
+        let unresolved = |reason| {
+            let is_own = host_name().split('.').next() == Some(host);
+            let is_likely_typo = !text.contains([':', '.']) && !is_own;
+            AddressError::Unresolved { host: host.to_owned(), reason, is_likely_typo }
+        };
         let found =
             (host, port).to_socket_addrs().map_err(|error| unresolved(error.to_string()))?;
         let socket = found.min_by_key(SocketAddr::is_ipv6);

@@ -24,7 +24,7 @@ fn sighup_does_not_end_a_node_that_waits_to_join() {
 #[test]
 fn a_listen_name_that_does_not_resolve_is_not_a_usage_error() {
     // A label of this length is refused without a query to any server.
-    let name = "a".repeat(70);
+    let name = format!("{}:7432", "a".repeat(70));
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("quorate.toml");
     std::fs::write(&file, format!("node-addr = \"{name}\"\n")).expect("written");
