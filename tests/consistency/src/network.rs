@@ -252,6 +252,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
     let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_UNDER_WAY);
     let mut blocked = way.clone();
     let read = async {
+        let sender = sender;
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             match from.read(&mut buffer).await {
@@ -279,9 +280,15 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
             }
         }
     };
+    tokio::pin!(write);
     tokio::select! {
         () = read => {}
-        () = write => {}
+        () = &mut write => return,
+    }
+    // As with TCP, what was sent before the end arrives before it.
+    let is_blocked = way.borrow().blocked;
+    if !is_blocked {
+        write.await;
     }
 }
 
