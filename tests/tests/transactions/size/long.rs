@@ -51,7 +51,8 @@ async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 1);
+    // Meanwhile the other node's heartbeats learn of the import. One recycle could come at once.
+    wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;
     assert_eq!(
