@@ -1,4 +1,4 @@
-//! Gives a folder that version 0.2 created the present partitioning of indexes and filters.
+//! Gives a folder from before version 0.2 the present partitioning of indexes and filters.
 //!
 //! fjall stores a keyspace's options when it creates it, and has no call to change them. So they are replaced in its list of
 //! keyspaces while it is closed, by one atomic ingestion. Each file describes its own layout: old files stay readable and are
