@@ -170,7 +170,7 @@ pub struct Adjudicator {
     pub(crate) next_number: u64,
     pub(crate) raising: bool,
     pub(crate) bumps: Vec<(u64, Timestamp)>,
-    /// How far in the future commits lie now (`docs/commit-protocol.md`).
+    /// How far in the future commits lie now (`docs/internals/commit-protocol.md`).
     pub(crate) lead_nanos: u64,
     pub(crate) seen_after: Timestamp,
     pub(crate) seen_up_to: Timestamp,

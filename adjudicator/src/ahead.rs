@@ -1,4 +1,4 @@
-//! Promises ahead of time, from the nodes that lead journals to those where somebody reads (`docs/commit-protocol.md`).
+//! Promises ahead of time, from the nodes that lead journals to those where somebody reads (`docs/internals/commit-protocol.md`).
 //!
 //! ```text
 //!  a transaction begins ──▶ reader's node ──Follow: my lateness──▶ leader's node      every second, while there are readers

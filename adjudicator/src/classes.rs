@@ -1,4 +1,4 @@
-//! The conflict classes of `docs/commit-protocol.md`, as a table.
+//! The conflict classes of `docs/internals/commit-protocol.md`, as a table.
 
 use protocol::transaction::ConflictClass;
 

@@ -338,7 +338,7 @@ impl Cluster {
     }
 
     /// Waits until a timestamp is certainly past. A commit may be known before its time, and whoever is told of it must only be
-    /// followed by transactions that begin above it (`docs/commit-protocol.md`). Outcomes from adjudicators that decide come after that by
+    /// followed by transactions that begin above it (`docs/internals/commit-protocol.md`). Outcomes from adjudicators that decide come after that by
     /// themselves; those that are found later, by whatever way, have to wait here.
     pub async fn until_past(&self, tau: Timestamp) {
         until_past(self.shared.clock.as_ref(), tau).await;

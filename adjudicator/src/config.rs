@@ -1,6 +1,6 @@
 //! Bounds and durations of one adjudicator, and the switch by which tests break it on purpose.
 
-/// Conflicts are remembered for 6 minutes. Older transactions are validated against storage (`docs/commit-protocol.md`).
+/// Conflicts are remembered for 6 minutes. Older transactions are validated against storage (`docs/internals/commit-protocol.md`).
 pub const MEMORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a ceiling is raised above what is needed: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
@@ -27,7 +27,7 @@ const _: () = assert!(MINIMUM_ROOM_NANOS < PROMISE_STRIDE_NANOS / 3 * 2);
 pub struct Config {
     pub stride_nanos: u64,
     pub minimum_room_nanos: u64,
-    /// How far commits lie in the future so that promises arrive before readers need them (`docs/commit-protocol.md`), until
+    /// How far commits lie in the future so that promises arrive before readers need them (`docs/internals/commit-protocol.md`), until
     /// [`Input::Ahead`](crate::Input::Ahead) says otherwise.
     pub lead_nanos: u64,
     pub max_ahead_nanos: u64,

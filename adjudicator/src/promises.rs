@@ -1,4 +1,4 @@
-//! Promises and the ceiling over them (`docs/commit-protocol.md`).
+//! Promises and the ceiling over them (`docs/internals/commit-protocol.md`).
 //!
 //! Upholds: I2, F2
 //!

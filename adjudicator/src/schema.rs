@@ -1,4 +1,4 @@
-//! Each shard's own copy of when tables' definitions and rows changed last (`docs/commit-protocol.md`).
+//! Each shard's own copy of when tables' definitions and rows changed last (`docs/internals/commit-protocol.md`).
 
 use std::collections::BTreeMap;
 

@@ -394,7 +394,7 @@ impl Service {
         }
     }
 
-    /// Tells a commit only when its timestamp is certainly in the past (`docs/commit-protocol.md`), so that whoever begins afterwards
+    /// Tells a commit only when its timestamp is certainly in the past (`docs/internals/commit-protocol.md`), so that whoever begins afterwards
     /// anywhere begins above it.
     fn reply(&mut self, id: TransactionId, outcome: Outcome) {
         self.measure.outcome(&outcome);

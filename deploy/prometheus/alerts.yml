@@ -8,7 +8,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Prometheus cannot scrape the node.
-          runbook_url: docs/troubleshooting.md#a-node-is-down
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-down
 
       - alert: QuoratePeerUnreachable
         expr: quorate_cluster_nodes_reachable < quorate_cluster_nodes
@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The node cannot reach another member of its cluster.
-          runbook_url: docs/troubleshooting.md#a-node-is-unreachable
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-unreachable
 
       - alert: QuorateNoQuorum
         expr: quorate_cluster_quorum == 0
@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The node has no quorum, and its transactions fail.
-          runbook_url: docs/troubleshooting.md#lost-quorum
+          runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
       - alert: QuorateJournalWithoutLeader
         expr: quorate_journals_leaderless > 0
@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A journal has no leader, and commits to its shard fail.
-          runbook_url: docs/troubleshooting.md#lost-quorum
+          runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15 or quorate_disk_free_bytes < 2 * quorate_disk_reserve_bytes
@@ -40,7 +40,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Less than 15% of the data disk, or less than twice the reserve, is free.
-          runbook_url: docs/troubleshooting.md#full-disk
+          runbook_url: docs/operating/troubleshooting.md#full-disk
 
       - alert: QuorateDiskFull
         expr: quorate_disk_free_bytes < quorate_disk_reserve_bytes
@@ -48,7 +48,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Free space is below --disk-reserve, and commits are refused.
-          runbook_url: docs/troubleshooting.md#full-disk
+          runbook_url: docs/operating/troubleshooting.md#full-disk
 
       - alert: QuorateDiskStalled
         expr: sum without (condition) (quorate_disk_condition{condition="stalled"}) > 0
@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A write to the data disk does not return.
-          runbook_url: docs/troubleshooting.md#failing-disk
+          runbook_url: docs/operating/troubleshooting.md#failing-disk
 
       - alert: QuorateDiskSlow
         expr: sum without (condition) (quorate_disk_condition{condition="slow"}) > 0
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The data disk is much slower than those of the other nodes.
-          runbook_url: docs/troubleshooting.md#a-node-is-slow
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
 
       - alert: QuorateRedundancyLost
         expr: quorate_cluster_missing_voters > 0 or quorate_cluster_missing_copies > 0
@@ -72,14 +72,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster has fewer working voters or copies of rows than it should.
-          runbook_url: docs/troubleshooting.md#lost-redundancy
+          runbook_url: docs/operating/troubleshooting.md#lost-redundancy
 
       - alert: QuorateStorageCorrupt
         expr: quorate_storage_corrupt == 1
         labels: {severity: critical}
         annotations:
           summary: The node has found a corrupt block.
-          runbook_url: docs/troubleshooting.md#corruption
+          runbook_url: docs/operating/troubleshooting.md#corruption
 
       - alert: QuorateSlowFsync
         expr: histogram_quantile(0.99, rate(quorate_journal_fsync_seconds_bucket[5m])) > 0.25
@@ -87,7 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than 1% of WAL syncs take over 250 ms.
-          runbook_url: docs/troubleshooting.md#a-node-is-slow
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
 
       - alert: QuorateHighConflictRate
         expr: |-
@@ -97,21 +97,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: There is more than one conflict for every four commits.
-          runbook_url: docs/transactions.md#hot-rows
+          runbook_url: docs/using/transactions.md#hot-rows
 
       - alert: QuorateUnknownCommitOutcome
         expr: sum without (type, outcome) (increase(quorate_txn_total{outcome="unknown"}[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: A client was told that the outcome of its COMMIT is unknown.
-          runbook_url: docs/transaction-outcomes.md
+          runbook_url: docs/using/transactions.md#resolving-a-lost-commit
 
       - alert: QuorateSessionCrash
         expr: increase(quorate_query_processor_crashes_total[15m]) + increase(quorate_session_panics_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: A query processor or a session has crashed.
-          runbook_url: docs/query-processors.md#process-isolation
+          runbook_url: docs/using/sessions.md#process-isolation
 
       - alert: QuorateConnectionsNearLimit
         expr: sum without (state) (quorate_sessions{state="open"}) > 0.9 * quorate_sessions_limit
@@ -119,14 +119,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than 90% of the allowed connections are in use.
-          runbook_url: docs/operations.md#service-managers
+          runbook_url: docs/operating/node.md#service-managers
 
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_remaining_seconds < 30 * 86400
         labels: {severity: warning}
         annotations:
           summary: The node's certificate expires within 30 days.
-          runbook_url: docs/authentication.md#node-certificates
+          runbook_url: docs/operating/authentication.md#node-certificates
 
       - alert: QuorateBackupUnhealthy
         expr: quorate_backup_enabled == 1 and quorate_backup_healthy == 0
@@ -134,7 +134,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Continuous backup is lagging or failing.
-          runbook_url: docs/backup.md#failures
+          runbook_url: docs/operating/backup.md#failures
 
       - alert: QuorateStandbyLagging
         expr: quorate_replication_lag_seconds > 30
@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The standby is more than 30 seconds behind its primary.
-          runbook_url: docs/standby.md#monitoring
+          runbook_url: docs/operating/standby.md#monitoring
 
       - alert: QuorateStandbyDisconnected
         expr: quorate_replication_standby_connected == 0
@@ -150,7 +150,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A standby is not receiving the primary's commits.
-          runbook_url: docs/standby.md#falling-behind-and-diverging
+          runbook_url: docs/operating/standby.md#falling-behind-and-diverging
 
       - alert: QuorateCommitsPaused
         expr: quorate_replication_commits_paused == 1
@@ -158,4 +158,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Commits are paused by the RPO limit.
-          runbook_url: docs/standby.md#rpo-limit
+          runbook_url: docs/operating/standby.md#rpo-limit

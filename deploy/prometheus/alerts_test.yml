@@ -16,7 +16,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: Prometheus cannot scrape the node.
-              runbook_url: docs/troubleshooting.md#a-node-is-down
+              runbook_url: docs/operating/troubleshooting.md#a-node-is-down
 
   - interval: 1m
     input_series:
@@ -31,7 +31,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The node cannot reach another member of its cluster.
-              runbook_url: docs/troubleshooting.md#a-node-is-unreachable
+              runbook_url: docs/operating/troubleshooting.md#a-node-is-unreachable
 
   - interval: 1m
     input_series:
@@ -44,7 +44,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: The node has no quorum, and its transactions fail.
-              runbook_url: docs/troubleshooting.md#lost-quorum
+              runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
   - interval: 1m
     input_series:
@@ -57,7 +57,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: A journal has no leader, and commits to its shard fail.
-              runbook_url: docs/troubleshooting.md#lost-quorum
+              runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
   - interval: 1m
     input_series:
@@ -72,7 +72,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: Less than 15% of the data disk, or less than twice the reserve, is free.
-              runbook_url: docs/troubleshooting.md#full-disk
+              runbook_url: docs/operating/troubleshooting.md#full-disk
 
   - interval: 1m
     input_series:
@@ -87,7 +87,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: Free space is below --disk-reserve, and commits are refused.
-              runbook_url: docs/troubleshooting.md#full-disk
+              runbook_url: docs/operating/troubleshooting.md#full-disk
 
   - interval: 1m
     input_series:
@@ -100,7 +100,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: A write to the data disk does not return.
-              runbook_url: docs/troubleshooting.md#failing-disk
+              runbook_url: docs/operating/troubleshooting.md#failing-disk
 
   - interval: 1m
     input_series:
@@ -113,7 +113,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The data disk is much slower than those of the other nodes.
-              runbook_url: docs/troubleshooting.md#a-node-is-slow
+              runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
 
   - interval: 1m
     input_series:
@@ -126,7 +126,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The cluster has fewer working voters or copies of rows than it should.
-              runbook_url: docs/troubleshooting.md#lost-redundancy
+              runbook_url: docs/operating/troubleshooting.md#lost-redundancy
 
   - interval: 1m
     input_series:
@@ -139,7 +139,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: The node has found a corrupt block.
-              runbook_url: docs/troubleshooting.md#corruption
+              runbook_url: docs/operating/troubleshooting.md#corruption
 
   - interval: 1m
     input_series:
@@ -156,7 +156,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: More than 1% of WAL syncs take over 250 ms.
-              runbook_url: docs/troubleshooting.md#a-node-is-slow
+              runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
 
   - interval: 1m
     input_series:
@@ -173,7 +173,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: There is more than one conflict for every four commits.
-              runbook_url: docs/transactions.md#hot-rows
+              runbook_url: docs/using/transactions.md#hot-rows
 
   - interval: 1m
     input_series:
@@ -186,7 +186,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: A client was told that the outcome of its COMMIT is unknown.
-              runbook_url: docs/transaction-outcomes.md
+              runbook_url: docs/using/transactions.md#resolving-a-lost-commit
 
   - interval: 1m
     input_series:
@@ -201,7 +201,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: A query processor or a session has crashed.
-              runbook_url: docs/query-processors.md#process-isolation
+              runbook_url: docs/using/sessions.md#process-isolation
 
   - interval: 1m
     input_series:
@@ -216,7 +216,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: More than 90% of the allowed connections are in use.
-              runbook_url: docs/operations.md#service-managers
+              runbook_url: docs/operating/node.md#service-managers
 
   - interval: 1m
     input_series:
@@ -229,7 +229,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The node's certificate expires within 30 days.
-              runbook_url: docs/authentication.md#node-certificates
+              runbook_url: docs/operating/authentication.md#node-certificates
 
   - interval: 1m
     input_series:
@@ -244,7 +244,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: Continuous backup is lagging or failing.
-              runbook_url: docs/backup.md#failures
+              runbook_url: docs/operating/backup.md#failures
 
   - interval: 1m
     input_series:
@@ -257,7 +257,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The standby is more than 30 seconds behind its primary.
-              runbook_url: docs/standby.md#monitoring
+              runbook_url: docs/operating/standby.md#monitoring
 
   - interval: 1m
     input_series:
@@ -270,7 +270,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: A standby is not receiving the primary's commits.
-              runbook_url: docs/standby.md#falling-behind-and-diverging
+              runbook_url: docs/operating/standby.md#falling-behind-and-diverging
 
   - interval: 1m
     input_series:
@@ -283,4 +283,4 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: Commits are paused by the RPO limit.
-              runbook_url: docs/standby.md#rpo-limit
+              runbook_url: docs/operating/standby.md#rpo-limit

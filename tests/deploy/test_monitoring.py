@@ -25,7 +25,7 @@ class Rules(Case):
 
     def test_each_alert_is_in_the_manual_and_links_to_it(self) -> None:
         for rule in RULES:
-            self.assertIn(f"`{rule['alert']}`", (ROOT / "docs/monitoring.md").read_text())
+            self.assertIn(f"`{rule['alert']}`", (ROOT / "docs/operating/monitoring.md").read_text())
             page, _, anchor = rule["annotations"]["runbook_url"].partition("#")
             headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
             self.assertIn(anchor, ["", *(heading.lower().replace(" ", "-") for heading in headings)])

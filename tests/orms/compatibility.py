@@ -1,4 +1,4 @@
-"""Makes the table of tools in docs/compatibility.md of what the suite printed: lines `tool`, `did` and `result`, with tabs between."""
+"""Makes the table of tools in docs/using/compatibility.md of what the suite printed: lines `tool`, `did` and `result`, with tabs between."""
 
 import sys
 

@@ -33,7 +33,7 @@ pub fn cargo() -> Command {
 /// The test that holds the pages to the tables writes them when it is told to.
 pub fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
-    tests.args(["test", "--package", "definition", "--test", "reference"]);
+    tests.args(["test", "--package", "ddl", "--test", "reference"]);
     step(tests.env("UPDATE_SQL_REFERENCE", "1"))
 }
 

@@ -5,7 +5,7 @@
 //! that the stored answers are current. Both compare the same canonical form with the same code.
 //!
 //! A difference is fixed, or it is listed with its reason in `tests/differential/known.toml` and explained in
-//! `docs/postgres-differences.md`. The command fails when an area is less equal than `tests/differential/rates.toml` says
+//! `docs/reference/postgres-differences.md`. The command fails when an area is less equal than `tests/differential/rates.toml` says
 //! it was.
 
 mod answer_file;

@@ -43,13 +43,13 @@ enum Chore {
     Ci,
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
-    /// Regenerate the SQL reference in docs/sql.
+    /// Regenerate the SQL reference in docs/reference/sql.
     DocsSql,
     /// The same statements on PostgreSQL 16 and on Quorate, and where the answers differ.
     DiffPostgres(diff_postgres::Options),
     /// Generated queries under their normal plans and their reference plans, and where the answers differ.
     ReferencePlan(diff_postgres::reference_plan::Options),
-    /// The state machines of a cluster on a deterministic bus, under random faults (simulation/core).
+    /// The state machines of a cluster on a deterministic bus, under random faults (tests/simulation/core).
     Sim(simulate::Options),
     /// Workloads against real nodes under faults, their histories judged (tests/consistency).
     Blackbox(blackbox::Options),

@@ -1,12 +1,12 @@
 //! `cargo xtask sim`: campaigns of simulators A and B, the replay of a seed, and the tables of mutants in
-//! `docs/evidence.md`.
+//! `docs/internals/evidence.md`.
 
 use std::fs;
 use std::process::Stdio;
 
 use crate::chores::{cargo, root};
 
-/// Between these lines of `docs/evidence.md` the table stands.
+/// Between these lines of `docs/internals/evidence.md` the table stands.
 const LINES: (&str, &str) =
     ("<!-- mutants: written by `cargo xtask sim --mutants` -->", "<!-- mutants: end -->");
 /// The same for whole nodes.
@@ -28,16 +28,16 @@ pub struct Options {
     seed: Option<u64>,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Whole nodes (simulation/cluster) instead of the state machines alone.
+    /// Whole nodes (tests/simulation/cluster) instead of the state machines alone.
     #[arg(long)]
     cluster: bool,
-    /// With --cluster: one mix of faults, by the name of a file in simulation/plans without its ending, or any file.
+    /// With --cluster: one mix of faults, by the name of a file in tests/simulation/plans without its ending, or any file.
     #[arg(long, requires = "cluster")]
     plan: Option<String>,
     /// With --cluster: runs each seed twice and compares the traces.
     #[arg(long, requires = "cluster")]
     twice: bool,
-    /// Breaks one part after the other and writes into docs/evidence.md which checker noticed.
+    /// Breaks one part after the other and writes into docs/internals/evidence.md which checker noticed.
     #[arg(long)]
     mutants: bool,
 }
@@ -80,7 +80,7 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 fn write_table(table: &str, lines: (&str, &str)) -> Result<(), String> {
-    let path = root().join("docs/evidence.md");
+    let path = root().join("docs/internals/evidence.md");
     let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     let text = replace_table(&text, table, lines)
         .ok_or_else(|| format!("{} has no place for the table", path.display()))?;

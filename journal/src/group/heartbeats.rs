@@ -5,7 +5,7 @@
 //! others will be. So a yes that comes late is kept, and given as the answer to the next heartbeat.
 //!
 //! The leader then believes in its followers for a round trip longer than it would. Nothing rests on that belief: a heartbeat's
-//! yes confirms no entry, and no read is served on a lease (`docs/commit-protocol.md`).
+//! yes confirms no entry, and no read is served on a lease (`docs/internals/commit-protocol.md`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! the other, a heartbeat apart, so that they do not split the vote.
 //!
 //! They stand by pre-vote, and a voter that still hears the leader refuses it. So a node that alone cannot reach the leader
-//! deposes nobody. Safety never rested on the wait (`docs/commit-protocol.md`). A machine that falls silent is noticed by its silence, as ever.
+//! deposes nobody. Safety never rested on the wait (`docs/internals/commit-protocol.md`). A machine that falls silent is noticed by its silence, as ever.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -18,7 +18,7 @@ pub const VERSION: u32 = 1;
 /// Where the first record of a segment starts.
 pub const DATA_START: u64 = 4096;
 pub const RECORD_HEADER_BYTES: usize = 40;
-/// No payload is longer (`docs/limits.md`: a transaction writes at most 64 MiB; keys and framing come on top).
+/// No payload is longer (`docs/reference/limits.md`: a transaction writes at most 64 MiB; keys and framing come on top).
 pub const PAYLOAD_BYTES_MAX: usize = 384 << 20;
 const SEGMENT_HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"QUORATEJ";

@@ -1,6 +1,6 @@
 //! Takes one transaction through its commit: a state machine without I/O.
 //!
-//! It finds the shards that have a say, picks the one that leads (`docs/commit-protocol.md`: nearest, most keys, lowest id), sends each
+//! It finds the shards that have a say, picks the one that leads (`docs/internals/commit-protocol.md`: nearest, most keys, lowest id), sends each
 //! its part, and turns what comes back into one outcome. It holds nothing that must survive: when it dies, the leader
 //! decides without it.
 //!

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Locks are in memory and leased. They decide who waits, never who commits: every transaction is still validated at
-//! COMMIT, so a lost lock costs at most a serialization failure. See `docs/locking.md`.
+//! COMMIT, so a lost lock costs at most a serialization failure. See `docs/using/locking.md`.
 //!
 //! In a planned leader transfer, the shard's row locks and their queues move to the successor.
 //!

@@ -1,4 +1,4 @@
-//! What query processors and adjudicators say to each other, and adjudicators among themselves (`docs/commit-protocol.md`).
+//! What query processors and adjudicators say to each other, and adjudicators among themselves (`docs/internals/commit-protocol.md`).
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub trait Commit: Send + Sync {
         self.commit(request)
     }
 
-    /// What became of a transaction (`docs/commit-protocol.md`).
+    /// What became of a transaction (`docs/internals/commit-protocol.md`).
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus>;
 }
 

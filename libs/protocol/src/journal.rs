@@ -19,7 +19,7 @@ pub struct Position(pub u64);
 pub enum JournalEntry {
     /// Transactions in ascending `tau_commit`, all above every earlier one of this journal.
     Transactions(Vec<DecidedTransaction>),
-    /// From now on promises up to this timestamp may be made (`docs/commit-protocol.md`).
+    /// From now on promises up to this timestamp may be made (`docs/internals/commit-protocol.md`).
     Ceiling(Timestamp),
 }
 

@@ -42,7 +42,7 @@ pub const NOTIFICATION_TABLE: TableId = TableId(7);
 pub const JOB_TABLE: TableId = TableId(8);
 /// Advisory locks of a cluster, and the leases of the nodes whose sessions have them.
 pub const LOCK_TABLE: TableId = TableId(9);
-/// The cluster's backup settings. `archive/src/source.rs` lists the system tables that a backup leaves out.
+/// The cluster's backup settings. `cluster/archive/src/source.rs` lists the system tables that a backup leaves out.
 pub const BACKUP_TABLE: TableId = TableId(10);
 /// The cluster's role in a global database, and a standby's checkpoint.
 pub const REPLICATION_TABLE: TableId = TableId(11);

@@ -168,7 +168,7 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
     Ok(changed)
 }
 
-/// Reads as of a timestamp. Properties I1 and I2 of `docs/properties.md` rest on it.
+/// Reads as of a timestamp. Properties I1 and I2 of `docs/internals/properties.md` rest on it.
 pub trait ReadStorage: Send + Sync {
     /// Everything committed at or before this is here, and nothing will ever be committed at or before it again.
     fn watermark(&self) -> Timestamp;

@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 /// Outcomes can be asked for at least this long: 24 hours.
 pub const OUTCOME_RETENTION_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 
-/// What a transaction did to a key, as far as conflicts go (`docs/commit-protocol.md`).
+/// What a transaction did to a key, as far as conflicts go (`docs/internals/commit-protocol.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConflictClass {
     /// Insert, delete, update of a key column, `FOR UPDATE`.
@@ -75,7 +75,7 @@ pub struct Gap {
     pub range: RangeCheck,
 }
 
-/// How a transaction depends on a table's definition (`docs/commit-protocol.md`). Every shard checks its own copy.
+/// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every shard checks its own copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
     /// Rows of the table were written: conflicts with every change of the definition since `tau_start`.
@@ -215,7 +215,7 @@ pub enum Outcome {
     },
 }
 
-/// What is known about a transaction's end (`docs/commit-protocol.md`).
+/// What is known about a transaction's end (`docs/internals/commit-protocol.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TransactionStatus {
     Committed {

@@ -69,7 +69,7 @@ impl Migrator {
         let mut is_done = true;
         for catalog in services.all_catalogs(services.storage.watermark())? {
             let database = catalog.own_database().map_or("", |database| &database.name);
-            for (role, descriptors) in definition::unmigrated(&catalog) {
+            for (role, descriptors) in ddl::unmigrated(&catalog) {
                 let session = owner_session(services, &catalog, role).await?;
                 for batch in Vec::from_iter(descriptors).chunks(BATCH_DESCRIPTORS) {
                     is_done &= self.migrate(&session, database, batch.to_vec()).await?;
@@ -105,7 +105,7 @@ impl Migrator {
             batch.retain(|oid| {
                 catalog.check_writable(*oid, catalog.descriptor(*oid).as_ref()).is_ok()
             });
-            let migration = definition::migrate(&*context, &batch);
+            let migration = ddl::migrate(&*context, &batch);
             write_descriptors(&context, &migration.changes).map(|()| migration)
         };
         let migration = session.run(work).await?;

@@ -359,10 +359,10 @@ impl<'a> Rewrite<'a> {
 
     /// During the copy, a view may have come to depend on a changed column, or a new column type may have changed.
     fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
-        definition::check_type_changes(&self.forms.old, &self.forms.new, environment)?;
+        ddl::check_type_changes(&self.forms.old, &self.forms.new, environment)?;
         let (first, now) = (&self.first_catalog, &environment.catalog);
         let types = self.forms.new.live_columns().map(|column| column.type_oid);
-        let needed = definition::locks::dependencies(first, types.collect());
+        let needed = ddl::locks::dependencies(first, types.collect());
         let has_changed = |oid: &Oid| {
             first.user_type(*oid).map(|one| &one.kind) != now.user_type(*oid).map(|one| &one.kind)
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexState, Relation};
-use definition::Work;
+use ddl::Work;
 use protocol::TableId;
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, SchemaUse};

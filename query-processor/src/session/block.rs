@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::Catalog;
-use definition::Work;
+use ddl::Work;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
-use definition::{Definition, Work};
+use ddl::{Definition, Work};
 use planner::plan::StatementKind;
 use protocol::{ClusterVersion, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -141,8 +141,7 @@ impl Session {
         for one in parsed {
             let environment = self.environment().await?;
             let context = Arc::clone(&environment);
-            let made =
-                self.run_blocking(move || definition::execute(&one.statement, &*context)).await?;
+            let made = self.run_blocking(move || ddl::execute(&one.statement, &*context)).await?;
             let made = Definition { notices: Vec::new(), ..made };
             crate::session::ddl::apply(self, environment, made).await?;
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use definition::Definition;
+use ddl::Definition;
 use locks::{Mode, Wait};
 use protocol::Timestamp;
 use protocol::threshold::Threshold;

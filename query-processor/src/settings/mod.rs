@@ -48,7 +48,7 @@ pub enum Context {
     Internal,
 }
 
-/// What becomes of a value that a client sets. `docs/settings.md` lists the parameters of each kind.
+/// What becomes of a value that a client sets. `docs/reference/settings.md` lists the parameters of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Applied,

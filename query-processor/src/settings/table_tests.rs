@@ -40,7 +40,8 @@ fn every_applied_parameter_is_read() {
 
 #[test]
 fn the_manual_lists_every_settable_parameter_under_its_effect() {
-    let manual = std::fs::read_to_string(root().join("docs/settings.md")).expect("the page exists");
+    let manual = std::fs::read_to_string(root().join("docs/reference/settings.md"))
+        .expect("the page exists");
     for (heading, effect) in [
         ("Applied", Effect::Applied),
         ("Restricted", Effect::Restricted),

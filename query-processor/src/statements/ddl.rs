@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use definition::locks::weaken_concurrent_detach;
-use definition::{Definition, Work};
+use ddl::locks::weaken_concurrent_detach;
+use ddl::{Definition, Work};
 use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -60,7 +60,7 @@ impl Session {
         self.run_blocking(move || truncate::before(&environment, &tables)).await?;
         let environment = self.environment().await?;
         let context = Arc::clone(&environment);
-        let mut made = self.run_blocking(move || definition::execute(&again, &*context)).await?;
+        let mut made = self.run_blocking(move || ddl::execute(&again, &*context)).await?;
         made.notices.clear();
         let answer = crate::session::ddl::apply(self, environment, made).await.map(Answer::Tag)?;
         let environment = self.environment().await?;
@@ -74,8 +74,7 @@ impl Session {
         let tag = match self.environment().await {
             Ok(environment) if !has_effects => {
                 let statement = statement.clone();
-                let made =
-                    self.run_blocking(move || definition::execute(&statement, &*environment)).await;
+                let made = self.run_blocking(move || ddl::execute(&statement, &*environment)).await;
                 made.map_or_else(|_| "DDL".to_owned(), |made| made.tag)
             }
             _ => "DDL".to_owned(),
@@ -88,8 +87,7 @@ impl Session {
         loop {
             let environment = self.environment().await?;
             let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
-            let mut made =
-                self.run_blocking(move || definition::execute(&shared, &*context)).await?;
+            let mut made = self.run_blocking(move || ddl::execute(&shared, &*context)).await?;
             let detached = match self.is_alone() {
                 true => weaken_concurrent_detach(statement, &environment.catalog, &mut made),
                 false => None,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use definition::Definition;
+use ddl::Definition;
 use locks::{Mode, Wait};
 use protocol::TableId;
 use types::{Oid, SqlError, SqlResult, sqlstate};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Descriptor, DescriptorChange, IndexState};
-use definition::{Definition, Work};
+use ddl::{Definition, Work};
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};

@@ -1,4 +1,4 @@
-//! The bad days of `docs/troubleshooting.md`: faults that last, each with the reaction that an operator is promised.
+//! The bad days of `docs/operating/troubleshooting.md`: faults that last, each with the reaction that an operator is promised.
 //!
 //! ```text
 //!  all nodes commit ──▶ fault ──▶ the victim reacts as it should ──▶ remedy ──▶ all nodes commit

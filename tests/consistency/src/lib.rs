@@ -1,4 +1,4 @@
-//! Black-box consistency runs: workloads over real connections to real nodes, under faults, judged by `simulation/checkers`.
+//! Black-box consistency runs: workloads over real connections to real nodes, under faults, judged by `tests/simulation/checkers`.
 //!
 //! ```text
 //!  clients ──▶ proxy ──▶ quorate ◀── kill, torn write, pause, SIGTERM, recycling

@@ -16,7 +16,7 @@ use super::features::WORKSPACE_HACK;
 use super::{Finding, SourceFile};
 
 const RULE: &str = "dependency";
-const DECISION: &str = "docs/decisions/dependencies.md";
+const DECISION: &str = "docs/internals/decisions/dependencies.md";
 
 /// What a crate is, by its folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +44,8 @@ enum Layer {
 
 fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
-        "membership" | "archive" => Layer::Cluster,
-        "replication" => Layer::Replication,
-        "endpoint" | "rollout" | "console" => Layer::Client,
+        "cluster/membership" | "cluster/archive" => Layer::Cluster,
+        "cluster/replication" => Layer::Replication,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role
@@ -54,13 +53,13 @@ fn layer(folder: &str) -> Option<Layer> {
         "clients/rust" => Layer::Driver,
         "node" => Layer::Node,
         "xtask" => Layer::Chores,
-        "tests" => Layer::BlackBox,
+        "tests/server" => Layer::BlackBox,
         "tests/consistency" => Layer::Consistency,
         "tests/speed" => Layer::Speed,
         folder if folder.starts_with("libs/") => Layer::Library,
         folder if folder.starts_with("sql/") => Layer::Engine,
-        folder if folder.starts_with("clients/") => Layer::Client,
-        folder if folder.starts_with("simulation/") => Layer::Simulation,
+        folder if folder.starts_with("clients/") || folder.starts_with("tools/") => Layer::Client,
+        folder if folder.starts_with("tests/simulation/") => Layer::Simulation,
         _ => return None,
     })
 }
@@ -172,15 +171,15 @@ mod tests {
         assert_eq!(import("gateway", "query-processor").len(), 1);
         assert_eq!(import("storage", "sql/planner").len(), 1);
         assert_eq!(import("libs/types", "sql/catalog").len(), 1);
-        assert_eq!(import("tests", "node").len(), 1);
+        assert_eq!(import("tests/server", "node").len(), 1);
     }
 
     #[test]
     fn node_and_simulation_link_everything_but_each_other() {
         assert!(import("node", "journal").is_empty());
-        assert!(import("simulation/model", "adjudicator").is_empty());
-        assert_eq!(import("node", "simulation/model").len(), 1);
-        assert_eq!(import("simulation/model", "node").len(), 1);
+        assert!(import("tests/simulation/model", "adjudicator").is_empty());
+        assert_eq!(import("node", "tests/simulation/model").len(), 1);
+        assert_eq!(import("tests/simulation/model", "node").len(), 1);
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl SourceFile {
     /// Whether the whole file is tests, by where it lies or what it is called.
     pub fn is_test(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or(&self.path);
-        self.path.starts_with("tests/")
+        self.path.starts_with("tests/") && !self.path.starts_with("tests/simulation/")
             || self.path.contains("/tests/")
             || self.path.contains("/benches/")
             || name == "tests.rs"

@@ -1,6 +1,6 @@
 //! Properties are paired: what code says it upholds, a test says it checks.
 //!
-//! `docs/properties.md` defines them in rows that begin `| **D1** |`. Code carries `Upholds: D1`, tests `Checks: D1`. A row
+//! `docs/internals/properties.md` defines them in rows that begin `| **D1** |`. Code carries `Upholds: D1`, tests `Checks: D1`. A row
 //! that says `not built yet` needs neither.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Finding, SourceFile};
 
 const RULE: &str = "property";
-const DEFINITIONS: &str = "docs/properties.md";
+const DEFINITIONS: &str = "docs/internals/properties.md";
 const EXEMPT: &str = "not built yet";
 /// This folder has to spell the tags that it looks for.
 const OWN_FOLDER: &str = "xtask/";
@@ -146,7 +146,7 @@ mod tests {
     fn unknown_and_empty_tags_are_found() {
         let pair = "// Upholds: D1\n\n// Checks: D1\n\n";
         let unknown = messages(&[("a.rs", &format!("{pair}// Checks: Z9, D1"))]);
-        assert!(unknown.contains(&"Z9 is not defined in docs/properties.md".to_owned()));
+        assert!(unknown.contains(&"Z9 is not defined in docs/internals/properties.md".to_owned()));
         let empty = messages(&[("a.rs", &format!("{pair}// Upholds: what it should."))]);
         assert_eq!(empty, ["`Upholds:` names no property"]);
     }

@@ -77,7 +77,7 @@ pub struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// A Markdown table, to be put into `docs/benchmarks.md` as it is.
+    /// A Markdown table, to be put into `docs/reference/benchmarks.md` as it is.
     pub fn to_table(&self) -> String {
         let mut text = format!(
             "scale {}, {} rounds of {} s, write + fdatasync {:.2} ms (median)\n",

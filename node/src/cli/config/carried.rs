@@ -80,7 +80,10 @@ mod tests {
         let mut classified = Vec::from_iter(options::CLASSES.iter().map(|(name, _)| *name));
         defined.sort_unstable();
         classified.sort_unstable();
-        assert_eq!(defined, classified, "add the option to CLASSES in rollout/src/options.rs");
+        assert_eq!(
+            defined, classified,
+            "add the option to CLASSES in tools/rollout/src/options.rs"
+        );
         for name in options::carried() {
             let takes_value = option(start, name).expect(name).get_action().takes_values();
             assert!(takes_value, "--{name} is a switch, and only values are carried");

@@ -1,4 +1,4 @@
-//! Configuration files as people write them. Variables are tested on the binary, in `tests/tests/operations`.
+//! Configuration files as people write them. Variables are tested on the binary, in `tests/server/tests/operations`.
 
 use std::path::Path;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::Catalog;
 use catalog::user_values::composite_fields;
-use definition::FieldSources;
+use ddl::FieldSources;
 use functions::type_catalog::{base_type, element_type};
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 

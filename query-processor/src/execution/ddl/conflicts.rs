@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange};
-use definition::Definition;
+use ddl::Definition;
 use protocol::transaction::{Check, ConflictClass, SchemaUse};
 use syntax::ast::LockMode;
 use types::Oid;
@@ -59,8 +59,7 @@ pub fn record(environment: &StatementEnvironment, made: &Definition) {
 pub fn record_timestamps(environment: &StatementEnvironment, made: &Definition) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();
-    let locked =
-        made.locks.modes.iter().filter(|(_, mode)| definition::locks::excludes_writers(**mode));
+    let locked = made.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));
     let claimed = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
     let tables = locked.map(|(oid, _)| *oid).chain(claimed.map(|used| used.table().0));
     for table in tables.filter_map(|oid| environment.catalog.relation(oid)) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
-use definition::DefinitionContext;
+use ddl::DefinitionContext;
 use protocol::{ClusterVersion, TableId};
 use types::{Datum, Oid, SqlResult};
 
@@ -104,7 +104,7 @@ impl DefinitionContext for StatementEnvironment {
 /// The rows of `sys.stale_indexes`.
 pub fn stale_index_rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
     let catalog = &environment.catalog;
-    let rows = definition::stale_indexes(environment).into_iter().filter_map(|stale| {
+    let rows = ddl::stale_indexes(environment).into_iter().filter_map(|stale| {
         let table = catalog.relation(stale.table)?;
         let row = [&catalog.schema(table.schema)?.name, &table.name, &stale.index, &stale.reason];
         Some(row.map(|text| Datum::text(text.as_str())).to_vec())

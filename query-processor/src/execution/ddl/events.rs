@@ -5,7 +5,7 @@
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
-use definition::Definition;
+use ddl::Definition;
 use protocol::ClusterVersion;
 use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Column, Descriptor, DescriptorChange, Relation, RelationKind};
-use definition::{Definition, Work};
+use ddl::{Definition, Work};
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};

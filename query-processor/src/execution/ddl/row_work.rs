@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{BOOTSTRAP_DATABASE, Descriptor, DescriptorChange, Relation};
-use definition::Work;
+use ddl::Work;
 use executor::bulk::RowCopier;
 use executor::environment::ReadRequest;
 use executor::evaluate::Scope;
@@ -227,7 +227,7 @@ fn rewrite(
     old: &Relation,
     table: Oid,
     columns: &[Option<String>],
-    composites: Option<&definition::FieldSources>,
+    composites: Option<&ddl::FieldSources>,
 ) -> SqlResult<()> {
     let old = &Arc::new(old.clone());
     let new = relation(environment, table)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::{ConstraintKind, Descriptor, DescriptorChange, IndexKey, Relation};
-use definition::Definition;
+use ddl::Definition;
 use functions::{FunctionBody, FunctionDef, Volatility};
 use planner::CatalogView;
 use planner::bind::stored::is_mutable_cast;

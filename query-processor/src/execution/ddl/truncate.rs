@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::triggers::TRUNCATE;
 use catalog::{Descriptor, DescriptorChange, Relation};
-use definition::Definition;
+use ddl::Definition;
 use executor::modify::triggers::{Event, TriggerQueue, after_statement, before_statement};
 use types::{Oid, SqlResult};
 

@@ -1,4 +1,4 @@
-//! How a statement takes row and table locks. `docs/locking.md` describes the behaviour.
+//! How a statement takes row and table locks. `docs/using/locking.md` describes the behaviour.
 //!
 //! | module | job |
 //! | --- | --- |

@@ -27,7 +27,7 @@
 //! background job aborts the transaction and deletes its blocks. Had it been killed in step 5, reads would see all writes
 //! meanwhile, and the job would resolve the remaining blocks.
 //!
-//! `simulation/model` checks these rules. Upholds: D2, I1
+//! `tests/simulation/model` checks these rules. Upholds: D2, I1
 
 pub(crate) mod blocks;
 pub(crate) mod guard;

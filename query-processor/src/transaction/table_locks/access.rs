@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::{Catalog, Relation};
-use definition::locks::excludes_writers;
+use ddl::locks::excludes_writers;
 use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, table_of};

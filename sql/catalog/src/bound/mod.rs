@@ -8,7 +8,7 @@
 //!
 //! `TREE` is the definition (postcard, base64). `SQL` is generated from it, has `LENGTH` bytes and leaves the binder no
 //! choice; it is generated again when an object that it names changes. So the whole string is valid SQL. A string without
-//! the comment is *unbound*: the format of cluster version 1. See `docs/decisions/bound-definitions.md`.
+//! the comment is *unbound*: the format of cluster version 1. See `docs/internals/decisions/bound-definitions.md`.
 
 mod index_builds;
 mod print;

@@ -1,4 +1,4 @@
--- Databases: made, changed, dropped and refused; what is in them is for tests/tests/sql/databases.rs.
+-- Databases: made, changed, dropped and refused; what is in them is for tests/server/tests/sql/databases.rs.
 create database diff_one;
 create database diff_one;
 create database diff_bad template nope;

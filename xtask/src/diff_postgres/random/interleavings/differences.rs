@@ -1,4 +1,4 @@
-//! The differences from PostgreSQL that a round accepts. `docs/locking.md` lists them.
+//! The differences from PostgreSQL that a round accepts. `docs/using/locking.md` lists them.
 
 use super::history::History;
 use super::round::Waiter;

@@ -1,0 +1,259 @@
+//! The lock mode of each DDL statement, and the locks and dependencies that follow from it.
+//!
+//! Modes are PostgreSQL's. A statement takes its mode on every existing object that it changes, and a shared lock on
+//! every object that it newly refers to. The query processor turns both into conflict checks; see `docs/using/ddl.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::renumber::oids_in;
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
+use functions::TypeCatalog;
+use protocol::TableId;
+use protocol::transaction::SchemaUse;
+use syntax::ast::LockMode::{
+    self, AccessExclusive, RowExclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
+};
+use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
+use types::Oid;
+
+use crate::Definition;
+use crate::storage_parameters::has_no_effect;
+
+/// What a DDL statement must be ordered against.
+#[derive(Debug, Default)]
+pub struct Locks {
+    /// Existing objects that the statement changes, with the partitions of such tables.
+    pub modes: BTreeMap<Oid, LockMode>,
+    /// The tables that the statement names, in its order.
+    pub(crate) named: Vec<Oid>,
+    /// Objects that the statement newly refers to. They must not be dropped or redefined concurrently.
+    pub dependencies: BTreeSet<Oid>,
+    /// Roles whose memberships were checked for a cycle. They must not change at all.
+    pub granted_roles: BTreeSet<Oid>,
+}
+
+/// The statement → lock mode table. A statement that is not listed takes the strongest mode.
+fn statement_mode(statement: &Statement) -> LockMode {
+    match statement {
+        Statement::Comment(_)
+        | Statement::Grant(_)
+        | Statement::CreateStatistics(_)
+        | Statement::AlterStatistics(_) => ShareUpdateExclusive,
+        Statement::CreateIndex(_) => Share,
+        // CREATE TABLE changes the tables that its foreign keys reference.
+        Statement::CreateTable(_) | Statement::CreateTrigger(_) | Statement::AlterSequence(_) => {
+            ShareRowExclusive
+        }
+        Statement::RefreshMaterializedView(refresh) if refresh.concurrently => LockMode::Exclusive,
+        Statement::AlterTable(alter) => {
+            alter.actions.iter().map(action_mode).fold(ShareUpdateExclusive, stronger)
+        }
+        _ => AccessExclusive,
+    }
+}
+
+pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
+    match action {
+        AlterTableAction::ValidateConstraint(_)
+        | AlterTableAction::ClusterOn(_)
+        | AlterTableAction::SetWithoutCluster
+        | AlterTableAction::AlterColumn { action: AlterColumnAction::SetStatistics(_), .. } => {
+            ShareUpdateExclusive
+        }
+        // Other options of a column change how it is written.
+        AlterTableAction::AlterColumn {
+            action:
+                AlterColumnAction::SetOptions(options) | AlterColumnAction::ResetOptions(options),
+            ..
+        } if options.iter().all(|option| option.name.starts_with("n_distinct")) => {
+            ShareUpdateExclusive
+        }
+        AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options)
+            if options.iter().all(has_no_effect) =>
+        {
+            ShareUpdateExclusive
+        }
+        AlterTableAction::Trigger { .. } => ShareRowExclusive,
+        AlterTableAction::AddConstraint(constraint)
+            if matches!(constraint.kind, ConstraintKind::ForeignKey { .. }) =>
+        {
+            ShareRowExclusive
+        }
+        _ => AccessExclusive,
+    }
+}
+
+/// `LockMode` lists the modes from the weakest to the strongest.
+fn stronger(left: LockMode, right: LockMode) -> LockMode {
+    std::cmp::max_by_key(left, right, |mode| *mode as u8)
+}
+
+/// Whether `mode` conflicts with ROW EXCLUSIVE, the mode of INSERT, UPDATE and DELETE.
+pub fn excludes_writers(mode: LockMode) -> bool {
+    stronger(mode, Share) == mode
+}
+
+/// The table and its partitions at all levels.
+pub(crate) fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
+    let mut tree = vec![table.oid];
+    let mut next = 0;
+    while let Some(oid) = tree.get(next).copied() {
+        tree.extend(catalog.relation(oid).iter().flat_map(|table| &table.partitions));
+        next += 1;
+    }
+    tree
+}
+
+impl Locks {
+    /// `resolved` holds the objects that the statement's expressions and queries name.
+    pub(crate) fn of(
+        statement: &Statement,
+        (before, after): (&Catalog, &Catalog),
+        made: &Definition,
+        mut resolved: BTreeSet<Oid>,
+    ) -> Locks {
+        let mode = statement_mode(statement);
+        let mut locks = Locks { named: made.locks.named.clone(), ..Locks::default() };
+        for change in &made.changes {
+            let new = match change {
+                DescriptorChange::Put(new) => new,
+                DescriptorChange::Remove(oid) => {
+                    locks.take(*oid, AccessExclusive);
+                    continue;
+                }
+            };
+            let old = before.descriptor(new.oid());
+            if !new.is_temporary() {
+                let known = old.as_ref().map(oids_in).unwrap_or_default();
+                resolved.extend(oids_in(new).difference(&known));
+            }
+            match (&old, new) {
+                (None, _) => {}
+                (Some(Descriptor::Role(old)), Descriptor::Role(new)) => {
+                    let granted = new.member_of.iter().filter(|one| !old.member_of.contains(one));
+                    locks
+                        .granted_roles
+                        .extend(granted.flat_map(|one| before.memberships(one.role)));
+                    locks.take(new.oid, ShareUpdateExclusive);
+                }
+                // Only DROP invalidates a reference to a role or a database.
+                (Some(_), Descriptor::Database(new)) => locks.take(new.oid, ShareUpdateExclusive),
+                (Some(_), _) => locks.take(new.oid(), mode),
+            }
+        }
+        for used in made.schema.iter().filter(|used| before.relation(used.table().0).is_some()) {
+            let mode = match used {
+                SchemaUse::Rows(_) => RowExclusive,
+                SchemaUse::Definition(_) => mode,
+                SchemaUse::DefinitionAndRows(_) => stronger(mode, Share),
+            };
+            locks.take(used.table().0, mode);
+        }
+        locks.extend_to_partitions(before, after);
+        let is_stored = |change: &DescriptorChange| matches!(change, DescriptorChange::Put(new) if !new.is_temporary());
+        if made.changes.iter().any(is_stored) {
+            locks.dependencies = dependencies(before, resolved);
+        }
+        locks
+    }
+
+    /// Sorts locks into the order in which applications expect them to be taken, to avoid deadlocks: the named tables first, and
+    /// a table before its descendants.
+    pub fn sort<M>(&self, catalog: &Catalog, locks: &mut [(Oid, M)]) {
+        let mut ranks = BTreeMap::new();
+        for (rank, named) in self.named.iter().enumerate() {
+            for table in [catalog.with_ancestors(*named), catalog.with_descendants(*named)].concat()
+            {
+                ranks.entry(table).or_insert(rank);
+            }
+        }
+        locks.sort_by_cached_key(|(oid, _)| {
+            (ranks.get(oid).copied().unwrap_or(usize::MAX), catalog.with_ancestors(*oid).len())
+        });
+    }
+
+    fn take(&mut self, object: Oid, mode: LockMode) {
+        let held = self.modes.entry(object).or_insert(mode);
+        *held = stronger(*held, mode);
+    }
+
+    /// A lock on a table covers its partitions. Adding or removing a partition leaves the other ones alone, but changes
+    /// what readers of the table see.
+    fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
+        for (oid, mode) in self.modes.clone() {
+            let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };
+            if old.partitions != new.partitions {
+                self.take(oid, AccessExclusive);
+            } else if excludes_writers(mode) {
+                partition_tree(before, old).into_iter().for_each(|table| self.take(table, mode));
+            }
+        }
+    }
+}
+
+/// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers go on, and returns the partition. The caller must
+/// commit the statement by itself, and then exclude the writers that still route rows to that partition.
+///
+/// Tables whose foreign keys are checked against the departure keep their writers out. So does a partition that loses a
+/// deferrable trigger, because the pending events of its writers would be dropped.
+pub fn weaken_concurrent_detach(
+    statement: &Statement,
+    catalog: &Catalog,
+    made: &mut Definition,
+) -> Option<Oid> {
+    let Statement::AlterTable(alter) = statement else { return None };
+    let [AlterTableAction::DetachPartition { concurrently: true, .. }] = &alter.actions[..] else {
+        return None;
+    };
+    let partition = made.changes.iter().find_map(|change| {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { return None };
+        let old = catalog.relation(new.oid)?;
+        let leaves = old.partition.is_some() && new.partition.is_none();
+        (leaves && !new.is_temporary()).then_some(new.oid)
+    })?;
+    let scanned = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
+    let mut excluded: BTreeSet<Oid> =
+        scanned.flat_map(|used| catalog.with_descendants(used.table().0)).collect();
+    let parent = catalog.relation(catalog.relation(partition)?.partition.as_ref()?.parent)?;
+    if parent.triggers.iter().any(|trigger| trigger.deferrable) {
+        excluded.extend(catalog.with_descendants(partition));
+    }
+    for (oid, mode) in &mut made.locks.modes {
+        *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
+    }
+    // A new foreign key into any ancestor must not rely on the rows that leave.
+    made.schema.retain(|used| excluded.contains(&used.table().0));
+    for table in catalog.with_ancestors(partition) {
+        made.locks.take(table, RowExclusive);
+        made.schema.push(SchemaUse::Rows(TableId(table)));
+    }
+    Some(partition)
+}
+
+/// The stored objects behind `oids`, their schemas (stored expressions name those), and what their types are made of.
+pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
+    let mut pending: Vec<Oid> = oids.into_iter().collect();
+    let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());
+    while let Some(oid) = pending.pop() {
+        if !seen.insert(oid) {
+            continue;
+        }
+        match catalog.descriptor(oid) {
+            Some(object) if object.is_temporary() => {}
+            Some(object) => {
+                found.insert(oid);
+                pending.extend(object.schema());
+                if matches!(object, Descriptor::Type(_)) {
+                    pending.extend(oids_in(&object));
+                }
+            }
+            // Row types, indexes and array types are stored in another object's descriptor.
+            None => {
+                let table = catalog.relation_of_row_type(oid).or(catalog.table_of_index(oid));
+                pending.extend(table.map(|table| table.oid));
+                pending.extend(catalog.facts(oid).map(|facts| facts.element));
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,36 @@
+//! Data that earlier releases wrote, and the SQL scripts beside it. See `golden/README.md`.
+
+mod deployment;
+mod script;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment};
+pub use self::script::{Sessions, assert_answers, transcript};
+use crate::server::{Options, Server};
+
+pub fn path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(file)
+}
+
+/// Starts a node on a copy of an archive that holds just one data directory.
+pub fn open(archive: &str, options: Options) -> Server {
+    let mut server = Server::prepare(options);
+    std::fs::create_dir(server.data_directory()).expect("the folder is ours");
+    extract(archive, &server.data_directory(), &[]);
+    server.restart();
+    server
+}
+
+/// Extracts these members, or all.
+fn extract(archive: &str, folder: &Path, members: &[&str]) {
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xzf"]).arg(path(&format!("{archive}.tar.gz")));
+    succeed(tar.arg("-C").arg(folder).args(members));
+}
+
+fn succeed(command: &mut Command) {
+    let output = command.output().expect("the command can be started");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}

@@ -1,0 +1,42 @@
+//! What tests need from the machine: other programs and root privileges. A test that cannot get them fails.
+//!
+//! Such a test belongs in a module named `needs_setup`, which only `cargo xtask test --compat` runs.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The name of the calling test, which must be in the tier that has run `tests/setup`.
+fn test_name() -> String {
+    let thread = std::thread::current();
+    let test = thread.name().expect("the harness names each thread after its test");
+    assert!(test.contains("needs_setup::"), "move {test} into a module named `needs_setup`");
+    test.to_owned()
+}
+
+/// The folder of an item of `tests/setup`, which installs it on first use.
+pub fn folder_of(item: &str) -> PathBuf {
+    let test = test_name();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../setup");
+    let found = Command::new(script).args(["--path", item]).output().expect(script);
+    assert!(found.status.success(), "{test}: {}", String::from_utf8_lossy(&found.stderr));
+    String::from_utf8_lossy(&found.stdout).trim().into()
+}
+
+/// Runs the body of a test as root. For another user it runs the calling test again in a user and mount namespace.
+pub fn as_root(body: impl FnOnce()) {
+    let test = test_name();
+    if rustix::process::geteuid().is_root() {
+        return body();
+    }
+    let output = Command::new("unshare")
+        .args(["--map-root-user", "--mount"])
+        .arg(std::env::current_exe().expect("the test binary"))
+        .args(["--exact", &test])
+        .output()
+        .expect("unshare is installed");
+    let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.contains(" 1 passed"),
+        "this test needs root or unprivileged user namespaces:\n{printed}"
+    );
+}

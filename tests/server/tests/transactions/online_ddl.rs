@@ -1,0 +1,354 @@
+//! Indexes are built while their table is written: complete, without a writer that fails, also when the node dies meanwhile.
+//!
+//! Checks: I1, A1
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tests::changes::CHANGES;
+use tests::connect::{connect, failure, rows, sqlstate};
+use tests::wait::poll_async;
+use tests::writers::{Model, Writers, fill};
+use tests::{Options, Server};
+use tokio::task::JoinHandle;
+use tokio_postgres::Client;
+
+const ROWS: i32 = 6_000;
+
+async fn start() -> (Server, Client) {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let table = "create table t (id int primary key, n int not null, note text)";
+    client.batch_execute(table).await.expect("a table");
+    let fill =
+        format!("insert into t select i, i % 100, 'note ' || i from generate_series(1, {ROWS}) i");
+    client.batch_execute(&fill).await.expect("rows");
+    (server, client)
+}
+
+/// Changes, adds and deletes rows until told to stop; how many statements succeeded. One row is written by all.
+async fn write(client: Client, number: i32, stop: Arc<AtomicBool>) -> u64 {
+    let mut done = 0;
+    for step in 0.. {
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+        let id = (number * 1_511 + step * 37) % ROWS + 1;
+        let new = ROWS + 1 + number + step * 8;
+        let statement = match step % 4 {
+            0 => format!("update t set n = n + 1000 where id = {id}"),
+            1 => format!("insert into t values ({new}, {number}, 'new')"),
+            2 => format!("delete from t where id = {id}"),
+            _ => "update t set n = n + 1 where id = 1".to_owned(),
+        };
+        match client.batch_execute(&statement).await {
+            Ok(()) => done += 1,
+            Err(error) => assert_eq!(sqlstate(&error), "40001", "{statement}: {error:?}"),
+        }
+    }
+    done
+}
+
+async fn writers(server: &Server, stop: &Arc<AtomicBool>) -> Vec<JoinHandle<u64>> {
+    let mut writers = Vec::new();
+    for number in 0..4 {
+        writers.push(tokio::spawn(write(connect(server).await, number, stop.clone())));
+    }
+    writers
+}
+
+/// What the index on `n` has, and what the table has.
+async fn expect_complete(client: &Client) {
+    let query = "select n, id from t where n >= 0";
+    client.batch_execute("set enable_seqscan = off").await.expect("set");
+    let plan = rows(client, &format!("explain {query}")).await.join("\n");
+    assert!(plan.contains("t_by_n"), "{plan}");
+    let mut by_index = rows(client, query).await;
+    client
+        .batch_execute(
+            "reset enable_seqscan; set enable_indexscan = off; set enable_indexonlyscan = off; set enable_bitmapscan = off",
+        )
+        .await
+        .expect("set");
+    let plan = rows(client, &format!("explain {query}")).await.join("\n");
+    assert!(plan.contains("Seq Scan"), "{plan}");
+    let mut by_table = rows(client, query).await;
+    by_index.sort();
+    by_table.sort();
+    assert!(by_table.len() > 1_000, "rows are left");
+    assert_eq!(by_index, by_table);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_index_that_is_built_under_writers_has_every_row() {
+    let (server, client) = start().await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let writers = writers(&server, &stop).await;
+    client.batch_execute("create index t_by_n on t (n)").await.expect("no conflict stops it");
+    client.batch_execute("create unique index concurrently on t (note, id)").await.expect("unique");
+    stop.store(true, Ordering::Relaxed);
+    for writer in writers {
+        assert!(writer.await.expect("a writer does not panic") > 0);
+    }
+    expect_complete(&client).await;
+    let states = rows(&client, "select state, progress from sys.jobs order by job_id").await;
+    assert_eq!(states, ["succeeded|1", "succeeded|1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_job_goes_on_after_its_node_was_killed() {
+    let (mut server, client) = start().await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let job = rows(&client, "create index async t_by_n on t (n)").await;
+    assert_eq!(job.len(), 1, "the job's number");
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    let writers = writers(&server, &stop).await;
+    let waited = rows(&client, &format!("select sys.wait_for_job({})", job[0])).await;
+    assert_eq!(waited, ["t"]);
+    stop.store(true, Ordering::Relaxed);
+    for writer in writers {
+        writer.await.expect("a writer does not panic");
+    }
+    expect_complete(&client).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_index_that_cannot_be_is_gone_again() {
+    let (server, client) = start().await;
+    assert_eq!(failure(&client, "create unique index concurrently t_by_n on t (n)").await, "23505");
+    assert_eq!(
+        failure(&client, "create index concurrently t_by_n on t ((1 / (n - 50)))").await,
+        "22012"
+    );
+    client.batch_execute("begin").await.expect("begin");
+    assert_eq!(failure(&client, "create index concurrently on t (n)").await, "25001");
+    client.batch_execute("rollback").await.expect("rollback");
+    let token = client.cancel_token();
+    let building = tokio::spawn(async move {
+        let result =
+            client.batch_execute("create index t_by_n on t (n, pg_catalog.md5(note))").await;
+        (client, result)
+    });
+    let watcher = connect(&server).await;
+    let seen = poll_async(Duration::from_secs(30), || async {
+        let running =
+            rows(&watcher, "select 1 from sys.jobs where state in ('pending', 'running')").await;
+        (building.is_finished() || !running.is_empty()).then_some(())
+    });
+    assert!(seen.await.is_some(), "the job is seen");
+    token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
+    let (client, result) = building.await.expect("does not panic");
+    let count = "select count(*) from pg_index where indrelid = 't'::regclass";
+    // The cancellation may have come too late.
+    let expected = if result.is_ok() { "2" } else { "1" };
+    assert_eq!(rows(&client, count).await, [expected]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn constraints_are_added_under_writers_and_hold_for_all_rows() {
+    let (server, client) = start().await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let writers = writers(&server, &stop).await;
+    let run = async |sql: &str| {
+        client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
+    };
+    run("create table p (id int primary key); insert into p select generate_series(1, 2000)").await;
+    run("create table c (p int, n int); insert into c select i % 2000 + 1, i from generate_series(1, 3000) i").await;
+    run("alter table t add constraint small check (n < 1000000)").await;
+    run("alter table c add constraint of_p foreign key (p) references p").await;
+    run("alter table c add constraint once unique (n)").await;
+    stop.store(true, Ordering::Relaxed);
+    for writer in writers {
+        assert!(writer.await.expect("a writer does not panic") > 0);
+    }
+    let valid = "select conname, convalidated from pg_constraint where conname in ('small', 'of_p', 'once') order by 1";
+    assert_eq!(rows(&client, valid).await, ["of_p|t", "once|t", "small|t"]);
+    assert_eq!(failure(&client, "insert into c values (0, 0)").await, "23503");
+    assert_eq!(failure(&client, "insert into c values (1, 1)").await, "23505");
+    assert_eq!(failure(&client, "delete from p where id = 7").await, "23503");
+    assert_eq!(
+        failure(&client, "alter table t add constraint never check (id < 100)").await,
+        "23514"
+    );
+    run("alter table c drop constraint of_p; delete from p where id = 7").await;
+    assert_eq!(
+        failure(&client, "alter table c add constraint of_p foreign key (p) references p").await,
+        "23503"
+    );
+    run("alter table c add constraint of_p foreign key (p) references p not valid").await;
+    assert_eq!(failure(&client, "alter table c validate constraint of_p").await, "23503");
+    run("insert into p values (7); alter table c drop constraint once").await;
+    run("alter table c validate constraint of_p").await;
+    assert_eq!(rows(&client, valid).await, ["of_p|t", "small|t"]);
+}
+
+/// Types, keys and columns with values of their own: all rows are written anew meanwhile.
+const REWRITES: [&str; 4] = [
+    "alter table t alter column n type bigint",
+    "alter table t add primary key (id)",
+    "alter table t add column token uuid not null default gen_random_uuid()",
+    "alter table t drop column note, alter column n type int",
+];
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+}
+
+/// What clients were told, and what the table holds.
+async fn expect_whole(client: &Client, writers: Writers) -> Model {
+    let (mut model, course) = writers.stop().await;
+    assert_eq!(course.errors, Vec::<String>::new());
+    assert!(course.commits > 0, "clients wrote meanwhile");
+    model.settle(client).await;
+    assert_eq!(model.check(client).await, Vec::<String>::new());
+    model
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_table_is_written_anew_under_writers_and_loses_nothing() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let model = fill(&client, ROWS.into()).await;
+    let writers = Writers::start(&server, model, 6).await;
+    run(&client, "alter table t add column extra int not null default 7").await;
+    for sql in REWRITES {
+        run(&client, sql).await;
+        let ended = rows(&client, "select kind, state from sys.jobs").await;
+        assert_eq!(ended, ["rewrite table|succeeded"], "{sql}");
+    }
+    expect_whole(&client, writers).await;
+    let query = "select count(*) = count(distinct token), min(extra), max(extra) from t";
+    assert_eq!(rows(&client, query).await, ["t|7|7"]);
+    assert_eq!(failure(&client, "insert into t (id, n, u) values (0, 0, 0)").await, "23505");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn changes_of_one_table_follow_each_other_without_a_pause() {
+    let (_server, client) = start().await;
+    let ty = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
+    for _ in 0..20 {
+        for name in ["bigint", "integer"] {
+            run(&client, &format!("alter table t alter column n type {name}")).await;
+            assert_eq!(rows(&client, ty).await, [name]);
+        }
+    }
+}
+
+/// `tests/server/examples/online_changes.rs` does the same with many rows, kills the node for each change, and looks at the time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_kind_of_change_is_made_under_writers_who_hear_of_conflicts_only() {
+    const KILLED: usize = 1;
+    let mut server = Server::start(Options::default());
+    let mut model = fill(&connect(&server).await, 4_000).await;
+    for (number, change) in CHANGES.iter().enumerate() {
+        if number == KILLED {
+            let wrong;
+            (model, _, wrong) = change.survive(&mut server, model, 4).await;
+            assert_eq!(wrong, Vec::<String>::new(), "{}, killed", change.name);
+        }
+        let outcome;
+        (model, outcome) = change.make(&server, model, 4).await;
+        assert_eq!(outcome.wrong, Vec::<String>::new(), "{}", change.name);
+        assert!(outcome.course.commits > 0, "{}: clients wrote meanwhile", change.name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_table_that_is_written_anew_is_whole_after_its_node_was_killed() {
+    let mut server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let model = fill(&client, i64::from(ROWS) * 5).await;
+    let writers = Writers::start(&server, model, 4).await;
+    let changing = connect(&server).await;
+    let change = tokio::spawn(async move { changing.batch_execute(REWRITES[1]).await.is_ok() });
+    let running = poll_async(Duration::from_secs(60), || async {
+        let running = rows(&client, "select 1 from sys.jobs where progress > 0").await;
+        (!running.is_empty()).then_some(())
+    });
+    assert!(running.await.is_some() && !change.is_finished(), "it is under way");
+    server.kill();
+    let (mut model, _) = writers.stop().await;
+    server.restart();
+    let client = connect(&server).await;
+    model.settle(&client).await;
+    let writers = Writers::start(&server, model, 4).await;
+    let job = rows(&client, "select job_id from sys.jobs").await;
+    let waited = rows(&client, &format!("select sys.wait_for_job({})", job[0])).await;
+    assert_eq!(waited, ["t"]);
+    expect_whole(&client, writers).await;
+    assert_eq!(failure(&client, "insert into t (id, n, u) values (0, 0, 0)").await, "23505");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_table_that_cannot_be_written_anew_stays_as_it_is() {
+    let (server, client) = start().await;
+    run(&client, "alter table t drop constraint t_pkey").await;
+    let before = rows(&client, "select sum(hashtext(t::text)) from t").await;
+    assert_eq!(failure(&client, "alter table t add primary key (n)").await, "23505");
+    let unfit = "alter table t alter column n type int using 1 / (n - 50)";
+    assert_eq!(failure(&client, unfit).await, "22012");
+    run(&client, "update t set note = null where id = 5000").await;
+    assert_eq!(failure(&client, "alter table t add primary key (note)").await, "23502");
+    run(&client, "update t set note = 'note 5000' where id = 5000").await;
+    // Nobody wants it any more.
+    let token = client.cancel_token();
+    let changing = tokio::spawn(async move {
+        let result = client.batch_execute("alter table t alter column n type bigint").await;
+        (client, result)
+    });
+    let watcher = connect(&server).await;
+    let seen = poll_async(Duration::from_secs(30), || async {
+        let running =
+            rows(&watcher, "select 1 from sys.jobs where state in ('pending', 'running')").await;
+        (changing.is_finished() || !running.is_empty()).then_some(())
+    });
+    assert!(seen.await.is_some(), "the job is seen");
+    token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
+    let (client, result) = changing.await.expect("does not panic");
+    let ty = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
+    // The cancellation may have come too late.
+    let expected = if result.is_ok() { "bigint" } else { "integer" };
+    assert_eq!(rows(&client, ty).await, [expected]);
+    assert_eq!(rows(&client, "select sum(hashtext(t::text)) from t").await, before);
+    run(&client, "insert into t values (0, 0, 'new')").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn children_keep_their_parents_while_these_are_written_anew() {
+    let (server, client) = start().await;
+    run(&client, "create table c (p int references t)").await;
+    let child = connect(&server).await;
+    for (sql, parent) in [
+        ("alter table t alter column n type bigint", 1),
+        ("begin; alter table t alter column n type int; commit", 2),
+    ] {
+        run(&child, &format!("begin; insert into c values ({parent})")).await;
+        run(&client, sql).await;
+        run(&client, &format!("delete from t where id = {parent}")).await;
+        assert_eq!(failure(&child, "commit").await, "40001", "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn triggers_and_constraints_that_are_not_valid_do_not_concern_rows_that_are_written_anew() {
+    let (_server, client) = start().await;
+    run(
+        &client,
+        "create function mark() returns trigger language plpgsql as \
+         $$ begin new.note := 'marked'; return new; end $$;
+         create trigger mark before insert on t for each row execute function mark();
+         alter table t add constraint later check (n < 50) not valid",
+    )
+    .await;
+    for sql in [
+        "alter table t alter column n type bigint",
+        "begin; alter table t alter column n type int; commit",
+    ] {
+        run(&client, sql).await;
+        let marked = rows(&client, "select count(*) from t where note = 'marked'").await;
+        assert_eq!(marked, ["0"], "{sql}");
+    }
+}

@@ -1,0 +1,360 @@
+//! An abstract model of large transactions and revalidation (`docs/using/large-transactions.md`), searched exhaustively.
+//!
+//! Three transactions write or lock two keys of one table; each key is a block of its own. Ordinary commits are atomic steps
+//! here, which is what the rest of this crate checks. At any time the adjudicators may forget their history, a background job may
+//! abort or resolve any large transaction, and a resolving commit may arrive late. A crash is a transaction that takes no more
+//! steps.
+//!
+//! Unlike the rest of the crate, this does not run the production code.
+
+use std::collections::{HashMap, VecDeque};
+
+const KEYS: usize = 2;
+const TRANSACTIONS: usize = 3;
+
+/// A set of keys or of transactions.
+type Set = u8;
+
+fn members(set: Set) -> impl Iterator<Item = usize> {
+    (0..TRANSACTIONS).filter(move |member| set >> member & 1 == 1)
+}
+
+/// What a transaction does. Bit `k` is key `k`. A lock conflicts only with a write.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    pub is_large: bool,
+    pub writes: Set,
+    pub locks: Set,
+}
+
+impl Plan {
+    fn keys(self) -> Set {
+        self.writes | self.locks
+    }
+
+    fn conflicts_with(self, other: Plan) -> bool {
+        self.writes & other.keys() != 0 || other.writes & self.keys() != 0
+    }
+}
+
+/// A rule that is left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutation {
+    NoFence,
+    IgnorePrepared,
+    PrepareBesideAnother,
+    WriteBeforeResolve,
+    PublishBeforeResolve,
+    SkipComparison,
+    NoLockLog,
+    IgnorePublishedLocks,
+    PublishAfterAbort,
+    ResolveTwice,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Violation {
+    /// A read differs from the last committed write.
+    WrongRead,
+    /// Two concurrent transactions that conflict have committed.
+    MissedConflict,
+    /// Nothing can happen any more, but blocks or transactions are left.
+    Stuck,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Phase {
+    #[default]
+    Absent,
+    Staging,
+    Prepared,
+    Published,
+    Aborted,
+}
+
+/// What storage holds. A value is the number of its writer.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Database {
+    table: [Option<usize>; KEYS],
+    phases: [Phase; TRANSACTIONS],
+    blocks: [Set; TRANSACTIONS],
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Next {
+    #[default]
+    Begin,
+    Admit,
+    Submit,
+    Revalidate,
+    Stage,
+    Prepare,
+    Publish,
+    Done,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Transaction {
+    next: Next,
+    snapshot: Database,
+    /// Who has committed since the snapshot, which revalidation moves.
+    since_snapshot: Set,
+    /// Who has committed since it began.
+    concurrent: Set,
+    /// The adjudicators refuse its snapshot.
+    is_too_old: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    Step(usize),
+    Forget,
+    Abort(usize),
+    ReadBlock(usize, usize),
+    RemoveBlock(usize, usize),
+    RemoveState(usize),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct World {
+    database: Database,
+    transactions: [Transaction; TRANSACTIONS],
+    /// Blocks whose resolving commits are on their way.
+    resolving: [Set; TRANSACTIONS],
+    has_forgotten: bool,
+    /// What reads must return.
+    committed: [Option<usize>; KEYS],
+    has_missed_conflict: bool,
+}
+
+pub struct Model {
+    pub plans: [Plan; TRANSACTIONS],
+    pub mutation: Option<Mutation>,
+}
+
+impl Model {
+    fn has(&self, rule: Mutation) -> bool {
+        self.mutation != Some(rule)
+    }
+
+    /// The transactions that are in `phase` and for which `is_wanted` holds.
+    fn those(&self, database: &Database, phase: Phase, is_wanted: impl Fn(usize) -> bool) -> Set {
+        let found =
+            (0..TRANSACTIONS).filter(|other| database.phases[*other] == phase && is_wanted(*other));
+        found.fold(0, |set, other| set | 1 << other)
+    }
+
+    fn read(&self, database: &Database, key: usize) -> Option<usize> {
+        let has_key =
+            |other: usize| (database.blocks[other] & self.plans[other].writes) >> key & 1 == 1;
+        members(self.those(database, Phase::Published, has_key)).next().or(database.table[key])
+    }
+
+    fn meets_prepared(&self, database: &Database, own: usize) -> bool {
+        let conflicts =
+            |other: usize| other != own && self.plans[own].conflicts_with(self.plans[other]);
+        self.those(database, Phase::Prepared, conflicts) != 0
+    }
+
+    /// Whether a transaction that is published in the snapshot still has a block with one of `keys`.
+    fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
+        let is_left =
+            |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
+        self.those(&world.transactions[own].snapshot, Phase::Published, is_left) != 0
+    }
+
+    /// Validates against storage, and moves the snapshot to now.
+    fn validate(&self, world: &mut World, own: usize) -> bool {
+        let (plan, before) = (self.plans[own], world.transactions[own]);
+        let has_changed = |key| self.read(&before.snapshot, key) != self.read(&world.database, key);
+        let is_logged = |other: &Plan| match other.is_large {
+            true => self.has(Mutation::IgnorePublishedLocks),
+            false => self.has(Mutation::NoLockLog),
+        };
+        let mut logged =
+            members(before.since_snapshot).map(|other| self.plans[other]).filter(is_logged);
+        let conflicts = self.has(Mutation::SkipComparison) && members(plan.keys()).any(has_changed)
+            || logged.any(|other| other.locks & plan.writes != 0);
+        world.transactions[own] = Transaction {
+            snapshot: world.database,
+            since_snapshot: 0,
+            is_too_old: false,
+            ..before
+        };
+        !conflicts
+    }
+
+    fn commit(&self, world: &mut World, own: usize) {
+        let mut concurrent = members(world.transactions[own].concurrent);
+        world.has_missed_conflict |=
+            concurrent.any(|other| self.plans[own].conflicts_with(self.plans[other]));
+        members(self.plans[own].writes).for_each(|key| world.committed[key] = Some(own));
+        for other in &mut world.transactions {
+            other.since_snapshot |= 1 << own;
+            other.concurrent |= 1 << own;
+        }
+    }
+
+    /// What the transaction does after this step; `None` while it waits.
+    fn step(&self, world: &mut World, own: usize) -> Option<Next> {
+        let (plan, transaction) = (self.plans[own], world.transactions[own]);
+        let phase = world.database.phases[own];
+        let go_on_if = |is_valid, next| if is_valid { next } else { Next::Done };
+        Some(match transaction.next {
+            Next::Begin => {
+                world.transactions[own] =
+                    Transaction { snapshot: world.database, ..Transaction::default() };
+                if plan.is_large { Next::Stage } else { Next::Admit }
+            }
+            Next::Admit
+                if self.has(Mutation::WriteBeforeResolve)
+                    && self.must_resolve(world, own, plan.writes) =>
+            {
+                return None;
+            }
+            Next::Admit => go_on_if(
+                !self.has(Mutation::IgnorePrepared)
+                    || !self.meets_prepared(&transaction.snapshot, own),
+                Next::Submit,
+            ),
+            Next::Submit if transaction.is_too_old => Next::Revalidate,
+            Next::Submit => {
+                // The adjudicators know the keys of small transactions only.
+                let mut others = members(transaction.since_snapshot).map(|other| self.plans[other]);
+                if !others.any(|other| !other.is_large && plan.conflicts_with(other)) {
+                    members(plan.writes).for_each(|key| world.database.table[key] = Some(own));
+                    self.commit(world, own);
+                }
+                Next::Done
+            }
+            Next::Revalidate => go_on_if(self.validate(world, own), Next::Admit),
+            Next::Stage => {
+                (world.database.phases[own], world.database.blocks[own]) =
+                    (Phase::Staging, plan.keys());
+                Next::Prepare
+            }
+            Next::Prepare if phase != Phase::Staging => Next::Done,
+            Next::Prepare => {
+                world.database.phases[own] = Phase::Prepared;
+                world
+                    .transactions
+                    .iter_mut()
+                    .for_each(|other| other.is_too_old |= self.has(Mutation::NoFence));
+                let is_alone = !self.has(Mutation::PrepareBesideAnother)
+                    || !self.meets_prepared(&world.database, own);
+                go_on_if(self.validate(world, own) && is_alone, Next::Publish)
+            }
+            Next::Publish
+                if self.has(Mutation::PublishBeforeResolve)
+                    && self.must_resolve(world, own, Set::MAX) =>
+            {
+                return None;
+            }
+            Next::Publish if phase != Phase::Prepared && self.has(Mutation::PublishAfterAbort) => {
+                Next::Done
+            }
+            Next::Publish => {
+                world.database.phases[own] = Phase::Published;
+                self.commit(world, own);
+                Next::Done
+            }
+            Next::Done => return None,
+        })
+    }
+
+    /// `None` if the action is not possible now.
+    fn perform(&self, mut world: World, action: Action) -> Option<World> {
+        let Database { phases, blocks, .. } = world.database;
+        let is_decided = |large: usize| matches!(phases[large], Phase::Published | Phase::Aborted);
+        match action {
+            Action::Step(own) => world.transactions[own].next = self.step(&mut world, own)?,
+            Action::Forget if !world.has_forgotten => {
+                world.has_forgotten = true;
+                world.transactions.iter_mut().for_each(|transaction| transaction.is_too_old = true);
+            }
+            Action::Abort(large) if matches!(phases[large], Phase::Staging | Phase::Prepared) => {
+                world.database.phases[large] = Phase::Aborted;
+            }
+            Action::ReadBlock(large, key)
+                if phases[large] == Phase::Published && blocks[large] >> key & 1 == 1 =>
+            {
+                world.resolving[large] |= 1 << key;
+            }
+            Action::RemoveBlock(large, key) if world.resolving[large] >> key & 1 == 1 => {
+                let exists = blocks[large] >> key & 1 == 1;
+                if self.plans[large].writes >> key & 1 == 1
+                    && (exists || !self.has(Mutation::ResolveTwice))
+                {
+                    world.database.table[key] = Some(large);
+                }
+                world.database.blocks[large] &= !(1 << key);
+                // Another copy of the commit may follow.
+                world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
+            }
+            Action::RemoveBlock(large, key)
+                if phases[large] == Phase::Aborted && blocks[large] >> key & 1 == 1 =>
+            {
+                world.database.blocks[large] &= !(1 << key);
+            }
+            Action::RemoveState(large) if is_decided(large) && blocks[large] == 0 => {
+                world.database.phases[large] = Phase::Absent;
+            }
+            Action::Forget
+            | Action::Abort(_)
+            | Action::ReadBlock(..)
+            | Action::RemoveBlock(..)
+            | Action::RemoveState(_) => {
+                return None;
+            }
+        }
+        for idle in
+            world.transactions.iter_mut().filter(|one| matches!(one.next, Next::Begin | Next::Done))
+        {
+            *idle = Transaction { next: idle.next, ..Transaction::default() };
+        }
+        Some(world)
+    }
+
+    fn check(&self, world: &World, is_final: bool) -> Option<Violation> {
+        let is_clean = world.database == Database { table: world.committed, ..Database::default() }
+            && world.transactions.iter().all(|transaction| transaction.next == Next::Done);
+        if world.has_missed_conflict {
+            Some(Violation::MissedConflict)
+        } else if (0..KEYS).any(|key| self.read(&world.database, key) != world.committed[key]) {
+            Some(Violation::WrongRead)
+        } else {
+            (is_final && !is_clean).then_some(Violation::Stuck)
+        }
+    }
+
+    /// The number of reachable states, or a shortest path to a violation.
+    pub fn explore(&self) -> Result<usize, (Violation, Vec<Action>)> {
+        let of_one = |one| {
+            let blocks = (0..KEYS)
+                .flat_map(move |key| [Action::ReadBlock(one, key), Action::RemoveBlock(one, key)]);
+            blocks.chain([Action::Step(one), Action::Abort(one), Action::RemoveState(one)])
+        };
+        let actions: Vec<Action> =
+            (0..TRANSACTIONS).flat_map(of_one).chain([Action::Forget]).collect();
+        let mut parents = HashMap::from([(World::default(), None::<(World, Action)>)]);
+        let mut frontier = VecDeque::from([World::default()]);
+        while let Some(world) = frontier.pop_front() {
+            let mut is_final = true;
+            for action in &actions {
+                let Some(next) = self.perform(world, *action) else { continue };
+                is_final = false;
+                parents.entry(next).or_insert_with(|| {
+                    frontier.push_back(next);
+                    Some((world, *action))
+                });
+            }
+            if let Some(violation) = self.check(&world, is_final) {
+                let steps = std::iter::successors(parents[&world], |(before, _)| parents[before]);
+                let mut path: Vec<Action> = steps.map(|(_, action)| action).collect();
+                path.reverse();
+                return Err((violation, path));
+            }
+        }
+        Ok(parents.len())
+    }
+}
