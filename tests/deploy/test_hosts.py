@@ -29,7 +29,7 @@ def report(line: str) -> None:
 
 class Hosts(HostCase):
     def set_up_cluster(self) -> None:
-        create, start, init = manual("cluster.md", "One command line for all nodes")
+        create, start, init = manual("operating/cluster.md", "One command line for all nodes")
         *self.nodes, self.client = self.hosts(*NODES, ENDPOINT)
         self.client.shell(create)
         self.secrets = MEMORY / ENDPOINT / "quorate-certs"
@@ -49,7 +49,7 @@ class Hosts(HostCase):
         for node in self.nodes:
             self.assertEqual(node.shell("quorate sql --format=csv -c 'select 7 as n'"), "n\n7\n")
 
-        endpoint, psql = manual("endpoint.md", "Endpoint")[0].splitlines()
+        endpoint, psql = manual("operating/endpoint.md", "Endpoint")[0].splitlines()
         self.launch(self.client, endpoint)
         self.wait_for_routes()
         self.url = psql.split("'")[1].replace("sslmode=require", "sslmode=verify-full")
