@@ -12,7 +12,7 @@ use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::ddl::job_record::{self, Job, State, Task, wait};
 use crate::execution::ddl::rewrite_plan::RewritePlan;
-use crate::execution::ddl::session_dependence::reads_changed_setting;
+use crate::execution::ddl::session_dependence::object_needs_session;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::text_column;
 use crate::jobs::automatic_analyze::has_rows;
@@ -122,7 +122,7 @@ impl Session {
             if relation.is_temporary() {
                 return Ok(Vec::new());
             }
-            if reads_changed_setting(environment, made, relation, object)? {
+            if object_needs_session(environment, made, relation, object)? {
                 return Ok(Vec::new());
             }
             is_wanted = is_wanted || has_rows(&self.services, relation, SMALL_ROWS.get() as u64)?;

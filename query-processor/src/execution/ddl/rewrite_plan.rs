@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conversion::Conversion;
-use crate::execution::ddl::session_dependence::{has_other_formats, needs_statement};
+use crate::execution::ddl::session_dependence::{
+    has_other_formats, needs_statement, table_needs_session,
+};
 use crate::execution::environment::StatementEnvironment;
 
-/// What becomes of a table's rows.
+/// How an online rewrite converts a table's rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RewritePlan {
     /// Descriptors of the table before and after.
@@ -37,7 +39,8 @@ pub fn decoded(bytes: &[u8]) -> SqlResult<Relation> {
 }
 
 impl RewritePlan {
-    /// If all that a definition does is to give one plain table rows of another form, which can be found again.
+    /// Returns a plan if the statement only converts the rows of one plain table, and converting a
+    /// row again gives the same key.
     pub fn of(
         environment: &StatementEnvironment,
         made: &Definition,
@@ -48,7 +51,7 @@ impl RewritePlan {
                 Work::Rewrite { old, columns, .. } if rewritten.is_none() => {
                     rewritten = Some((old, columns));
                 }
-                // The copy looks at these as well.
+                // The job checks these constraints as it copies.
                 Work::ValidateCheck { .. } | Work::ValidateNotNull { .. } => {}
                 Work::FreshTable { .. } | Work::DropRows { .. } => {}
                 _ => return Ok(None),
@@ -73,14 +76,18 @@ impl RewritePlan {
         if !is_plain || depends_on_session(environment, old, new, columns) {
             return Ok(None);
         }
-        // Earlier actions of the statement have changed the one that `old` is. What they added has no place in the rows, and the
-        // expressions may name it.
+        // `old` includes earlier actions of the statement. The expressions may name a column that
+        // those added, which the stored rows lack.
         let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
         if before.columns.len() != old.columns.len() {
             return Ok(None);
         }
-        let conversion = Conversion::new(environment, before, &Arc::new(new.clone()), columns)?;
-        if !conversion.keeps_keys() || conversion.expressions().any(needs_statement) {
+        let after = Arc::new(new.clone());
+        let conversion = Conversion::new(environment, before, &after, columns)?;
+        if !conversion.keeps_keys()
+            || conversion.expressions().any(|expression| needs_statement(environment, expression))
+            || table_needs_session(environment, &after)?
+        {
             return Ok(None);
         }
         let (old, new) = (encoded((**before).clone()), encoded(new.clone()));
@@ -91,7 +98,7 @@ impl RewritePlan {
         Ok(decoded(&self.old)?.oid)
     }
 
-    /// Where the new rows are.
+    /// The storage id of the converted rows.
     pub fn new_table(&self) -> SqlResult<TableId> {
         Ok(decoded(&self.new)?.table_id)
     }

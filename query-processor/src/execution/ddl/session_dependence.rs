@@ -1,13 +1,15 @@
-//! Tells whether a background job could compute other values than the session that asks for it.
+//! Decides whether a background job could compute other values than the session that starts it.
 //!
-//! A job runs with the default settings, since another node may take it over.
+//! A job runs with the default settings and its own role, since another node may take it over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::{ConstraintKind, Descriptor, DescriptorChange, IndexKey, Relation};
 use ddl::Definition;
-use functions::{FunctionBody, FunctionDef, Volatility};
+use functions::input_output::names_an_object;
+use functions::type_catalog::{base_type, category, element_type};
+use functions::{CastPath, FunctionBody, FunctionDef, TypeCatalog, Volatility};
 use planner::CatalogView;
 use planner::bind::stored::is_mutable_cast;
 use planner::expression::Expr;
@@ -17,52 +19,112 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::settings::Settings;
 
-/// Whether an expression may read or change something of the statement's session or transaction, such as its time, role or
-/// custom settings. A job has a session of its own and many transactions, and may convert a row more than once.
-pub fn needs_statement(expression: &Expr) -> bool {
-    /// These are not immutable, but read only the settings that [`has_other_formats`] compares.
-    const SELF_CONTAINED: [&str; 14] = [
-        "anytextcat",
-        "array_to_string",
-        "concat",
-        "concat_ws",
-        "date_part",
-        "date_trunc",
-        "extract",
-        "format",
-        "gen_random_uuid",
-        "textanycat",
-        "to_char",
-        "to_date",
-        "to_jsonb",
-        "to_timestamp",
-    ];
-    // Even an immutable routine looks up names in the session's `search_path`.
-    let is_bound = |function: &FunctionDef| {
-        matches!(function.body, FunctionBody::Routine { .. })
-            || function.volatility != Volatility::Immutable
-                && !SELF_CONTAINED.contains(&&*function.name)
-    };
-    any(expression, &|part| {
-        if let Expr::Call(call) = part {
-            is_bound(&call.function)
-        } else if let Expr::Cast(cast) = part {
-            cast.path.made_function().is_some()
-        } else if let Expr::Distinct { equal: function, .. }
-        | Expr::NullIf { equal: function, .. }
-        | Expr::InList { equal: function, .. }
-        | Expr::AnyAll { function, .. } = part
-        {
-            is_bound(function)
-        } else {
-            false
+/// Built-in functions that are not immutable, but read only the settings that
+/// [`has_other_formats`] compares.
+const FORMATTING_FUNCTIONS: [&str; 14] = [
+    "anytextcat",
+    "array_to_string",
+    "concat",
+    "concat_ws",
+    "date_part",
+    "date_trunc",
+    "extract",
+    "format",
+    "gen_random_uuid",
+    "textanycat",
+    "to_char",
+    "to_date",
+    "to_jsonb",
+    "to_timestamp",
+];
+
+/// What one node of an expression reads besides its operands and the output formats.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Dependence {
+    None,
+    /// The transaction's time, or the time zone.
+    Time,
+    /// An immutable user-defined function, which resolves names in the session's `search_path`.
+    ImmutableRoutine,
+    /// Any state of the session, such as its role or a setting.
+    Session,
+}
+
+fn dependence(types: &dyn TypeCatalog, node: &Expr) -> Dependence {
+    if let Expr::Call(call) = node {
+        let prints_names = call.function.volatility != Volatility::Immutable
+            && call.argument_types.iter().any(|ty| may_hold_names(types, *ty));
+        if prints_names { Dependence::Session } else { of_function(types, &call.function) }
+    } else if let Expr::Cast(cast) = node {
+        let converts_names = !matches!(cast.path, CastPath::Relabel { .. })
+            && [type_of(&cast.operand).oid, cast.ty.oid]
+                .iter()
+                .any(|ty| may_hold_names(types, *ty));
+        match cast.path.made_function() {
+            Some(function) => of_function(types, function),
+            None if converts_names => Dependence::Session,
+            None => Dependence::None,
         }
-    })
+    } else if let Expr::Distinct { equal: function, .. }
+    | Expr::NullIf { equal: function, .. }
+    | Expr::InList { equal: function, .. }
+    | Expr::AnyAll { function, .. } = node
+    {
+        of_function(types, function)
+    } else {
+        Dependence::None
+    }
+}
+
+fn of_function(types: &dyn TypeCatalog, function: &FunctionDef) -> Dependence {
+    let is_routine = matches!(function.body, FunctionBody::Routine { .. });
+    let is_time = |ty: &Oid| matches!(category(types, *ty), 'D' | 'T');
+    let takes_only_times = match &*function.arguments {
+        [] => is_time(&function.result),
+        arguments => arguments.iter().all(is_time),
+    };
+    if function.volatility == Volatility::Immutable {
+        if is_routine { Dependence::ImmutableRoutine } else { Dependence::None }
+    } else if is_routine {
+        Dependence::Session
+    } else if FORMATTING_FUNCTIONS.contains(&&*function.name) {
+        Dependence::None
+    } else if takes_only_times {
+        Dependence::Time
+    } else {
+        Dependence::Session
+    }
+}
+
+/// Whether the text form of a type may contain object names, which depend on `search_path`.
+/// Any composite type may have such a field.
+fn may_hold_names(types: &dyn TypeCatalog, ty: Oid) -> bool {
+    let ty = base_type(types, ty);
+    match element_type(types, ty) {
+        0 => names_an_object(ty) || ty == types::oid::RECORD || category(types, ty) == 'C',
+        element => may_hold_names(types, element),
+    }
+}
+
+/// Whether a conversion reads or changes state of the statement's session or transaction. A job
+/// has its own session and many transactions, and may convert a row more than once.
+pub fn needs_statement(environment: &StatementEnvironment, expression: &Expr) -> bool {
+    let types = CatalogView::types(environment);
+    any(expression, &|node| dependence(types, node) != Dependence::None)
 }
 
 /// Whether the session reads or prints values differently from a job.
 pub fn has_other_formats(environment: &StatementEnvironment) -> bool {
-    const SETTINGS: [&str; 4] = ["TimeZone", "DateStyle", "IntervalStyle", "bytea_output"];
+    const SETTINGS: [&str; 8] = [
+        "TimeZone",
+        "DateStyle",
+        "IntervalStyle",
+        "array_nulls",
+        "bytea_output",
+        "lc_monetary",
+        "lc_numeric",
+        "lc_time",
+    ];
     environment.formats.extra_float_digits < 1 || has_changed(environment, &SETTINGS)
 }
 
@@ -73,8 +135,8 @@ fn has_changed(environment: &StatementEnvironment, names: &[&str]) -> bool {
     environment.session.with_settings(differs)
 }
 
-/// Whether the expressions of the index or CHECK constraint `object` may read a setting that the session has changed.
-pub fn reads_changed_setting(
+/// Whether a job could evaluate the index or CHECK constraint `object` differently from the session.
+pub fn object_needs_session(
     environment: &StatementEnvironment,
     made: &Definition,
     table: &Arc<Relation>,
@@ -84,17 +146,36 @@ pub fn reads_changed_setting(
         let DescriptorChange::Put(Descriptor::Relation(relation)) = change else { return None };
         (relation.oid == table.oid).then(|| Arc::new((**relation).clone()))
     });
-    let relation = changed.as_ref().unwrap_or(table);
+    any_needs_session(environment, changed.as_ref().unwrap_or(table), |oid| oid == object)
+}
+
+/// The same for all indexes and CHECK constraints of a table.
+pub fn table_needs_session(
+    environment: &StatementEnvironment,
+    table: &Arc<Relation>,
+) -> SqlResult<bool> {
+    any_needs_session(environment, table, |_| true)
+}
+
+fn any_needs_session(
+    environment: &StatementEnvironment,
+    relation: &Arc<Relation>,
+    is_selected: impl Fn(Oid) -> bool,
+) -> SqlResult<bool> {
+    let types = CatalogView::types(environment);
     let other_formats = has_other_formats(environment);
     let other_settings = other_formats
         || has_changed(environment, &["search_path"])
         || environment.session.with_settings(Settings::has_custom);
-    if !other_settings {
-        return Ok(false);
-    }
-    for sql in expressions_of(relation, object) {
+    let may_differ = |node: &Expr| match dependence(types, node) {
+        // A job's later clock gives a result that the statement could have given later.
+        Dependence::None | Dependence::Time => false,
+        Dependence::ImmutableRoutine => other_settings,
+        Dependence::Session => true,
+    };
+    for sql in expressions_of(relation, is_selected) {
         let expression = planner::bind_expression_for_relation(relation, sql, None, environment)?;
-        if needs_statement(&expression) || other_formats && is_mutable(environment, &expression) {
+        if any(&expression, &may_differ) || other_formats && is_mutable(environment, &expression) {
             return Ok(true);
         }
     }
@@ -109,16 +190,16 @@ fn is_mutable(environment: &StatementEnvironment, expression: &Expr) -> bool {
     volatility(expression) != Volatility::Immutable || any(expression, &is_mutable_step)
 }
 
-fn expressions_of(relation: &Relation, object: Oid) -> Vec<&str> {
+fn expressions_of(relation: &Relation, is_selected: impl Fn(Oid) -> bool) -> Vec<&str> {
     let mut texts = Vec::new();
-    for index in relation.indexes.iter().filter(|index| index.oid == object) {
+    for index in relation.indexes.iter().filter(|index| is_selected(index.oid)) {
         texts.extend(index.columns.iter().filter_map(|column| match &column.key {
             IndexKey::Expression { sql, .. } => Some(sql.as_str()),
             IndexKey::Column(_) => None,
         }));
         texts.extend(index.predicate.as_deref());
     }
-    for constraint in relation.constraints.iter().filter(|constraint| constraint.oid == object) {
+    for constraint in relation.constraints.iter().filter(|constraint| is_selected(constraint.oid)) {
         if let ConstraintKind::Check { sql, .. } = &constraint.kind {
             texts.push(sql);
         }

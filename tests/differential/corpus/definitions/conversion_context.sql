@@ -19,3 +19,14 @@ select count(f), min(f) from t;
 create sequence s;
 alter table t alter g type bigint using nextval('s');
 select count(distinct g), currval('s') from t;
+-- Object names are resolved and printed under the session's search_path.
+create table names (id int primary key, a text, b oid, c oid, d text, e text);
+insert into names select i, 'names', 'names'::regclass, 'names'::regclass, '{names}', i from generate_series(1, 1100) i;
+alter table names alter a type oid using a::regclass::oid;
+alter table names alter b type text using b::regclass::text;
+alter table names alter c type text using concat(c::regclass);
+alter table names alter d type regclass[] using d::regclass[];
+select count(*) from names where a = 'names'::regclass and b = 'names' and c = 'names' and d[1] = 'names'::regclass;
+set application_name = 'converter';
+alter table names alter e type int using e::int, add constraint named check (current_setting('application_name') = 'converter');
+select sum(e) from names;
