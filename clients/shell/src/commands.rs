@@ -91,7 +91,7 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     };
     if done {
         Ok(Flow::Continue)
-    } else if runner.session.client.is_closed() {
+    } else if runner.session.is_lost() {
         runner.after(Outcome::Lost).await
     } else {
         runner.after(Outcome::Failed).await
@@ -125,7 +125,7 @@ fn switch(argument: &str, current: bool) -> bool {
 }
 
 fn say(runner: &Runner, message: &str) -> Result<(), ShellError> {
-    if !runner.is_quiet && runner.format.is_for_people() {
+    if runner.prints_status() {
         writeln!(std::io::stdout(), "{message}")?;
     }
     Ok(())
@@ -155,9 +155,12 @@ fn show_connection(runner: &Runner) -> Result<(), ShellError> {
     writeln!(
         output,
         "You are connected to database \"{}\" as user \"{}\" at {} (server {}).",
-        session.database, session.user, session.address, session.server_version
+        session.database(),
+        session.user(),
+        session.address(),
+        session.server_version()
     )?;
-    match &session.tls {
+    match session.tls() {
         Some(tls) => writeln!(output, "TLS connection (protocol: {tls})")?,
         None => writeln!(output, "The connection is not encrypted.")?,
     }
@@ -172,7 +175,8 @@ async fn change_database(runner: &mut Runner, argument: &str) -> Result<bool, Sh
             let session = &runner.session;
             let message = format!(
                 "You are now connected to database \"{}\" as user \"{}\".",
-                session.database, session.user
+                session.database(),
+                session.user()
             );
             say(runner, &message)?;
             Ok(true)

@@ -1,183 +1,59 @@
-//! COPY between a table and the shell's own input or output.
-//!
-//! The driver knows COPY only in the extended protocol, so these statements take a way of their own.
+//! Sends the data of `COPY FROM STDIN`.
 
 use std::io::Write;
-use std::pin::pin;
 
 use bytes::Bytes;
-use futures::{SinkExt, StreamExt};
+use pg_client::frontend;
+use types::charset::Charset;
 
 use crate::ShellError;
 use crate::line_source::LineSource;
-use crate::runner::{Outcome, Runner};
+use crate::runner::Runner;
 
-/// Lines are sent in pieces of about this size.
-const PIECE_BYTES: usize = 64 * 1024;
+/// The approximate size of a CopyData message.
+const CHUNK_BYTES: usize = 64 * 1024;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Direction {
-    FromInput,
-    ToOutput,
+/// The lines of a COPY, up to `\.` or the end of the input.
+pub(crate) struct CopyInput<'a> {
+    source: &'a mut LineSource,
+    is_finished: bool,
 }
 
-/// Whether a COPY statement moves data through the client. Words inside quotes or parentheses do
-/// not count: `copy (select 'from stdin') to stdout`.
-pub(crate) fn direction(statement: &str) -> Option<Direction> {
-    let mut depth = 0u32;
-    let mut quote = None;
-    let mut word = String::new();
-    let mut previous = String::new();
-    for character in statement.chars().chain([' ']) {
-        if let Some(open) = quote {
-            if character == open {
-                quote = None;
-            }
-            continue;
+impl<'a> CopyInput<'a> {
+    pub(crate) fn new(source: &'a mut LineSource, runner: &Runner) -> Result<Self, ShellError> {
+        if runner.is_interactive {
+            let explanation = "Enter data to be copied followed by a newline.\n\
+                End with a backslash and a period on a line by itself, or an EOF signal.";
+            writeln!(std::io::stdout(), "{explanation}")?;
         }
-        if character.is_alphanumeric() || character == '_' {
-            word.extend(character.to_lowercase());
-            continue;
-        }
-        if depth == 0 && !word.is_empty() {
-            match (previous.as_str(), word.as_str()) {
-                ("from", "stdin") => return Some(Direction::FromInput),
-                ("to", "stdout") => return Some(Direction::ToOutput),
-                _ => {}
-            }
-            previous = std::mem::take(&mut word);
-        }
-        word.clear();
-        match character {
-            '\'' | '"' => quote = Some(character),
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
+        Ok(CopyInput { source, is_finished: false })
     }
-    None
-}
 
-/// Runs the statement. Lines to send come from `source` up to a line with `\.`, or else from
-/// standard input.
-pub(crate) async fn run(
-    runner: &mut Runner,
-    statement: &str,
-    direction: Direction,
-    source: Option<&mut LineSource>,
-) -> Result<Outcome, ShellError> {
-    match direction {
-        Direction::ToOutput => run_out(runner, statement).await,
-        Direction::FromInput => match source {
-            Some(source) => run_in(runner, statement, source).await,
-            None => run_in(runner, statement, &mut LineSource::standard_input()).await,
-        },
-    }
-}
-
-async fn run_out(runner: &mut Runner, statement: &str) -> Result<Outcome, ShellError> {
-    let ready_count = runner.observer.ready_count();
-    let stream = match runner.session.client.copy_out(statement).await {
-        Ok(stream) => stream,
-        Err(error) => return runner.failed(&error, statement, ready_count).await,
-    };
-    let mut stream = pin!(stream);
-    let mut output = std::io::BufWriter::new(std::io::stdout());
-    loop {
-        let piece = tokio::select! {
-            piece = stream.next() => piece,
-            signal = tokio::signal::ctrl_c() => {
-                if signal.is_ok() {
-                    runner.cancel_running();
-                }
-                continue;
-            }
-        };
-        match piece {
-            None => break,
-            Some(Ok(piece)) => output.write_all(&piece)?,
-            Some(Err(error)) => {
-                output.flush()?;
-                return runner.failed(&error, statement, ready_count).await;
+    /// The next messages to send, the last of which is CopyDone; then `None`.
+    pub(crate) async fn next_messages(
+        &mut self,
+        charset: Charset,
+    ) -> Result<Option<Vec<u8>>, ShellError> {
+        if self.is_finished {
+            return Ok(None);
+        }
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        while chunk.len() < CHUNK_BYTES && !self.is_finished {
+            // Without a declared encoding the server decodes the data, so that COPY's ENCODING
+            // option works.
+            let line = match charset.is_identity() {
+                true => self.source.next_raw_line().await?.map(Bytes::from),
+                false => self.source.next_line(charset).await?.map(Bytes::from),
+            };
+            match line.as_deref() {
+                None | Some(b"\\." | b"\\.\n" | b"\\.\r\n") => self.is_finished = true,
+                Some(line) => chunk.extend_from_slice(line),
             }
         }
-    }
-    output.flush()?;
-    Ok(Outcome::Done)
-}
-
-async fn run_in(
-    runner: &mut Runner,
-    statement: &str,
-    source: &mut LineSource,
-) -> Result<Outcome, ShellError> {
-    let ready_count = runner.observer.ready_count();
-    let sink = match runner.session.client.copy_in::<_, Bytes>(statement).await {
-        Ok(sink) => sink,
-        Err(error) => return runner.failed(&error, statement, ready_count).await,
-    };
-    let mut sink = pin!(sink);
-    if runner.is_interactive {
-        let explanation = "Enter data to be copied followed by a newline.\n\
-                           End with a backslash and a period on a line by itself, or an EOF signal.";
-        writeln!(std::io::stdout(), "{explanation}")?;
-    }
-    let mut piece = Vec::with_capacity(PIECE_BYTES);
-    let mut failure = None;
-    loop {
-        // Without a declared encoding the server decodes the data, so that COPY's ENCODING option works.
-        let line = match runner.input_charset.is_identity() {
-            true => source.next_raw_line().await?.map(Bytes::from),
-            false => source.next_line(runner.input_charset).await?.map(Bytes::from),
-        };
-        let is_end =
-            line.as_deref().is_none_or(|line| matches!(line, b"\\." | b"\\.\n" | b"\\.\r\n"));
-        if let (false, Some(line)) = (is_end, line) {
-            piece.extend_from_slice(&line);
-            if piece.len() < PIECE_BYTES {
-                continue;
-            }
+        let mut messages = if chunk.is_empty() { Vec::new() } else { frontend::copy_data(&chunk) };
+        if self.is_finished {
+            messages.extend(frontend::copy_done());
         }
-        // After a failure the remaining lines are still read, or they would be taken as SQL.
-        if !piece.is_empty() && failure.is_none() {
-            let sent = sink.as_mut().send(Bytes::from(std::mem::take(&mut piece))).await;
-            failure = sent.err();
-        }
-        piece.clear();
-        if is_end {
-            break;
-        }
-    }
-    let error = match failure {
-        Some(error) => error,
-        None => match sink.as_mut().finish().await {
-            Ok(count) => {
-                let tag = format!("COPY {count}");
-                runner.write_tag(Some(&tag), false, &mut std::io::stdout())?;
-                return Ok(Outcome::Done);
-            }
-            Err(error) => error,
-        },
-    };
-    runner.failed(&error, statement, ready_count).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_copy_through_the_client_is_one() {
-        let cases = [
-            ("copy t from stdin", Some(Direction::FromInput)),
-            ("COPY t (a, b) FROM STDIN WITH (format csv)", Some(Direction::FromInput)),
-            ("copy (select 'x from stdin') to stdout", Some(Direction::ToOutput)),
-            ("copy (select * from stdin) to '/tmp/x'", None),
-            ("copy \"from stdin\" from '/tmp/x'", None),
-            ("copy t to\n stdout;", Some(Direction::ToOutput)),
-        ];
-        for (statement, expected) in cases {
-            assert_eq!(direction(statement), expected, "{statement}");
-        }
+        Ok(Some(messages))
     }
 }

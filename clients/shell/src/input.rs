@@ -23,9 +23,9 @@ pub(crate) async fn run_file(runner: &mut Runner, path: &Path) -> Result<Flow, S
     }
     let source = LineSource::file(path).await?;
     runner.include_depth += 1;
-    let outer = runner.place.take();
+    let outer = runner.location.take();
     let flow = run_lines(runner, source, true).await;
-    runner.place = outer;
+    runner.location = outer;
     runner.include_depth -= 1;
     flow
 }
@@ -37,7 +37,7 @@ pub(crate) async fn run_standard_input(runner: &mut Runner) -> Result<Flow, Shel
 async fn run_lines(
     runner: &mut Runner,
     mut source: LineSource,
-    names_place: bool,
+    is_file: bool,
 ) -> Result<Flow, ShellError> {
     let mut splitter = Splitter::default();
     loop {
@@ -66,16 +66,16 @@ async fn run_lines(
             )));
         }
         while let Some(statement) = splitter.next_statement() {
-            let outcome = run_at(runner, &statement, &mut source, names_place).await?;
-            let flow = stop_after(runner, outcome, names_place).await?;
+            let outcome = run_at(runner, &statement, &mut source, is_file).await?;
+            let flow = stop_after(runner, outcome, is_file).await?;
             if flow != Flow::Continue {
                 return Ok(flow);
             }
         }
     }
     if let Some(statement) = splitter.finish() {
-        let outcome = run_at(runner, &statement, &mut source, names_place).await?;
-        return stop_after(runner, outcome, names_place).await;
+        let outcome = run_at(runner, &statement, &mut source, is_file).await?;
+        return stop_after(runner, outcome, is_file).await;
     }
     Ok(Flow::Continue)
 }
@@ -84,11 +84,11 @@ async fn run_at(
     runner: &mut Runner,
     statement: &crate::splitter::Statement,
     source: &mut LineSource,
-    names_place: bool,
+    is_file: bool,
 ) -> Result<Outcome, ShellError> {
-    runner.place = names_place.then(|| format!("quorate:{}:{}", source.name(), statement.line));
+    runner.location = is_file.then(|| format!("quorate:{}:{}", source.name(), statement.line));
     let outcome = runner.run_statement(&statement.text, Some(source)).await;
-    runner.place = None;
+    runner.location = None;
     outcome
 }
 

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
+use pg_client::TransactionStatus;
 use reedline::{
     FileBackedHistory, Prompt, PromptEditMode, PromptHistorySearch, PromptHistorySearchStatus,
     Reedline, Signal, ValidationResult, Validator,
 };
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::observer::TransactionStatus;
 use crate::report::Colour;
 use crate::runner::{Flow, Runner};
 use crate::splitter::Splitter;
@@ -130,12 +130,14 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
         writeln!(
             std::io::stdout(),
             "Quorate SQL shell (server {}). Type \\? for help, \\q to quit.",
-            runner.session.server_version
+            runner.session.server_version()
         )?;
     }
     let mut line_editor = editor(runner.colour);
     loop {
-        let prompt = ShellPrompt { text: prompt_text(&runner.session.database, runner.status()) };
+        let prompt = ShellPrompt {
+            text: prompt_text(runner.session.database(), runner.session.transaction()),
+        };
         // The editor blocks its thread, and the connection must go on meanwhile.
         let (returned, signal) = tokio::task::spawn_blocking(move || {
             let signal = line_editor.read_line(&prompt);

@@ -2,15 +2,14 @@
 //!
 //! ```text
 //!   terminal (interactive) ─┐
-//!   files, -c, stdin ───────┼─> splitter ─> runner ─> connection ─> server
-//!                           │      │          │           │
-//!                           │   statements  render     observer (tags, types, transaction status)
-//!                           └─ backslash commands (commands, describe)
+//!   files, -c, stdin ───────┼─> splitter ─> runner ─> response ─> session ─> server
+//!                           │                            └─> render, report
+//!                           └─> backslash commands (commands, describe)
 //! ```
 //!
-//! Statements go to the server one at a time in the simple protocol, so values arrive as the server
-//! writes them. The shell never repeats a statement by itself: after a lost connection it opens a
-//! new session and leaves it to the user whether the last statement took effect.
+//! Statements are sent one at a time in the simple protocol, so values arrive in the server's text
+//! format. The shell never retries a statement. After a lost connection it opens a new session, and
+//! the user must find out whether the last statement took effect.
 //!
 //! Exit codes: 0; 1 after an SQL error in a command, a file or piped input (which ends there, as
 //! psql does with `ON_ERROR_STOP`); 2 if no session could be opened or it was lost; 130 after an
@@ -23,13 +22,14 @@ mod describe;
 mod input;
 mod interactive;
 mod line_source;
-mod observer;
 mod render;
 mod report;
+mod response;
 mod runner;
+mod session;
 mod splitter;
 mod target;
-mod tls;
+mod transport;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -150,28 +150,35 @@ async fn run_to_end(options: ShellOptions) -> Result<i32, ShellError> {
         Runner::connect(connect, options.format, options.quiet, is_interactive, colour).await?;
     let Some(mut runner) = connected else { return Ok(EXIT_CONNECTION) };
     runner.more = options.more;
-    for command in &options.commands {
-        match runner.run_text(command).await? {
-            Flow::Continue => {}
-            Flow::Stop(code) => return Ok(code),
-        }
-    }
-    for file in &options.files {
-        match input::run_file(&mut runner, file).await? {
-            Flow::Continue => {}
-            Flow::Stop(code) => return Ok(code),
-        }
-    }
-    if has_work {
-        return Ok(EXIT_SUCCESS);
-    }
-    let flow = if is_interactive {
-        interactive::run(&mut runner).await?
-    } else {
-        input::run_standard_input(&mut runner).await?
-    };
+    let flow = run_input(&mut runner, &options.commands, &options.files).await?;
+    runner.session.close().await;
     Ok(match flow {
         Flow::Continue => EXIT_SUCCESS,
         Flow::Stop(code) => code,
     })
+}
+
+/// Runs the commands and then the files. Without either, reads the terminal or standard input.
+async fn run_input(
+    runner: &mut Runner,
+    commands: &[String],
+    files: &[PathBuf],
+) -> Result<Flow, ShellError> {
+    if runner.is_interactive {
+        return interactive::run(runner).await;
+    }
+    if commands.is_empty() && files.is_empty() {
+        return input::run_standard_input(runner).await;
+    }
+    for command in commands {
+        if let stop @ Flow::Stop(_) = runner.run_text(command).await? {
+            return Ok(stop);
+        }
+    }
+    for file in files {
+        if let stop @ Flow::Stop(_) = input::run_file(runner, file).await? {
+            return Ok(stop);
+        }
+    }
+    Ok(Flow::Continue)
 }

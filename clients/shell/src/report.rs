@@ -1,10 +1,8 @@
 //! Errors and notices in psql's form.
 
-use tokio_postgres::error::{DbError, ErrorPosition};
+use pg_client::{Diagnostic, Error};
 
-use crate::connection::explain;
-
-/// How many characters of a long line are shown around the place of an error.
+/// The number of characters of a long line that are shown around the error position.
 const LINE_WINDOW: usize = 60;
 
 const RED: &str = "\x1b[1;31m";
@@ -18,33 +16,29 @@ pub(crate) enum Colour {
     Off,
 }
 
-/// The text for an error of any origin. `statement` is what was sent.
-pub(crate) fn error_text(error: &tokio_postgres::Error, statement: &str, colour: Colour) -> String {
-    match error.as_db_error() {
-        Some(error) => database_error_text(error, Some(statement), colour),
-        None => format!("{}  {}", severity("ERROR", colour), explain(error)),
+/// Formats a connection failure. `statement` is the query that was running.
+pub(crate) fn error_text(error: &Error, statement: &str, colour: Colour) -> String {
+    match error {
+        Error::Fatal(error) => diagnostic_text(error, Some(statement), colour),
+        other => format!("{}  {other}", severity("ERROR", colour)),
     }
 }
 
-/// The text for what the server sent as error or notice.
-pub(crate) fn database_error_text(
-    error: &DbError,
+/// Formats an error or a notice from the server.
+pub(crate) fn diagnostic_text(
+    error: &Diagnostic,
     statement: Option<&str>,
     colour: Colour,
 ) -> String {
-    let mut text = format!("{}  {}", severity(error.severity(), colour), error.message());
-    match (error.position(), statement) {
-        (Some(ErrorPosition::Original(position)), Some(statement)) => {
-            text.push_str(&place(statement, *position));
-        }
-        (Some(ErrorPosition::Internal { position, query }), _) => {
-            text.push_str(&place(query, *position));
-            text.push_str("\nQUERY:  ");
-            text.push_str(query);
-        }
-        _ => {}
+    let mut text = format!("{}  {}", severity(&error.severity, colour), error.message);
+    if let (Some(position), Some(statement)) = (error.position, statement) {
+        text.push_str(&caret_lines(statement, position));
+    } else if let (Some(position), Some(query)) = (error.internal_position, &error.internal_query) {
+        text.push_str(&caret_lines(query, position));
+        text.push_str("\nQUERY:  ");
+        text.push_str(query);
     }
-    let details = [("DETAIL", error.detail()), ("HINT", error.hint()), ("CONTEXT", error.where_())];
+    let details = [("DETAIL", &error.detail), ("HINT", &error.hint), ("CONTEXT", &error.context)];
     for (label, value) in details {
         if let Some(value) = value {
             text.push_str(&format!("\n{label}:  {value}"));
@@ -63,7 +57,7 @@ fn severity(name: &str, colour: Colour) -> String {
 
 /// `LINE n: text` and a caret below the character at `position`, counted from 1; nothing if the
 /// statement has no such character.
-fn place(statement: &str, position: u32) -> String {
+fn caret_lines(statement: &str, position: u32) -> String {
     let Some(index) = (position as usize).checked_sub(1) else { return String::new() };
     let characters: Vec<char> = statement.chars().collect();
     if index > characters.len() {
@@ -84,7 +78,7 @@ fn place(statement: &str, position: u32) -> String {
     if from > 0 {
         prefix.push_str("...");
     }
-    // A control character would move the caret away, or do worse to the terminal.
+    // Control characters would misalign the caret or start an escape sequence.
     let shown: String = line[from..to]
         .iter()
         .map(|&character| if character.is_control() { ' ' } else { character })
@@ -99,18 +93,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_caret_stands_below_the_character() {
-        assert_eq!(place("selec 1", 1), "\nLINE 1: selec 1\n        ^");
-        assert_eq!(place("select\n  é, nope\nfrom t", 13), "\nLINE 2:   é, nope\n             ^");
-        assert_eq!(place("select", 7), "\nLINE 1: select\n              ^");
-        assert_eq!(place("select", 0), "");
-        assert_eq!(place("select", 99), "");
+    fn caret_points_at_the_error_position() {
+        assert_eq!(caret_lines("selec 1", 1), "\nLINE 1: selec 1\n        ^");
+        assert_eq!(
+            caret_lines("select\n  é, nope\nfrom t", 13),
+            "\nLINE 2:   é, nope\n             ^"
+        );
+        assert_eq!(caret_lines("select", 7), "\nLINE 1: select\n              ^");
+        assert_eq!(caret_lines("select", 0), "");
+        assert_eq!(caret_lines("select", 99), "");
     }
 
     #[test]
-    fn a_long_line_is_cut_around_the_place() {
+    fn long_line_is_truncated_around_the_error() {
         let statement = format!("select {}, nope, {}", "a".repeat(100), "b".repeat(100));
-        let text = place(&statement, 110);
+        let text = caret_lines(&statement, 110);
         let mut lines = text.lines().skip(1);
         let (line, caret) = (lines.next().expect("line"), lines.next().expect("caret"));
         assert!(line.starts_with("LINE 1: ...a") && line.ends_with("b..."));

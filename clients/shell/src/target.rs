@@ -1,19 +1,19 @@
-//! From options and URL to a driver configuration and a TLS rule.
+//! Turns the options and the URL into a validated configuration and a TLS policy.
 //!
-//! The driver refuses the URL parameters `sslmode=verify-full`, `sslmode=verify-ca` and
-//! `sslrootcert`, which every libpq client knows, so they are taken out of the URL first.
+//! tokio-postgres parses the URL. It rejects libpq's `sslmode=verify-full`, `sslmode=verify-ca` and
+//! `sslrootcert`, so those are extracted first.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use tokio_postgres::Config;
+use pg_client::tls::Verification;
+use tokio_postgres::config::{Config, Host};
 
 use crate::connection::{
-    ConnectError, ConnectOptions, DEFAULT_DATABASE, DEFAULT_PORT, DEFAULT_USER, listed_hosts,
+    ConnectError, ConnectOptions, DEFAULT_DATABASE, DEFAULT_PORT, DEFAULT_USER, with_causes,
 };
-use crate::tls::Verification;
 
-/// What was asked for; `connection` has the table of what follows from it.
+/// The requested `sslmode`. The `transport` module lists the effect of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TlsMode {
     Unstated,
@@ -25,7 +25,6 @@ pub(crate) enum TlsMode {
     VerifyFull,
 }
 
-/// A place to connect to.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) config: Config,
@@ -96,11 +95,27 @@ impl Target {
     }
 
     pub(crate) fn hosts(&self) -> Result<Vec<(String, u16)>, ConnectError> {
-        listed_hosts(&self.config)
+        let ports = self.config.get_ports();
+        self.config
+            .get_hosts()
+            .iter()
+            .enumerate()
+            .map(|(index, host)| {
+                let port = ports.get(index).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+                match host {
+                    Host::Tcp(name) => Ok((name.clone(), port)),
+                    #[cfg(unix)]
+                    Host::Unix(path) => Err(ConnectError::Options(format!(
+                        "\"{}\": sessions over a Unix socket are not supported",
+                        path.display()
+                    ))),
+                }
+            })
+            .collect()
     }
 
-    /// Whether to go on in clear when the server has no TLS. `local`: it is on this machine.
-    pub(crate) fn allows_clear(&self, local: bool) -> bool {
+    /// Whether to continue without TLS. `local` means that the server has a loopback address.
+    pub(crate) fn allows_plaintext(&self, local: bool) -> bool {
         match self.mode {
             TlsMode::Disable | TlsMode::Prefer | TlsMode::Insecure => true,
             TlsMode::Unstated => local && self.ca_file.is_none(),
@@ -171,7 +186,7 @@ fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>), ConnectErr
     };
     // The driver's message names the offending part without the password.
     let config = Config::from_str(&rest).map_err(|error| {
-        ConnectError::Options(format!("connection URL: {}", crate::connection::explain(&error)))
+        ConnectError::Options(format!("connection URL: {}", with_causes(&error)))
     })?;
     Ok((config, mode, ca_file))
 }
@@ -208,17 +223,17 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_a_new_cluster() {
+    fn defaults_match_a_new_cluster() {
         let target = Target::from_options(&ConnectOptions::default()).expect("valid");
         assert_eq!(target.hosts().expect("listed"), vec![("localhost".to_owned(), 5432)]);
         assert_eq!(target.config.get_user(), Some("admin"));
         assert_eq!(target.config.get_dbname(), Some("postgres"));
-        assert!(target.allows_clear(true));
-        assert!(!target.allows_clear(false));
+        assert!(target.allows_plaintext(true));
+        assert!(!target.allows_plaintext(false));
     }
 
     #[test]
-    fn url_parameters_the_driver_does_not_know_are_honoured() {
+    fn url_accepts_libpq_tls_parameters() {
         let target = of_url(
             "postgresql://app:secret@db.example:26000/shop?sslmode=verify-full\
              &sslrootcert=%2Fetc%2Fca.pem&application_name=x",
@@ -228,11 +243,11 @@ mod tests {
         assert_eq!(target.ca_file, Some(PathBuf::from("/etc/ca.pem")));
         assert_eq!(target.config.get_application_name(), Some("x"));
         assert_eq!(target.hosts().expect("listed"), vec![("db.example".to_owned(), 26000)]);
-        assert!(!target.allows_clear(true));
+        assert!(!target.allows_plaintext(true));
     }
 
     #[test]
-    fn a_setting_string_is_taken_as_well() {
+    fn key_value_connection_string_is_accepted() {
         let target = of_url("host=a,b port=1,2 user=u sslmode=disable").expect("valid");
         assert_eq!(target.mode, TlsMode::Disable);
         let hosts = target.hosts().expect("listed");

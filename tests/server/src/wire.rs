@@ -1,20 +1,21 @@
-//! The protocol by hand: messages that no driver would send, and every byte that comes back.
+//! Protocol-level sessions for tests, on `pg-client`'s codec. A test can send any bytes and sees
+//! every backend message undecoded. I/O failures panic.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
+pub use pg_client::frontend::{PROTOCOL_3_0, PROTOCOL_3_2};
+use pg_client::{Decoder, Diagnostic, Frame, Row};
+
 use crate::server::Server;
 
-/// No answer takes longer than this, unless the test says so.
+/// The default read timeout.
 const READ_LIMIT: Duration = Duration::from_secs(60);
 const LARGEST_MESSAGE: usize = 64 << 20;
 
-pub const PROTOCOL_3_0: u32 = 0x0003_0000;
-pub const PROTOCOL_3_2: u32 = 0x0003_0002;
-
-/// One message of the server.
+/// A raw backend message.
 #[derive(Clone, Debug)]
 pub struct Message {
     pub kind: char,
@@ -24,32 +25,14 @@ pub struct Message {
 impl Message {
     /// The fields of an error or notice.
     pub fn fields(&self) -> HashMap<char, String> {
-        let mut fields = HashMap::new();
-        for field in self.body.split(|byte| *byte == 0).filter(|field| !field.is_empty()) {
-            let text = String::from_utf8_lossy(&field[1..]).into_owned();
-            fields.insert(char::from(field[0]), text);
-        }
-        fields
+        Diagnostic::fields(&self.body).map(|(kind, text)| (char::from(kind), text)).collect()
     }
 
     /// The columns of a row; NULL is `None`.
     pub fn columns(&self) -> Vec<Option<Vec<u8>>> {
         assert_eq!(self.kind, 'D', "a row");
-        let mut rest = &self.body[2..];
-        let mut columns = Vec::new();
-        while !rest.is_empty() {
-            let (length, after) = rest.split_at(4);
-            let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
-            rest = after;
-            match usize::try_from(length) {
-                Ok(length) => {
-                    columns.push(Some(rest[..length].to_vec()));
-                    rest = &rest[length..];
-                }
-                Err(_) => columns.push(None),
-            }
-        }
-        columns
+        let row = Row::parse(self.body.clone()).expect("a well-formed DataRow");
+        row.values().map(|value| value.map(<[u8]>::to_vec)).collect()
     }
 
     /// Text up to the first zero byte: a command tag, for example.
@@ -59,7 +42,8 @@ impl Message {
     }
 }
 
-/// The kinds of messages in order, a run of rows as one `D`, without notices and changed settings.
+/// The type bytes of the messages in order, without notices and ParameterStatus. Consecutive rows
+/// count as one `D`.
 pub fn shape(messages: &[Message]) -> String {
     let mut shape = String::new();
     for message in messages {
@@ -89,7 +73,7 @@ pub fn values(messages: &[Message]) -> Vec<String> {
     .collect()
 }
 
-/// The transaction state that ReadyForQuery tells: `I`, `T` or `E`.
+/// The transaction status of the final ReadyForQuery: `I`, `T` or `E`.
 pub fn state(messages: &[Message]) -> char {
     match messages.last() {
         Some(last) if last.kind == 'Z' => char::from(last.body[0]),
@@ -97,21 +81,28 @@ pub fn state(messages: &[Message]) -> char {
     }
 }
 
-/// A connection whose messages the test writes itself.
 pub struct Wire {
+    /// Read from it directly only before the first [`Wire::receive`], which reads ahead.
     pub stream: TcpStream,
+    decoder: Decoder,
     pub process_id: u32,
     pub secret: Vec<u8>,
     pub settings: HashMap<String, String>,
 }
 
 impl Wire {
-    /// A TCP connection, and nothing sent.
+    /// Opens a TCP connection and sends nothing.
     pub fn open(server: &Server) -> Wire {
         let stream = TcpStream::connect(server.sql_address()).expect("the node listens");
-        stream.set_read_timeout(Some(READ_LIMIT)).expect("a limit can be set");
-        stream.set_nodelay(true).expect("an option can be set");
-        Wire { stream, process_id: 0, secret: Vec::new(), settings: HashMap::new() }
+        stream.set_read_timeout(Some(READ_LIMIT)).expect("set the read timeout");
+        stream.set_nodelay(true).expect("set TCP_NODELAY");
+        Wire {
+            stream,
+            decoder: Decoder::new(LARGEST_MESSAGE),
+            process_id: 0,
+            secret: Vec::new(),
+            settings: HashMap::new(),
+        }
     }
 
     /// A session of role `admin` on a node without passwords.
@@ -129,7 +120,7 @@ impl Wire {
     }
 
     pub fn send(&mut self, bytes: &[u8]) {
-        self.try_send(bytes).expect("the connection takes bytes");
+        self.try_send(bytes).expect("the write succeeds");
     }
 
     pub fn try_send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -138,44 +129,31 @@ impl Wire {
 
     /// The next message; `None` at the end of the connection.
     pub fn receive(&mut self) -> Option<Message> {
-        let mut head = [0; 5];
-        match self.stream.read_exact(&mut head) {
-            Ok(()) => {}
+        let (kind, body) = match self.decoder.read_frame(&mut self.stream) {
+            Ok(Frame::Complete { kind, body }) => (kind, body),
+            Ok(Frame::Oversized { length, .. }) => panic!("a message of {length} bytes"),
             Err(error) if is_end(&error) => return None,
-            Err(error) => panic!("no message in {READ_LIMIT:?}: {error}"),
+            Err(error) => panic!("no complete message in {READ_LIMIT:?}: {error}"),
+        };
+        if matches!(kind, b'K' | b'S') {
+            self.record_session_state(Frame::Complete { kind, body: body.clone() });
         }
-        let length = u32::from_be_bytes(head[1..].try_into().expect("four bytes")) as usize;
-        assert!((4..LARGEST_MESSAGE).contains(&length), "a message of {length} bytes");
-        let mut body = vec![0; length - 4];
-        match self.stream.read_exact(&mut body) {
-            Ok(()) => {}
-            Err(error) if is_end(&error) => return None,
-            Err(error) => panic!("half a message: {error}"),
-        }
-        let message = Message { kind: char::from(head[0]), body };
-        self.note(&message);
-        Some(message)
+        Some(Message { kind: char::from(kind), body })
     }
 
-    fn note(&mut self, message: &Message) {
-        match message.kind {
-            'K' => {
-                let (process, secret) = message.body.split_at(4);
-                self.process_id = u32::from_be_bytes(process.try_into().expect("four bytes"));
-                self.secret = secret.to_vec();
+    fn record_session_state(&mut self, frame: Frame) {
+        match pg_client::Message::decode(frame) {
+            Ok(pg_client::Message::BackendKeyData(key)) => {
+                (self.process_id, self.secret) = (key.process_id, key.secret);
             }
-            'S' => {
-                let text = String::from_utf8_lossy(&message.body).into_owned();
-                let mut parts = text.split('\0');
-                if let (Some(name), Some(value)) = (parts.next(), parts.next()) {
-                    self.settings.insert(name.to_owned(), value.to_owned());
-                }
+            Ok(pg_client::Message::ParameterStatus { name, value }) => {
+                self.settings.insert(name, value);
             }
-            _ => {}
+            other => panic!("BackendKeyData or ParameterStatus expected, found {other:?}"),
         }
     }
 
-    /// All messages up to and with one of this kind, or up to the end of the connection.
+    /// Reads up to and including a message of this type, or to the end of the connection.
     pub fn until(&mut self, kind: char) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some(message) = self.receive() {
@@ -231,10 +209,11 @@ impl Wire {
         messages
     }
 
-    /// Everything until the server closes; fails if it does not within the limit.
+    /// Reads raw bytes until the server closes the connection. Panics if a read times out.
     pub fn until_closed(&mut self, limit: Duration) -> Vec<u8> {
-        self.stream.set_read_timeout(Some(limit)).expect("a limit can be set");
-        let mut bytes = Vec::new();
+        self.stream.set_read_timeout(Some(limit)).expect("set the read timeout");
+        let mut bytes = self.decoder.buffered().to_vec();
+        self.decoder = Decoder::new(LARGEST_MESSAGE);
         match self.stream.read_to_end(&mut bytes) {
             Ok(_) => bytes,
             Err(error) if is_end(&error) => bytes,
@@ -242,18 +221,18 @@ impl Wire {
         }
     }
 
-    /// Asks the server on a connection of its own to cancel what this session does.
+    /// Sends a cancel request for this session on a new connection.
     pub fn cancel(&self, server: &Server) {
         let mut other = Wire::open(server);
         other.send(&frontend::cancel(self.process_id, &self.secret));
         other.until_closed(READ_LIMIT);
     }
 
-    /// Whether something can be read, within the limit.
+    /// Whether unread input is there or arrives within the limit.
     pub fn has_answer(&self, limit: Duration) -> bool {
-        self.stream.set_read_timeout(Some(limit)).expect("a limit can be set");
-        let found = self.stream.peek(&mut [0]).is_ok();
-        self.stream.set_read_timeout(Some(READ_LIMIT)).expect("a limit can be set");
+        self.stream.set_read_timeout(Some(limit)).expect("set the read timeout");
+        let found = !self.decoder.buffered().is_empty() || self.stream.peek(&mut [0]).is_ok();
+        self.stream.set_read_timeout(Some(READ_LIMIT)).expect("set the read timeout");
         found
     }
 
@@ -273,69 +252,41 @@ fn is_end(error: &io::Error) -> bool {
     )
 }
 
-/// The messages of a client.
+/// `pg-client`'s encoders in the form that tests use: a value that cannot be encoded panics.
 pub mod frontend {
-    /// Any message: kind, length, body.
+    pub use pg_client::frontend::{
+        copy_data, copy_done, flush, gss_request, ssl_request, sync, terminate, untyped,
+    };
+    use pg_client::{CancelKey, frontend as encoder};
+
+    const ENCODABLE: &str = "no NUL in strings; use `message` for malformed input";
+
+    fn byte(kind: char) -> u8 {
+        u8::try_from(kind).expect("a type byte is a single byte")
+    }
+
+    /// A message with any type byte and body.
     pub fn message(kind: char, body: &[u8]) -> Vec<u8> {
-        let mut bytes = vec![u8::try_from(kind).expect("kinds are ASCII")];
-        bytes.extend(length(body.len() + 4));
-        bytes.extend(body);
-        bytes
-    }
-
-    fn length(bytes: usize) -> [u8; 4] {
-        u32::try_from(bytes).expect("messages are small").to_be_bytes()
-    }
-
-    fn count(number: usize) -> [u8; 2] {
-        u16::try_from(number).expect("counts are small").to_be_bytes()
-    }
-
-    fn text(text: &str) -> Vec<u8> {
-        [text.as_bytes(), &[0]].concat()
-    }
-
-    /// A message without a kind, as they are before the session starts.
-    pub fn untyped(code: u32, body: &[u8]) -> Vec<u8> {
-        [&length(body.len() + 8)[..], &code.to_be_bytes(), body].concat()
+        encoder::message(byte(kind), body)
     }
 
     pub fn start_up(protocol: u32, parameters: &[(&str, &str)]) -> Vec<u8> {
-        let mut body = Vec::new();
-        for (name, value) in parameters {
-            body.extend(text(name));
-            body.extend(text(value));
-        }
-        body.push(0);
-        untyped(protocol, &body)
-    }
-
-    pub fn ssl_request() -> Vec<u8> {
-        untyped(80_877_103, &[])
-    }
-
-    pub fn gss_request() -> Vec<u8> {
-        untyped(80_877_104, &[])
+        encoder::startup(protocol, parameters).expect(ENCODABLE)
     }
 
     pub fn cancel(process_id: u32, secret: &[u8]) -> Vec<u8> {
-        untyped(80_877_102, &[&process_id.to_be_bytes(), secret].concat())
+        encoder::cancel_request(&CancelKey { process_id, secret: secret.to_vec() })
     }
 
     pub fn query(sql: &str) -> Vec<u8> {
-        message('Q', &text(sql))
+        encoder::query(sql).expect(ENCODABLE)
     }
 
     pub fn parse(name: &str, sql: &str, types: &[u32]) -> Vec<u8> {
-        let mut body = [text(name), text(sql)].concat();
-        body.extend(count(types.len()));
-        for oid in types {
-            body.extend(oid.to_be_bytes());
-        }
-        message('P', &body)
+        encoder::parse(name, sql, types).expect(ENCODABLE)
     }
 
-    /// Bind with all that can be told: formats of parameters, parameters, formats of results.
+    /// Bind with explicit format codes for parameters and results.
     pub fn bind_as(
         portal: &str,
         statement: &str,
@@ -343,80 +294,37 @@ pub mod frontend {
         parameters: &[Option<&[u8]>],
         results: &[u16],
     ) -> Vec<u8> {
-        let mut body = [text(portal), text(statement)].concat();
-        let codes = |body: &mut Vec<u8>, codes: &[u16]| {
-            body.extend(count(codes.len()));
-            for code in codes {
-                body.extend(code.to_be_bytes());
-            }
-        };
-        codes(&mut body, formats);
-        body.extend(count(parameters.len()));
-        for parameter in parameters {
-            match parameter {
-                Some(value) => {
-                    body.extend(length(value.len()));
-                    body.extend(*value);
-                }
-                None => body.extend((-1_i32).to_be_bytes()),
-            }
-        }
-        codes(&mut body, results);
-        message('B', &body)
+        let signed =
+            |codes: &[u16]| codes.iter().map(|code| code.cast_signed()).collect::<Vec<_>>();
+        encoder::bind(portal, statement, &signed(formats), parameters, &signed(results))
+            .expect(ENCODABLE)
     }
 
     /// Bind with text parameters and text results.
     pub fn bind(portal: &str, statement: &str, parameters: &[&str]) -> Vec<u8> {
-        let parameters: Vec<Option<&[u8]>> =
-            parameters.iter().map(|value| Some(value.as_bytes())).collect();
+        let parameters: Vec<_> = parameters.iter().map(|value| Some(value.as_bytes())).collect();
         bind_as(portal, statement, &[], &parameters, &[])
     }
 
     /// `kind` is `S` for a statement, `P` for a portal.
     pub fn describe(kind: char, name: &str) -> Vec<u8> {
-        message('D', &target(kind, name))
+        encoder::describe(byte(kind), name).expect(ENCODABLE)
     }
 
     pub fn close(kind: char, name: &str) -> Vec<u8> {
-        message('C', &target(kind, name))
+        encoder::close(byte(kind), name).expect(ENCODABLE)
     }
 
-    pub fn execute(portal: &str, most: i32) -> Vec<u8> {
-        message('E', &[text(portal), most.to_be_bytes().to_vec()].concat())
-    }
-
-    pub fn sync() -> Vec<u8> {
-        message('S', &[])
-    }
-
-    pub fn flush() -> Vec<u8> {
-        message('H', &[])
-    }
-
-    pub fn terminate() -> Vec<u8> {
-        message('X', &[])
-    }
-
-    pub fn copy_data(bytes: &[u8]) -> Vec<u8> {
-        message('d', bytes)
-    }
-
-    pub fn copy_done() -> Vec<u8> {
-        message('c', &[])
+    pub fn execute(portal: &str, row_limit: i32) -> Vec<u8> {
+        encoder::execute(portal, row_limit).expect(ENCODABLE)
     }
 
     pub fn copy_fail(reason: &str) -> Vec<u8> {
-        message('f', &text(reason))
+        encoder::copy_fail(reason).expect(ENCODABLE)
     }
 
-    /// Parse, Bind, Describe, Execute of one statement; the caller adds Sync.
+    /// Parse, Bind, Describe and Execute for one statement; the caller adds Sync.
     pub fn extended(sql: &str, parameters: &[&str]) -> Vec<u8> {
-        [parse("", sql, &[]), bind("", "", parameters), describe('P', ""), execute("", 0)].concat()
-    }
-
-    fn target(kind: char, name: &str) -> Vec<u8> {
-        let mut body = vec![u8::try_from(kind).expect("kinds are ASCII")];
-        body.extend(text(name));
-        body
+        encoder::extended(sql, parameters, &[]).expect(ENCODABLE)
     }
 }

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Serialize, Serializer};
 
-use crate::sql::{ConnectionError, ServerMessage};
+use crate::sql::ServerMessage;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
@@ -49,13 +49,13 @@ impl ApiError {
     }
 }
 
-impl From<ConnectionError> for ApiError {
-    fn from(error: ConnectionError) -> ApiError {
+impl From<pg_client::Error> for ApiError {
+    fn from(error: pg_client::Error) -> ApiError {
         match error {
-            ConnectionError::Fatal(message) if message.code.starts_with(AUTHORIZATION_CLASS) => {
-                ApiError::Login(*message)
+            pg_client::Error::Fatal(message) if message.code.starts_with(AUTHORIZATION_CLASS) => {
+                ApiError::Login((*message).into())
             }
-            ConnectionError::Fatal(message) => ApiError::Sql(*message),
+            pg_client::Error::Fatal(message) => ApiError::Sql((*message).into()),
             other => ApiError::Unavailable(other.to_string()),
         }
     }

@@ -8,16 +8,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pg_client::CancelKey;
 use serde::Deserialize;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout};
 
 use crate::error::ApiError;
 use crate::host::Host;
-use crate::sql::{
-    CancelKey, Connection, ConnectionError, Login, Outcome, ServerMessage, Table,
-    TransactionStatus, views,
-};
+use crate::sql::{Connection, Login, Outcome, ServerMessage, Table, views};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longer than a connection attempt and the monitor's `statement_timeout`.
@@ -159,7 +157,7 @@ impl Session {
         };
         let answered = tokio::select! {
             answered = run(&mut open.connection, sql, mode) => answered,
-            () = cancel => Err(ConnectionError::Protocol("the statement could not be cancelled")),
+            () = cancel => Err(pg_client::Error::Protocol("the statement could not be cancelled")),
         };
         let mut outcome = answered.map_err(|error| {
             ApiError::Unavailable(format!(
@@ -180,7 +178,7 @@ impl Session {
         let Some(mut open) = slot.take() else {
             return Ok((self.connect(target, &[]).await?, None));
         };
-        let is_idle = open.connection.transaction() == TransactionStatus::Idle;
+        let is_idle = open.connection.is_idle();
         match (open.connection.is_closed(), open.target == *target, is_idle) {
             (false, true, _) => Ok((open, None)),
             (_, _, true) => {
@@ -204,8 +202,9 @@ impl Session {
     async fn send_cancels(&self, target: &Target, key: CancelKey) {
         for _ in 0..CANCEL_ATTEMPTS {
             let next = Instant::now() + CANCEL_INTERVAL;
-            let send =
-                async { key.send(self.host.connect(target.node, self.browser()).await?).await };
+            let send = async {
+                pg_client::cancel(self.host.connect(target.node, self.browser()).await?, &key).await
+            };
             if let Ok(Err(error)) = tokio::time::timeout_at(next, send).await {
                 tracing::debug!(%error, "could not cancel a console statement");
             }
@@ -224,7 +223,7 @@ async fn run(
     connection: &mut Connection,
     sql: &str,
     mode: Mode,
-) -> Result<Outcome, ConnectionError> {
+) -> Result<Outcome, pg_client::Error> {
     let prefix = match mode {
         Mode::Run => return connection.run_script(sql).await,
         Mode::Explain => "EXPLAIN (FORMAT JSON) ",

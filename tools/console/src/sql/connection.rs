@@ -1,169 +1,69 @@
-//! One SQL connection: login, requests and cancellation.
+//! One SQL connection, which collects each response into an [`Outcome`].
 //!
-//! A request that is dropped before it ends leaves the connection in an unknown state, so the connection must be dropped too.
+//! Dropping a request's future leaves the connection in an unknown state, so the connection must
+//! be dropped too.
 
-use std::io;
-
-use bytes::{Buf, BytesMut};
-use futures::FutureExt;
-use postgres_protocol::IsNull;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
-use postgres_protocol::message::backend::{self, Header, Message};
-use postgres_protocol::message::frontend;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use pg_client::{CancelKey, Error, Message, TransactionStatus, frontend};
 use tokio::time::Instant;
 
-use super::outcome::{MAXIMUM_BYTES, Outcome, ServerMessage, TransactionStatus};
+use super::outcome::{MAXIMUM_BYTES, Outcome, ServerMessage};
 use crate::host::Stream;
 
 const APPLICATION_NAME: &str = "quorate console";
-const READ_BYTES: usize = 16 << 10;
-
-#[derive(Debug, thiserror::Error)]
-pub enum ConnectionError {
-    #[error("{0}")]
-    Io(#[from] io::Error),
-    /// The server refused or ended the session.
-    #[error("{}", .0.message)]
-    Fatal(Box<ServerMessage>),
-    #[error("{0}")]
-    Protocol(&'static str),
-}
-
-const UNEXPECTED: ConnectionError = ConnectionError::Protocol("unexpected message from the server");
 
 pub struct Login<'a> {
     pub user: &'a str,
-    /// If given, the server must verify it: a login that needed no password is refused.
+    /// If given, the server must verify it: a login that needed no password is rejected.
     pub password: Option<&'a str>,
     pub database: &'a str,
     pub settings: &'a [(&'a str, &'a str)],
 }
 
-#[derive(Clone, Copy, Default)]
-pub struct CancelKey {
-    process_id: i32,
-    secret: i32,
-}
-
-impl CancelKey {
-    /// Cancels the running statement through a new connection to the same node.
-    pub async fn send(self, mut stream: Box<dyn Stream>) -> io::Result<()> {
-        let mut request = BytesMut::new();
-        frontend::cancel_request(self.process_id, self.secret, &mut request);
-        stream.write_all(&request).await?;
-        stream.flush().await?;
-        // The server closes when it has delivered the request.
-        stream.read(&mut [0]).await.map(drop)
-    }
-}
-
-pub struct Connection {
-    stream: Box<dyn Stream>,
-    input: BytesMut,
-    output: BytesMut,
-    key: CancelKey,
-    is_superuser: bool,
-    transaction: TransactionStatus,
-}
-
-enum Received {
-    Message(Message),
-    /// A message of this type that was too large to keep.
-    Discarded(u8),
-}
+pub struct Connection(pg_client::Connection<Box<dyn Stream>>);
 
 impl Connection {
-    pub async fn open(
-        stream: Box<dyn Stream>,
-        login: &Login<'_>,
-    ) -> Result<Connection, ConnectionError> {
-        let mut connection = Connection {
-            stream,
-            input: BytesMut::new(),
-            output: BytesMut::new(),
-            key: CancelKey::default(),
-            is_superuser: false,
-            transaction: TransactionStatus::Idle,
+    pub async fn open(stream: Box<dyn Stream>, login: &Login<'_>) -> Result<Connection, Error> {
+        let parameters = [&[("application_name", APPLICATION_NAME)], login.settings].concat();
+        let login = pg_client::Login {
+            user: login.user,
+            database: login.database,
+            password: login.password.map(str::as_bytes),
+            requires_scram: login.password.is_some(),
+            parameters: &parameters,
         };
-        let parameters = [
-            ("user", login.user),
-            ("database", login.database),
-            ("application_name", APPLICATION_NAME),
-            ("client_encoding", "UTF8"),
-        ];
-        let parameters = parameters.iter().chain(login.settings).copied();
-        frontend::startup_message(parameters, &mut connection.output)?;
-        if let Some(password) = login.password {
-            connection.prove(password).await?;
-        }
-        let Message::AuthenticationOk = connection.exchange().await? else {
-            return Err(UNEXPECTED);
-        };
-        match connection.read_outcome().await?.error {
-            Some(error) => Err(ConnectionError::Fatal(Box::new(error))),
-            None => Ok(connection),
-        }
-    }
-
-    async fn prove(&mut self, password: &str) -> Result<(), ConnectionError> {
-        let Message::AuthenticationSasl(_) = self.exchange().await? else {
-            return Err(ConnectionError::Protocol("the server did not ask for the password"));
-        };
-        let mut scram = ScramSha256::new(password.as_bytes(), ChannelBinding::unsupported());
-        frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), &mut self.output)?;
-        let Message::AuthenticationSaslContinue(challenge) = self.exchange().await? else {
-            return Err(UNEXPECTED);
-        };
-        // Key derivation takes milliseconds of CPU time.
-        let derive = move || scram.update(challenge.data()).map(|()| scram);
-        let mut scram = tokio::task::spawn_blocking(derive).await.map_err(io::Error::from)??;
-        frontend::sasl_response(scram.message(), &mut self.output)?;
-        let Message::AuthenticationSaslFinal(last) = self.exchange().await? else {
-            return Err(UNEXPECTED);
-        };
-        Ok(scram.finish(last.data())?)
-    }
-
-    /// One step of the login.
-    async fn exchange(&mut self) -> Result<Message, ConnectionError> {
-        self.flush().await?;
-        match self.receive().await? {
-            Received::Message(Message::ErrorResponse(error)) => {
-                Err(ConnectionError::Fatal(Box::new(ServerMessage::parse(error.fields())?)))
-            }
-            Received::Message(message) => Ok(message),
-            Received::Discarded(_) => Err(UNEXPECTED),
-        }
+        let (connection, _notices) =
+            pg_client::Connection::open(stream, &login, MAXIMUM_BYTES).await?;
+        let connection = Connection(connection);
+        connection.require_utf8()?;
+        Ok(connection)
     }
 
     pub fn cancel_key(&self) -> CancelKey {
-        self.key
+        self.0.state().cancel_key().clone()
     }
 
     pub fn is_superuser(&self) -> bool {
-        self.is_superuser
+        self.0.state().parameter("is_superuser") == Some("on")
     }
 
-    pub fn transaction(&self) -> TransactionStatus {
-        self.transaction
+    pub fn is_idle(&self) -> bool {
+        self.0.state().transaction() == TransactionStatus::Idle
     }
 
     /// Whether the server has closed this idle connection. Discards notifications.
     pub fn is_closed(&mut self) -> bool {
         loop {
-            match self.receive().now_or_never() {
-                None => return false,
-                Some(Err(_) | Ok(Received::Message(Message::ErrorResponse(_)))) => return true,
-                Some(Ok(_)) => {}
+            match self.0.try_receive() {
+                Ok(None) => return false,
+                Err(_) | Ok(Some(Message::Error(_))) => return true,
+                Ok(Some(_)) => {}
             }
         }
     }
 
     /// Runs any number of statements.
-    pub async fn run_script(&mut self, sql: &str) -> Result<Outcome, ConnectionError> {
-        frontend::query(sql, &mut self.output)?;
-        self.read_outcome().await
+    pub async fn run_script(&mut self, sql: &str) -> Result<Outcome, Error> {
+        self.request(&frontend::query(sql)?).await
     }
 
     /// Runs exactly one statement, with parameters in text form.
@@ -171,131 +71,55 @@ impl Connection {
         &mut self,
         sql: &str,
         parameters: &[String],
-    ) -> Result<Outcome, ConnectionError> {
-        let encode = |text: &String, buffer: &mut BytesMut| {
-            buffer.extend_from_slice(text.as_bytes());
-            Ok(IsNull::No)
-        };
-        frontend::parse("", sql, [], &mut self.output)?;
-        frontend::bind("", "", [], parameters, encode, [], &mut self.output)
-            .map_err(|_| ConnectionError::Protocol("could not encode the parameters"))?;
-        frontend::describe(b'P', "", &mut self.output)?;
-        frontend::execute("", 0, &mut self.output)?;
-        frontend::sync(&mut self.output);
-        self.read_outcome().await
+    ) -> Result<Outcome, Error> {
+        let parameters: Vec<&str> = parameters.iter().map(String::as_str).collect();
+        self.request(&[frontend::extended(sql, &parameters, &[])?, frontend::sync()].concat()).await
     }
 
-    /// Sends what is pending and reads up to ReadyForQuery.
-    async fn read_outcome(&mut self) -> Result<Outcome, ConnectionError> {
+    /// Sends the messages and reads up to ReadyForQuery.
+    async fn request(&mut self, messages: &[u8]) -> Result<Outcome, Error> {
         let (started, mut outcome) = (Instant::now(), Outcome::default());
+        self.0.send(messages).await?;
         loop {
-            self.flush().await?;
-            match self.receive().await? {
-                Received::Message(Message::ReadyForQuery(ready)) => {
-                    self.transaction = match ready.status() {
-                        b'T' => TransactionStatus::Open,
-                        b'E' => TransactionStatus::Failed,
-                        _ => TransactionStatus::Idle,
-                    };
-                    outcome.transaction = self.transaction;
+            match self.0.receive().await? {
+                Message::ReadyForQuery(status) => {
+                    outcome.transaction = status;
                     outcome.elapsed_ms = started.elapsed().as_secs_f64() * 1e3;
                     return Ok(outcome);
                 }
-                Received::Message(message) => self.handle(message, &mut outcome)?,
-                Received::Discarded(backend::DATA_ROW_TAG | backend::COPY_DATA_TAG) => {
-                    outcome.omit_row();
+                Message::RowDescription(columns) => outcome.begin_rows(columns),
+                Message::DataRow(row) => outcome.push_row(&row),
+                Message::CopyOut => outcome.begin_copy(),
+                Message::CopyData(line) => outcome.push_copy_line(&line),
+                Message::CopyIn => {
+                    self.0.send(&frontend::copy_fail("the console cannot send COPY data")?).await?;
                 }
-                Received::Discarded(backend::NOTICE_RESPONSE_TAG) => outcome.omit_notice(),
-                Received::Discarded(backend::ERROR_RESPONSE_TAG) => {
+                Message::CommandComplete(tag) => outcome.complete(tag),
+                Message::Notice(notice) => outcome.push_notice(notice.into()),
+                Message::Error(error) if error.is_fatal() => {
+                    return Err(Error::Fatal(Box::new(error)));
+                }
+                Message::Error(error) => outcome.error = Some(error.into()),
+                Message::ParameterStatus { .. } => self.require_utf8()?,
+                Message::Acknowledgement | Message::EmptyQuery | Message::Notification => {}
+                Message::Oversized(b'D' | b'd') => outcome.omit_row(),
+                Message::Oversized(b'N') => outcome.omit_notice(),
+                Message::Oversized(b'E') => {
                     let message = "the statement failed with an error that is too long to show";
                     outcome.error = Some(ServerMessage::new("ERROR", message));
                 }
-                Received::Discarded(_) => return Err(UNEXPECTED),
+                Message::Authentication { .. }
+                | Message::BackendKeyData(_)
+                | Message::Oversized(_)
+                | Message::Other(_) => return Err(Error::UNEXPECTED_MESSAGE),
             }
         }
     }
 
-    fn handle(&mut self, message: Message, outcome: &mut Outcome) -> Result<(), ConnectionError> {
-        match message {
-            Message::RowDescription(description) => outcome.begin_rows(&description)?,
-            Message::DataRow(row) => outcome.push_row(&row)?,
-            Message::CopyOutResponse(_) => outcome.begin_copy(),
-            Message::CopyData(line) => outcome.push_copy_line(line.data()),
-            Message::CopyInResponse(_) => {
-                frontend::copy_fail("the console cannot send COPY data", &mut self.output)?;
-            }
-            Message::CommandComplete(complete) => outcome.complete(complete.tag()?),
-            Message::NoticeResponse(notice) => {
-                outcome.push_notice(ServerMessage::parse(notice.fields())?);
-            }
-            Message::ErrorResponse(error) => match ServerMessage::parse(error.fields())? {
-                error if error.is_fatal() => return Err(ConnectionError::Fatal(Box::new(error))),
-                error => outcome.error = Some(error),
-            },
-            Message::BackendKeyData(key) => {
-                self.key = CancelKey { process_id: key.process_id(), secret: key.secret_key() };
-            }
-            Message::ParameterStatus(parameter) => match (parameter.name()?, parameter.value()?) {
-                ("is_superuser", value) => self.is_superuser = value == "on",
-                ("client_encoding", value) if value != "UTF8" => {
-                    return Err(ConnectionError::Protocol("client_encoding must remain UTF8"));
-                }
-                _ => {}
-            },
-            Message::ParseComplete
-            | Message::BindComplete
-            | Message::NoData
-            | Message::CopyDone
-            | Message::EmptyQueryResponse
-            | Message::NotificationResponse(_) => {}
-            _ => return Err(UNEXPECTED),
-        }
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> io::Result<()> {
-        if self.output.is_empty() {
-            return Ok(());
-        }
-        self.stream.write_all(&std::mem::take(&mut self.output)).await?;
-        self.stream.flush().await
-    }
-
-    async fn receive(&mut self) -> io::Result<Received> {
-        loop {
-            if let Some(header) = Header::parse(&self.input)? {
-                // The length counts itself, but not the type byte.
-                let length = header.len() as usize + 1;
-                if length > MAXIMUM_BYTES {
-                    self.discard(length).await?;
-                    return Ok(Received::Discarded(header.tag()));
-                }
-                if let Some(message) = Message::parse(&mut self.input)? {
-                    return Ok(Received::Message(message));
-                }
-            }
-            self.read_more().await?;
-        }
-    }
-
-    async fn discard(&mut self, mut length: usize) -> io::Result<()> {
-        while length > self.input.len() {
-            length -= self.input.len();
-            self.input.clear();
-            self.read_more().await?;
-        }
-        self.input.advance(length);
-        Ok(())
-    }
-
-    async fn read_more(&mut self) -> io::Result<()> {
-        self.input.reserve(READ_BYTES);
-        match self.stream.read_buf(&mut self.input).await? {
-            0 => Err(io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                "the server closed the connection",
-            )),
-            _ => Ok(()),
+    fn require_utf8(&self) -> Result<(), Error> {
+        match self.0.state().parameter("client_encoding") {
+            None | Some("UTF8") => Ok(()),
+            Some(_) => Err(Error::Protocol("client_encoding must remain UTF8")),
         }
     }
 }

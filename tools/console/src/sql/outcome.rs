@@ -1,10 +1,7 @@
-//! What the server answered to one request, cut to a bounded size.
+//! The server's response to one request, truncated to a bounded size.
 
-use std::io;
-
-use fallible_iterator::FallibleIterator;
-use postgres_protocol::message::backend::{DataRowBody, ErrorFields, RowDescriptionBody};
-use serde::Serialize;
+use pg_client::{Diagnostic, Row, TransactionStatus};
+use serde::{Serialize, Serializer};
 
 /// Rows kept of each statement.
 const MAXIMUM_ROWS: usize = 1_000;
@@ -30,32 +27,17 @@ pub struct ServerMessage {
     pub position: Option<u32>,
 }
 
-impl ServerMessage {
-    pub fn parse(mut fields: ErrorFields<'_>) -> io::Result<ServerMessage> {
-        let mut parsed = ServerMessage::default();
-        while let Some(field) = fields.next()? {
-            let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
-            match field.type_() {
-                b'S' => parsed.severity = text,
-                b'C' => parsed.code = text,
-                b'M' => parsed.message = text,
-                b'D' => parsed.detail = Some(text),
-                b'H' => parsed.hint = Some(text),
-                b'P' => parsed.position = text.parse().ok(),
-                // The protocol asks clients to ignore other fields.
-                _ => {}
-            }
-        }
-        Ok(parsed)
+impl From<Diagnostic> for ServerMessage {
+    fn from(diagnostic: Diagnostic) -> ServerMessage {
+        let Diagnostic { severity, code, message, detail, hint, position, .. } = diagnostic;
+        ServerMessage { severity, code, message, detail, hint, position }
     }
+}
 
+impl ServerMessage {
     pub fn new(severity: &str, message: &str) -> ServerMessage {
         let (severity, message) = (severity.to_owned(), message.to_owned());
         ServerMessage { severity, message, ..ServerMessage::default() }
-    }
-
-    pub fn is_fatal(&self) -> bool {
-        matches!(self.severity.as_str(), "FATAL" | "PANIC")
     }
 
     fn size_bytes(&self) -> usize {
@@ -63,13 +45,12 @@ impl ServerMessage {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum TransactionStatus {
-    #[default]
-    Idle,
-    Open,
-    Failed,
+fn serialize_status<S: Serializer>(status: &TransactionStatus, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(match status {
+        TransactionStatus::Idle => "idle",
+        TransactionStatus::InTransaction => "open",
+        TransactionStatus::Failed => "failed",
+    })
 }
 
 #[derive(Debug, Serialize)]
@@ -96,6 +77,7 @@ pub struct Outcome {
     pub notices: Vec<ServerMessage>,
     omitted_notices: u64,
     pub error: Option<ServerMessage>,
+    #[serde(serialize_with = "serialize_status")]
     pub transaction: TransactionStatus,
     pub elapsed_ms: f64,
     #[serde(skip)]
@@ -113,16 +95,15 @@ impl Outcome {
         fits
     }
 
-    pub fn begin_rows(&mut self, description: &RowDescriptionBody) -> io::Result<()> {
-        let columns = description.fields().map(|field| {
-            let is_numeric = NUMERIC_TYPES.contains(&field.type_oid());
-            Ok(Column { name: field.name().to_owned(), is_numeric })
+    pub fn begin_rows(&mut self, description: Vec<pg_client::Column>) {
+        let columns = description.into_iter().map(|column| Column {
+            is_numeric: NUMERIC_TYPES.contains(&column.type_oid),
+            name: column.name,
         });
-        let columns: Vec<Column> = columns.collect()?;
+        let columns: Vec<Column> = columns.collect();
         if self.reserve(columns.iter().map(|one| one.name.len() + size_of::<Column>()).sum()) {
             self.current.columns = columns;
         }
-        Ok(())
     }
 
     /// `COPY TO STDOUT` is shown as one column of lines.
@@ -137,13 +118,10 @@ impl Outcome {
         }
     }
 
-    pub fn push_row(&mut self, row: &DataRowBody) -> io::Result<()> {
-        let bytes = row.buffer();
-        if self.admit_row(bytes.len() + self.current.columns.len() * VALUE_OVERHEAD_BYTES) {
-            let text = |range| String::from_utf8_lossy(&bytes[range]).into_owned();
-            self.current.rows.push(row.ranges().map(|range| Ok(range.map(text))).collect()?);
+    pub fn push_row(&mut self, row: &Row) {
+        if self.admit_row(row.size_bytes() + self.current.columns.len() * VALUE_OVERHEAD_BYTES) {
+            self.current.rows.push(row.to_strings());
         }
-        Ok(())
     }
 
     /// After one omitted row all are omitted, so that what is shown is a prefix of the result.
@@ -161,12 +139,12 @@ impl Outcome {
         self.current.omitted_rows += 1;
     }
 
-    pub fn complete(&mut self, tag: &str) {
+    pub fn complete(&mut self, tag: String) {
         if self.results.len() == MAXIMUM_TABLES {
             self.results.pop();
             self.omitted_results += 1;
         }
-        self.results.push(Table { tag: tag.to_owned(), ..std::mem::take(&mut self.current) });
+        self.results.push(Table { tag, ..std::mem::take(&mut self.current) });
     }
 
     pub fn push_notice(&mut self, notice: ServerMessage) {

@@ -1,9 +1,9 @@
-//! Handshakes with a server that holds a certificate of a known authority.
+//! Handshakes with a server whose certificate is signed by a test CA.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
@@ -35,7 +35,7 @@ fn server(authority: &Authority) -> Arc<ServerConfig> {
     Arc::new(configuration)
 }
 
-/// Whether a handshake succeeds, over a pipe in memory.
+/// Whether a handshake succeeds, over an in-memory pipe.
 async fn accepts(
     server: &Arc<ServerConfig>,
     verification: Verification,
@@ -45,19 +45,16 @@ async fn accepts(
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("ca.pem");
     std::fs::write(&path, pem.unwrap_or_default()).expect("a file");
-    let configuration =
-        client_configuration(verification, pem.map(|_| path.as_path())).expect("configuration");
     let (near, far) = tokio::io::duplex(16 * 1024);
-    let name = ServerName::try_from(name).expect("a name");
     let (client, _server) = tokio::join!(
-        TlsConnector::from(configuration).connect(name, near),
+        handshake(near, name, verification, pem.map(|_| path.as_path())),
         TlsAcceptor::from(server.clone()).accept(far)
     );
     client.is_ok()
 }
 
 #[tokio::test]
-async fn each_strength_accepts_exactly_what_it_says() {
+async fn verification_levels_check_chain_and_host_name() {
     let (known, other) = (authority(), authority());
     let server = server(&known);
     let (known, other) = (Some(known.pem.as_str()), Some(other.pem.as_str()));
@@ -79,13 +76,13 @@ async fn each_strength_accepts_exactly_what_it_says() {
 }
 
 #[test]
-fn a_missing_or_empty_authority_is_told() {
-    let error = client_configuration(Verification::Full, None).expect_err("no file");
+fn missing_or_empty_ca_file_is_reported() {
+    let error = configuration(Verification::Full, None).expect_err("no file");
     assert!(error.to_string().contains("--ca-file"));
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("empty.pem");
-    assert!(client_configuration(Verification::Full, Some(&path)).is_err());
+    assert!(configuration(Verification::Full, Some(&path)).is_err());
     std::fs::write(&path, "").expect("a file");
-    let error = client_configuration(Verification::Full, Some(&path)).expect_err("empty");
+    let error = configuration(Verification::Full, Some(&path)).expect_err("empty");
     assert!(error.to_string().contains("contains no certificate"));
 }

@@ -1,0 +1,145 @@
+//! The shell's own session, on `pg-client`.
+
+use pg_client::{Connection, Diagnostic, Error, Login, Message, TransactionStatus, frontend};
+use tokio_postgres::config::{ChannelBinding, Config};
+
+use crate::connection::{
+    ConnectError, ConnectOptions, DEFAULT_DATABASE, DEFAULT_USER, rejection_text,
+};
+use crate::transport::{self, Server, Stream, Transport};
+
+pub(crate) struct ShellSession {
+    connection: Connection<Box<dyn Stream>>,
+    server: Server,
+    tls: Option<String>,
+    is_lost: bool,
+}
+
+impl ShellSession {
+    /// Also returns the notices of the session's start.
+    pub(crate) async fn open(
+        options: &ConnectOptions,
+    ) -> Result<(ShellSession, Vec<Diagnostic>), ConnectError> {
+        Ok(transport::connect_to_any(options, 0, ShellSession::log_in).await?.1)
+    }
+
+    async fn log_in(
+        server: Server,
+        transport: Transport,
+    ) -> Result<(ShellSession, Vec<Diagnostic>), ConnectError> {
+        let (config, address) = (&server.target.config, server.address());
+        if config.get_channel_binding() == ChannelBinding::Require {
+            let reason = "channel_binding=require is not supported".to_owned();
+            return Err(ConnectError::Rejected { address, reason });
+        }
+        let optional = [
+            ("options", config.get_options()),
+            ("application_name", config.get_application_name()),
+        ];
+        let parameters: Vec<(&str, &str)> =
+            optional.iter().filter_map(|(name, value)| Some((*name, (*value)?))).collect();
+        let login = Login {
+            user: user(config),
+            database: database(config),
+            password: config.get_password(),
+            requires_scram: false,
+            parameters: &parameters,
+        };
+        let reason = match Connection::open(transport.stream, &login, usize::MAX).await {
+            Ok((connection, notices)) => {
+                let session =
+                    ShellSession { connection, server, tls: transport.tls, is_lost: false };
+                return Ok((session, notices));
+            }
+            Err(Error::PasswordRequired) => return Err(ConnectError::PasswordRequired { address }),
+            Err(Error::Fatal(error)) => {
+                let (detail, hint) = (error.detail.as_deref(), error.hint.as_deref());
+                rejection_text(&error.severity, &error.message, detail, hint)
+            }
+            Err(error @ (Error::Io(_) | Error::Protocol(_))) => error.to_string(),
+        };
+        Err(ConnectError::Rejected { address, reason })
+    }
+
+    pub(crate) fn user(&self) -> &str {
+        user(&self.server.target.config)
+    }
+
+    pub(crate) fn database(&self) -> &str {
+        database(&self.server.target.config)
+    }
+
+    pub(crate) fn address(&self) -> String {
+        self.server.address()
+    }
+
+    /// The TLS version and cipher suite; `None` for plaintext.
+    pub(crate) fn tls(&self) -> Option<&str> {
+        self.tls.as_deref()
+    }
+
+    pub(crate) fn server_version(&self) -> &str {
+        self.connection.state().parameter("server_version").unwrap_or("unknown")
+    }
+
+    pub(crate) fn transaction(&self) -> TransactionStatus {
+        self.connection.state().transaction()
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// A write error is left for [`Self::receive`] to report, since the server may have sent a
+    /// FATAL error with the reason before it closed the connection.
+    pub(crate) async fn send(&mut self, bytes: &[u8]) {
+        self.is_lost |= self.connection.send(bytes).await.is_err();
+    }
+
+    /// The next message. A FATAL error is returned as [`Error::Fatal`]. Cancel-safe.
+    pub(crate) async fn receive(&mut self) -> Result<Message, Error> {
+        let received = self.connection.receive().await;
+        self.detect_loss(received)
+    }
+
+    /// Like [`Self::receive`], but `None` if no message has arrived yet.
+    pub(crate) fn try_receive(&mut self) -> Option<Result<Message, Error>> {
+        let received = self.connection.try_receive().transpose()?;
+        Some(self.detect_loss(received))
+    }
+
+    fn detect_loss(&mut self, received: Result<Message, Error>) -> Result<Message, Error> {
+        let received = match received {
+            Ok(Message::Error(error)) if error.is_fatal() => Err(Error::Fatal(Box::new(error))),
+            other => other,
+        };
+        self.is_lost |= received.is_err();
+        received
+    }
+
+    /// Sends a cancel request over a second connection.
+    pub(crate) fn cancel(&self) -> impl Future<Output = Result<(), ConnectError>> + use<> {
+        let (server, key) = (self.server.clone(), self.connection.state().cancel_key().clone());
+        async move {
+            let attempt = async {
+                let stream = server.open().await?.stream;
+                pg_client::cancel(stream, &key).await.map_err(|error| server.unreachable(error))
+            };
+            server.within(transport::CANCEL_TIMEOUT, attempt).await
+        }
+    }
+
+    pub(crate) async fn close(mut self) {
+        if !self.is_lost {
+            self.send(&frontend::terminate()).await;
+        }
+    }
+}
+
+fn user(config: &Config) -> &str {
+    config.get_user().unwrap_or(DEFAULT_USER)
+}
+
+fn database(config: &Config) -> &str {
+    config.get_dbname().unwrap_or(DEFAULT_DATABASE)
+}

@@ -1,0 +1,224 @@
+//! The startup handshake and the session state that the server reports. No I/O.
+
+use std::collections::HashMap;
+
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::frontend as codec;
+
+use crate::frontend::{self, encode};
+use crate::{CancelKey, Diagnostic, Error, Frame, Message, TransactionStatus};
+
+const AUTHENTICATION_OK: u32 = 0;
+const CLEARTEXT_PASSWORD: u32 = 3;
+const MD5_PASSWORD: u32 = 5;
+const SASL: u32 = 10;
+const SASL_CONTINUE: u32 = 11;
+const SASL_FINAL: u32 = 12;
+
+/// Every session starts with `client_encoding = UTF8`.
+#[derive(Clone, Copy, Default)]
+pub struct Login<'a> {
+    pub user: &'a str,
+    pub database: &'a str,
+    pub password: Option<&'a [u8]>,
+    /// Fail unless the server verifies the password with SCRAM.
+    pub requires_scram: bool,
+    /// Further startup parameters.
+    pub parameters: &'a [(&'a str, &'a str)],
+}
+
+/// The latest values that the server has reported.
+#[derive(Default)]
+pub struct SessionState {
+    cancel_key: CancelKey,
+    parameters: HashMap<String, String>,
+    transaction: TransactionStatus,
+}
+
+impl SessionState {
+    pub fn cancel_key(&self) -> &CancelKey {
+        &self.cancel_key
+    }
+
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str)
+    }
+
+    pub fn transaction(&self) -> TransactionStatus {
+        self.transaction
+    }
+
+    /// Decodes a frame and records any state that it reports.
+    pub(crate) fn decode(&mut self, frame: Frame) -> Result<Message, Error> {
+        let message = Message::decode(frame)?;
+        match &message {
+            Message::BackendKeyData(key) => self.cancel_key = key.clone(),
+            Message::ParameterStatus { name, value } => {
+                self.parameters.insert(name.clone(), value.clone());
+            }
+            Message::ReadyForQuery(status) => self.transaction = *status,
+            _ => {}
+        }
+        Ok(message)
+    }
+}
+
+enum Phase {
+    AwaitingMethod,
+    AwaitingChallenge(ScramSha256),
+    AwaitingServerProof(ScramSha256),
+    AwaitingOk,
+    AwaitingReady,
+}
+
+pub(crate) enum Step {
+    Send(Vec<u8>),
+    Receive,
+    /// The session is ready. Carries the notices of its start.
+    Done(Vec<Diagnostic>),
+}
+
+/// The client's side of the exchange from StartupMessage to the first ReadyForQuery.
+pub(crate) struct Handshake {
+    user: String,
+    password: Option<Vec<u8>>,
+    requires_scram: bool,
+    phase: Phase,
+    notices: Vec<Diagnostic>,
+}
+
+impl Handshake {
+    /// Also returns the StartupMessage to send.
+    pub(crate) fn start(login: &Login<'_>) -> Result<(Handshake, Vec<u8>), Error> {
+        let fixed =
+            [("user", login.user), ("database", login.database), ("client_encoding", "UTF8")];
+        let startup =
+            frontend::startup(frontend::PROTOCOL_3_0, &[&fixed, login.parameters].concat())?;
+        let handshake = Handshake {
+            user: login.user.to_owned(),
+            password: login.password.map(<[u8]>::to_vec),
+            requires_scram: login.requires_scram,
+            phase: Phase::AwaitingMethod,
+            notices: Vec::new(),
+        };
+        Ok((handshake, startup))
+    }
+
+    /// Whether the next step derives the SCRAM key, which takes milliseconds of CPU time.
+    pub(crate) fn is_next_step_slow(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingChallenge(_))
+    }
+
+    pub(crate) fn step(&mut self, message: Message) -> Result<Step, Error> {
+        let is_authenticated = matches!(self.phase, Phase::AwaitingReady);
+        match message {
+            Message::Error(error) => Err(Error::Fatal(Box::new(error))),
+            Message::Notice(notice) => {
+                self.notices.push(notice);
+                Ok(Step::Receive)
+            }
+            Message::Authentication { request, data } => self.authenticate(request, &data),
+            Message::BackendKeyData(_) | Message::ParameterStatus { .. } if is_authenticated => {
+                Ok(Step::Receive)
+            }
+            Message::ReadyForQuery(_) if is_authenticated => {
+                Ok(Step::Done(std::mem::take(&mut self.notices)))
+            }
+            _ => Err(Error::UNEXPECTED_MESSAGE),
+        }
+    }
+
+    fn authenticate(&mut self, request: u32, data: &[u8]) -> Result<Step, Error> {
+        match (std::mem::replace(&mut self.phase, Phase::AwaitingOk), request) {
+            (Phase::AwaitingMethod, SASL) => {
+                if !data.split(|byte| *byte == 0).any(|name| name == SCRAM_SHA_256.as_bytes()) {
+                    return Err(Error::Protocol("unsupported SASL mechanism"));
+                }
+                let scram = ScramSha256::new(self.password()?, ChannelBinding::unsupported());
+                let reply = encode(|out| {
+                    codec::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)
+                })?;
+                self.phase = Phase::AwaitingChallenge(scram);
+                Ok(Step::Send(reply))
+            }
+            (Phase::AwaitingMethod, _) if self.requires_scram => {
+                Err(Error::Protocol("the server did not ask for the password"))
+            }
+            (Phase::AwaitingMethod | Phase::AwaitingOk, AUTHENTICATION_OK) => {
+                self.phase = Phase::AwaitingReady;
+                Ok(Step::Receive)
+            }
+            (Phase::AwaitingMethod, CLEARTEXT_PASSWORD) => password_reply(self.password()?),
+            (Phase::AwaitingMethod, MD5_PASSWORD) => {
+                let salt = data.try_into().map_err(|_| Error::UNEXPECTED_MESSAGE)?;
+                password_reply(md5_hash(self.user.as_bytes(), self.password()?, salt).as_bytes())
+            }
+            (Phase::AwaitingMethod, _) => Err(Error::Protocol("unsupported authentication method")),
+            (Phase::AwaitingChallenge(mut scram), SASL_CONTINUE) => {
+                scram.update(data)?;
+                let reply = encode(|out| codec::sasl_response(scram.message(), out))?;
+                self.phase = Phase::AwaitingServerProof(scram);
+                Ok(Step::Send(reply))
+            }
+            (Phase::AwaitingServerProof(mut scram), SASL_FINAL) => {
+                scram.finish(data)?;
+                Ok(Step::Receive)
+            }
+            _ => Err(Error::UNEXPECTED_MESSAGE),
+        }
+    }
+
+    fn password(&self) -> Result<&[u8], Error> {
+        self.password.as_deref().ok_or(Error::PasswordRequired)
+    }
+}
+
+fn password_reply(password: &[u8]) -> Result<Step, Error> {
+    Ok(Step::Send(encode(|out| codec::password_message(password, out))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const READY: Message = Message::ReadyForQuery(TransactionStatus::Idle);
+
+    fn handshake(password: Option<&[u8]>, requires_scram: bool) -> Handshake {
+        let login = Login { user: "u", password, requires_scram, ..Login::default() };
+        Handshake::start(&login).expect("valid parameters").0
+    }
+
+    fn request(request: u32, data: &[u8]) -> Message {
+        Message::Authentication { request, data: data.to_vec() }
+    }
+
+    #[test]
+    fn handshake_is_done_only_after_authentication_ok() {
+        assert!(handshake(None, false).step(READY).is_err());
+        let mut trusted = handshake(None, false);
+        assert!(matches!(trusted.step(request(AUTHENTICATION_OK, b"")), Ok(Step::Receive)));
+        assert!(matches!(trusted.step(READY), Ok(Step::Done(_))));
+    }
+
+    #[test]
+    fn handshake_reports_a_missing_password() {
+        let step = handshake(None, false).step(request(SASL, b"SCRAM-SHA-256\0\0"));
+        assert!(matches!(step, Err(Error::PasswordRequired)));
+    }
+
+    #[test]
+    fn required_scram_rejects_weaker_methods() {
+        for method in [AUTHENTICATION_OK, CLEARTEXT_PASSWORD, MD5_PASSWORD] {
+            assert!(handshake(Some(b"p"), true).step(request(method, b"salt")).is_err());
+            assert!(handshake(Some(b"p"), false).step(request(method, b"salt")).is_ok());
+        }
+    }
+
+    #[test]
+    fn scram_cannot_end_without_the_server_proof() {
+        let mut handshake = handshake(Some(b"p"), false);
+        assert!(matches!(handshake.step(request(SASL, b"SCRAM-SHA-256\0\0")), Ok(Step::Send(_))));
+        assert!(handshake.step(request(AUTHENTICATION_OK, b"")).is_err());
+    }
+}
