@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | [`headers`] | a Rust file that does not say in its first line what it is |
 //! | [`sizes`] | a Rust file above 1,000 lines that is not on the list of reasons |
+//! | [`structure`] | a function above 100 lines; a type with methods in too many files |
+//! | [`code_map`] | a crate that `ARCHITECTURE.md` does not list |
 //! | [`dependencies`] | a crate that imports one it must not know; a library without its line in the decision log |
 //! | [`features`] | an unused dependency; a crate or feature that would make `cargo test -p CRATE` a second build |
 //! | [`tiers`] | a test that no tier runs |
@@ -17,6 +19,7 @@
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
 
+mod code_map;
 mod commands;
 mod dependencies;
 mod features;
@@ -28,6 +31,7 @@ mod links;
 mod properties;
 mod seams;
 mod sizes;
+mod structure;
 mod tiers;
 mod words;
 
@@ -78,6 +82,7 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     let mut findings = Vec::new();
     findings.extend(headers::check(&files));
     findings.extend(sizes::check(&files));
+    findings.extend(structure::check(&files));
     findings.extend(words::check(&files));
     findings.extend(properties::check(&files));
     findings.extend(links::check(&files, &|path| root.join(path).exists()));
@@ -87,6 +92,7 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(layers::check(&files));
     let metadata = crate::chores::metadata()?;
     findings.extend(dependencies::check(&metadata, &files));
+    findings.extend(code_map::check(&metadata, &files, &|path| root.join(path).exists()));
     findings.extend(features::check(&metadata, &files));
     findings.extend(tiers::check(&metadata, &files));
     let script = std::fs::read_to_string(root.join(tiers::CLIENT_SCRIPT));

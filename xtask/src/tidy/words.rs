@@ -31,6 +31,18 @@ const BANNED: &[(&str, &str)] = &[
 const BANNED_CODE: &[(&str, &str)] =
     &[("#[ignore", "a test that does not run is no test: repair or remove it")];
 
+/// Rust identifiers that must be written with the glossary's term.
+const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
+    ("Addition", "Delta"),
+    ("Bump", "CloseTimestamp"),
+    ("Elsewhere", "RemoteShards"),
+    ("HoldGuard", "SnapshotPin"),
+    ("Promise", "ClosedTimestamp"),
+    ("Travelling", "PendingCommit"),
+    ("Unheard", "JoinCallError"),
+    ("mischief", "fault_injection"),
+];
+
 /// Names of files and folders that name nothing.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "stuff"];
 
@@ -53,6 +65,13 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
                     let message = format!("`{word}`: write {instead}");
                     findings.push(Finding::new(&file.path, line, RULE, message));
                 }
+            }
+            let code = if is_code { text.split(['"', '/']).next().unwrap_or_default() } else { "" };
+            for (word, instead) in
+                BANNED_IDENTIFIERS.iter().filter(|(word, _)| has_word(code, word))
+            {
+                let message = format!("`{word}`: write `{instead}`");
+                findings.push(Finding::new(&file.path, line, RULE, message));
             }
             let trimmed = text.trim_start();
             for (piece, instead) in BANNED_CODE {
@@ -98,6 +117,12 @@ mod tests {
         assert_eq!(count("a.md", "leveraged"), 0);
         assert_eq!(count("a.rs", "let fixme = 1; // FIXME later"), 1);
         assert_eq!(count("a.rs", "let fixme = 1;"), 0);
+    }
+
+    #[test]
+    fn banned_identifiers_are_found_outside_strings() {
+        assert_eq!(count("a.rs", "let closed = Promise::new();"), 1);
+        assert_eq!(count("a.rs", "let script = \"new Promise()\";"), 0);
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod outcome_retention;
 mod recycle;
 mod startup;
 mod statistics;
+mod tutorial;
 mod versions;
 
 /// For conditions that are expected to hold within seconds, on a machine that may be busy.
