@@ -136,6 +136,6 @@ impl DomainCheck {
 fn bind(environment: &StatementEnvironment, ty: SqlType, text: &str) -> SqlResult<Expr> {
     let mut binder = Binder::new(environment, &[]);
     binder.domain_value = Some(Expr::Column { index: 0, ty });
-    let condition = binder.stored_expression(text, Clause::Check)?;
+    let condition = binder.stored_expression(catalog::bound::Owner::None, text, Clause::Check)?;
     binder.boolean(condition, "CHECK", 0)
 }

@@ -12,7 +12,7 @@ use functions::TypeCatalog;
 use types::{Oid, SqlResult, oid};
 
 use crate::check::{ProblemKind, Reporter, is_operational, qualified, restore};
-use crate::errors::{self, guarded};
+use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::system_session::SystemSession;
 
@@ -372,8 +372,7 @@ fn is_unresolved(state: &str) -> bool {
 
 fn plan(environment: &StatementEnvironment, query: &str) -> SqlResult<()> {
     let options = planner::PlanOptions { ignores_policies: true, ..Default::default() };
-    for parsed in syntax::parse(query).map_err(|error| errors::from_syntax(error, query))? {
-        planner::plan_statement(&parsed.statement, environment, &options)?;
-    }
+    let query = syntax::ast::Statement::Query(catalog::bound::query(&environment.catalog, query)?);
+    planner::plan_statement(&query, environment, &options)?;
     Ok(())
 }

@@ -241,13 +241,17 @@ pub fn type_name(catalog: &Catalog, context: &dyn SystemContext, type_oid: Oid) 
     made_type_name(catalog, &search_path(catalog, context), type_oid)
 }
 
-/// The name of a type that a user made, qualified if the schemas of `path` do not show it.
+/// The schema and the name of a user-defined type or a relation's row type; `None` for an array type.
+pub(crate) fn user_defined_type_parts(catalog: &Catalog, type_oid: Oid) -> Option<(Oid, &str)> {
+    match catalog.user_type(type_oid) {
+        Some(user_type) => Some((user_type.schema, &user_type.name)),
+        None => catalog.relation_of_row_type(type_oid).map(|one| (one.schema, one.name.as_str())),
+    }
+}
+
+/// The name of a user-defined type, qualified unless `path` finds it.
 pub fn made_type_name(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<String> {
-    let (schema, name) = if let Some(user_type) = catalog.user_type(type_oid) {
-        (user_type.schema, &user_type.name)
-    } else if let Some(relation) = catalog.relation_of_row_type(type_oid) {
-        (relation.schema, &relation.name)
-    } else {
+    let Some((schema, name)) = user_defined_type_parts(catalog, type_oid) else {
         let element = functions::type_catalog::element_type(catalog, type_oid);
         return (element != 0).then(|| Some(made_type_name(catalog, path, element)? + "[]"))?;
     };

@@ -2,6 +2,7 @@
 //!
 //! `UPDATE_SCRIPTS=1 cargo test -p ddl` writes the answers anew.
 
+mod lowering;
 mod session;
 
 use std::path::Path;

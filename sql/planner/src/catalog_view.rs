@@ -3,11 +3,11 @@
 //! The session implements it over its catalog snapshot; nothing here waits for the network. Answers must not change
 //! while one statement is planned.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use catalog::row_security::Policy;
 use catalog::statistics::GroupStatistics;
-use catalog::{AttributeNumber, Relation, UserType};
+use catalog::{AttributeNumber, Catalog, Relation, UserType};
 use functions::{EvalContext, OperatorDef, TypeCatalog};
 use types::{Datum, Oid, SqlResult};
 
@@ -53,6 +53,12 @@ pub trait CatalogView {
     /// Whether the schema is the one that this extension (see [`functions::extensions`]) was created in.
     fn has_extension(&self, _schema: &str, _extension: &str) -> bool {
         false
+    }
+
+    /// The descriptors that the OIDs in bound definitions refer to. The default suits a view without such definitions.
+    fn catalog_snapshot(&self) -> &Catalog {
+        static EMPTY: LazyLock<Catalog> = LazyLock::new(Catalog::default);
+        &EMPTY
     }
 
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>>;

@@ -95,7 +95,7 @@ pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::
     bind::Binder::new(catalog, &[]).target(&relation)
 }
 
-/// Binds an expression kept as SQL text (a check, a default, an index key) over the full row of a relation. With
+/// Binds a stored expression (a check, a default, an index key) over the full row of a relation. With
 /// `target`, the result is coerced as for an assignment. Errors tell no place in it.
 pub fn bind_expression_for_relation(
     relation: &Arc<Relation>,
@@ -103,7 +103,8 @@ pub fn bind_expression_for_relation(
     target: Option<SqlType>,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    let parsed = bind::coerce::parse_expression(sql)?;
+    let owner = catalog::bound::Owner::Relation(relation);
+    let parsed = catalog::bound::expression(catalog.catalog_snapshot(), owner, sql)?;
     let clause = bind::scope::Clause::Other;
     let mut binder = bind::Binder::new(catalog, &[]);
     binder.in_stored_text = true;

@@ -17,7 +17,7 @@ pub mod normalize;
 pub mod parameterize;
 mod parser;
 
-pub use deparse::{deparse, quote_identifier, quote_literal};
+pub use deparse::{deparse, deparse_operand, quote_identifier, quote_literal};
 pub use error::SyntaxError;
 
 /// One statement of a text.

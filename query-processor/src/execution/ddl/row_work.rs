@@ -16,6 +16,7 @@ use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Write};
+use syntax::ast;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -285,13 +286,17 @@ pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
 
 /// Plans and runs a query of all rows there are, for the system itself.
 fn query_all(environment: &Arc<StatementEnvironment>, text: &str) -> SqlResult<Vec<Row>> {
+    query_rows(environment, catalog::bound::query(&environment.catalog, text)?)
+}
+
+fn query_rows(
+    environment: &Arc<StatementEnvironment>,
+    query: Box<ast::Query>,
+) -> SqlResult<Vec<Row>> {
     let options = planner::PlanOptions { ignores_policies: true, ..Default::default() };
-    let parsed = syntax::parse(text).map_err(|error| errors::from_syntax(error, text))?;
+    let plan = planner::plan_statement(&ast::Statement::Query(query), &**environment, &options)?;
     let mut rows = Vec::new();
-    for one in parsed {
-        let plan = planner::plan_statement(&one.statement, &**environment, &options)?;
-        execute(environment, plan, |batch| rows.extend(batch))?;
-    }
+    execute(environment, plan, |batch| rows.extend(batch))?;
     Ok(rows)
 }
 
@@ -332,9 +337,14 @@ fn validate_check(environment: &Arc<StatementEnvironment>, table: Oid, oid: Oid)
     let catalog::ConstraintKind::Check { sql, .. } = &constraint.kind else {
         return Err(missing(oid));
     };
-    let text =
-        format!("SELECT 1 FROM {} WHERE NOT ({sql}) LIMIT 1", own_rows(environment, &relation));
-    if query_all(environment, &text)?.is_empty() {
+    let owner = catalog::bound::Owner::Relation(&relation);
+    let condition = catalog::bound::expression(&environment.catalog, owner, sql)?;
+    let text = format!("SELECT 1 FROM {} LIMIT 1", own_rows(environment, &relation));
+    let mut violations = catalog::bound::query(&environment.catalog, &text)?;
+    if let ast::QueryBody::Select(select) = &mut violations.body {
+        select.filter = Some(ast::Expr::Not(Box::new(condition)));
+    }
+    if query_rows(environment, violations)?.is_empty() {
         return Ok(());
     }
     Err(SqlError::new(
@@ -547,24 +557,29 @@ fn validate_foreign_key(
 /// Inserts the rows of a query that its user may read; how many there were.
 fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> SqlResult<u64> {
     let relation = relation(environment, table)?;
-    let text = format!("INSERT INTO {} {text}", qualified(environment, &relation));
-    let parsed = syntax::parse(&text).map_err(|error| errors::from_syntax(error, &text))?;
-    let mut rows = 0;
-    for mut one in parsed {
+    let schema = environment.catalog.schema(relation.schema).ok_or_else(|| missing(table))?;
+    let mut query = catalog::bound::query(&environment.catalog, text)?;
+    let insert = ast::Statement::Insert(Box::new(ast::Insert {
         // A WITH clause that modifies data must be at the top level.
-        if let syntax::ast::Statement::Insert(insert) = &mut one.statement
-            && let syntax::ast::InsertSource::Query(query) = &mut insert.source
-        {
-            insert.with = query.with.take();
-        }
-        let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
-        let mut plan = planner::plan_statement(&one.statement, &**environment, &options)?;
-        // Filling a relation needs no INSERT privilege on it.
-        let all = plan.relations.clone();
-        plan.relations.retain(|used| used.relation.oid != table);
-        crate::execution::privileges::check(&plan, environment)?;
-        plan.relations = all;
-        rows += execute(environment, plan, drop)?;
-    }
-    Ok(rows)
+        with: query.with.take(),
+        table: ast::ObjectName {
+            parts: vec![schema.name.clone(), relation.name.clone()],
+            location: 0,
+        },
+        alias: None,
+        columns: Vec::new(),
+        overriding: ast::Overriding::None,
+        source: ast::InsertSource::Query(query),
+        on_conflict: None,
+        returning: None,
+        location: 0,
+    }));
+    let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
+    let mut plan = planner::plan_statement(&insert, &**environment, &options)?;
+    // Filling a relation needs no INSERT privilege on it.
+    let all = plan.relations.clone();
+    plan.relations.retain(|used| used.relation.oid != table);
+    crate::execution::privileges::check(&plan, environment)?;
+    plan.relations = all;
+    execute(environment, plan, drop)
 }

@@ -123,6 +123,10 @@ impl CatalogView for StatementEnvironment {
         self.catalog.has_extension(schema, extension)
     }
 
+    fn catalog_snapshot(&self) -> &catalog::Catalog {
+        &self.catalog
+    }
+
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
         self.catalog.relation(relation).cloned()
     }

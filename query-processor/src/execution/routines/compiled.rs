@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use catalog::Routine;
+use catalog::{Routine, bound};
 use parking_lot::Mutex;
 use procedures::Block;
 use syntax::ast::Statement;
@@ -29,7 +29,12 @@ pub struct CachedStatement {
 
 pub enum Body {
     Procedural(Block),
-    Sql { text: String, statements: Vec<Range<usize>> },
+    Sql {
+        text: String,
+        statements: Vec<Range<usize>>,
+    },
+    /// A body in SQL's standard form that is stored as a bound definition.
+    Bound(Vec<Statement>),
 }
 
 pub struct Compiled {
@@ -43,6 +48,10 @@ pub struct Compiled {
 pub struct CompiledRoutines(Mutex<HashMap<Oid, Arc<Compiled>>>);
 
 fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResult<Body> {
+    if routine.standard_body.is_some() && bound::is_bound(&routine.body) {
+        let owner = bound::Owner::Routine(routine);
+        return bound::statements(&environment.catalog, owner, &routine.body).map(Body::Bound);
+    }
     let text = match routine.standard_body {
         Some(_) => Cow::Borrowed(routine.body.as_str()),
         None => environment.with_escapes(&routine.body),

@@ -25,7 +25,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::routines::compiled::{Body, Plans};
-use crate::execution::routines::statements::{Call, fields_of, refused};
+use crate::execution::routines::statements::{Call, Source, fields_of, refused};
 
 /// Functions may call functions this deep.
 const MAXIMUM_DEPTH: u32 = 256;
@@ -111,9 +111,15 @@ fn execute(
     let (arguments, plans) = (called.arguments, &compiled.plans);
     let mut values = match &compiled.body {
         Body::Sql { text, statements } => {
-            let is_stored = routine.standard_body.is_some() && catalog::bound::is_bound(text);
-            let call = Call::for_sql(inner, routine.volatility == 'v', is_stored).sharing(plans);
-            let statements = statements.iter().map(|range| &text[range.clone()]);
+            let call = Call::for_sql(inner, routine.volatility == 'v', false).sharing(plans);
+            let statements = statements.iter().map(|range| Source::Text(&text[range.clone()]));
+            sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
+        }
+        Body::Bound(statements) => {
+            let call = Call::for_sql(inner, routine.volatility == 'v', true).sharing(plans);
+            let statements = statements.iter().enumerate();
+            let statements =
+                statements.map(|(position, syntax)| Source::Bound { position, syntax });
             sql_functions::run(&call, routine, statements, fields.as_deref(), arguments)?
         }
         Body::Procedural(block) => {

@@ -4,13 +4,13 @@ use catalog::Routine;
 use procedures::{Binding, Host, Rows};
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::execution::routines::statements::Call;
+use crate::execution::routines::statements::{Call, Source};
 
 /// Runs the body, whose last statement gives the result. `fields` are those of a result that is a row of known shape.
 pub fn run<'t>(
     call: &Call,
     routine: &Routine,
-    statements: impl ExactSizeIterator<Item = &'t str>,
+    statements: impl ExactSizeIterator<Item = Source<'t>>,
     fields: Option<&[SqlType]>,
     arguments: &[Datum],
 ) -> SqlResult<Vec<Datum>> {
@@ -29,20 +29,23 @@ pub fn run<'t>(
         })
         .collect();
     let (mut last, count) = (Rows::default(), statements.len());
-    for (number, text) in (1..).zip(statements) {
+    for (number, source) in (1..).zip(statements) {
         let limit = match routine.returns_set || routine.result == oid::VOID {
             _ if number < count => 0,
             true => usize::MAX,
             false => 1,
         };
-        last = call.query(text, &bindings, limit).map_err(|failure| {
-            let inner = failure
-                .fields()
-                .context
-                .as_ref()
-                .map_or(String::new(), |inner| format!("{inner}\n"));
-            failure.context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
-        })?;
+        last = call.execute_source(source, &bindings, limit).map(|(_, rows)| rows).map_err(
+            |failure| {
+                let inner = failure
+                    .fields()
+                    .context
+                    .as_ref()
+                    .map_or(String::new(), |inner| format!("{inner}\n"));
+                failure
+                    .context(format!("{inner}SQL function \"{}\" statement {number}", routine.name))
+            },
+        )?;
     }
     if routine.result == oid::VOID {
         let passes_void_on =

@@ -38,6 +38,17 @@ const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 /// Assignment casts by source and target type.
 type Casts = HashMap<(Oid, SqlType), Option<Arc<Expr>>>;
 
+/// A statement that a function runs.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    Text(&'a str),
+    /// A statement of a bound definition. Its position identifies it among the function's plans.
+    Bound {
+        position: usize,
+        syntax: &'a Statement,
+    },
+}
+
 /// The statements of one call.
 pub struct Call {
     /// With the settings epoch at which it was created.
@@ -155,8 +166,11 @@ impl Call {
     }
 
     /// The plan of a statement for these variables. Unless it reads a table, it is valid for all their values.
-    fn plan(&self, sql: &str, variables: &[Binding]) -> SqlResult<Planned> {
-        let mut key = sql.to_owned();
+    fn plan(&self, source: Source<'_>, variables: &[Binding]) -> SqlResult<Planned> {
+        let mut key = match source {
+            Source::Text(sql) => sql.to_owned(),
+            Source::Bound { position, .. } => position.to_string(),
+        };
         for variable in variables {
             key.push('\0');
             key.push_str(&variable.name);
@@ -173,11 +187,14 @@ impl Call {
         if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
             return self.choose_plan(&known, variables).map(Planned::Rows);
         }
-        let one = match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
-            Ok([one]) => one,
-            Err(several) => return Ok(Planned::Script(several)),
+        let statement = match source {
+            Source::Bound { syntax, .. } => syntax.clone(),
+            Source::Text(sql) => match <[syntax::ParsedStatement; 1]>::try_from(parse(sql)?) {
+                Ok([one]) => one.statement,
+                Err(several) => return Ok(Planned::Script(several)),
+            },
         };
-        match one.statement {
+        match statement {
             Statement::Explain(explain) if is_planned(&explain.statement) => {
                 Ok(Planned::Explain(explain))
             }
@@ -254,6 +271,72 @@ impl Call {
 
         crate::execution::privileges::check(&planned, environment)?;
         Ok(planned)
+    }
+
+    /// Plans and runs a statement, and returns at most `limit` of its rows.
+    pub(super) fn execute_source(
+        &self,
+        source: Source<'_>,
+        variables: &[Binding],
+        limit: usize,
+    ) -> SqlResult<(Command, Rows)> {
+        if self.volatile {
+            self.environment().catch_up_with_locks()?;
+            self.environment().follow_access_in_function()?;
+        }
+        let escaped;
+        let (source, sql) = match source {
+            Source::Text(sql) => {
+                escaped = self.environment().with_escapes(sql);
+                (Source::Text(&escaped), &*escaped)
+            }
+            // Only utility statements and scripts need their text, and a bound definition has neither.
+            Source::Bound { .. } => (source, ""),
+        };
+        let plan = match self.plan(source, variables)? {
+            Planned::Rows(plan) => plan,
+            Planned::Utility(statement) => {
+                let rows = self.utility(*statement, sql, variables).map_err(without_place)?;
+                return Ok((Command::Utility, rows));
+            }
+            Planned::Explain(explain) => {
+                return Ok((Command::Query, self.explain(&explain, variables)?));
+            }
+            Planned::Script(statements) => {
+                let nothing = (Command::Utility, Rows::default());
+                return statements.into_iter().try_fold(nothing, |_, one| {
+                    self.execute(&sql[one.text_range], variables, limit)
+                });
+            }
+        };
+        let command =
+            if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
+        let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
+        // An expression that reads no table needs no statement of its own.
+        let is_plain = plan.kind == StatementKind::Select
+            && plan.relations.is_empty()
+            && plan.routines.is_empty();
+        if !is_plain && self.environment().transaction.is_locking() {
+            let replan = || match self.plan(source, variables)? {
+                Planned::Rows(plan) => Ok(plan),
+                Planned::Utility(_) | Planned::Explain(_) | Planned::Script(_) => {
+                    Err(stale_schema())
+                }
+            };
+            let rows = self.run_locking(plan, replan, parameters, limit);
+            return Ok((command, rows.map_err(without_place)?));
+        }
+        if is_plain || !self.volatile {
+            return Ok((command, self.run(plan, parameters, limit).map_err(without_place)?));
+        }
+        let environment = self.begin_statement();
+        let transaction = &environment.transaction;
+        let answered = self.run(plan, parameters, limit).map_err(without_place);
+        match &answered {
+            Ok(_) => transaction.finish_statement(),
+            Err(_) => transaction.abandon_statement(),
+        }
+        Ok((command, answered?))
     }
 
     /// The lines of EXPLAIN as rows.
@@ -367,55 +450,7 @@ impl Host for Call {
         variables: &[Binding],
         limit: usize,
     ) -> SqlResult<(Command, Rows)> {
-        if self.volatile {
-            self.environment().catch_up_with_locks()?;
-            self.environment().follow_access_in_function()?;
-        }
-        let sql = &*if self.is_stored { sql.into() } else { self.environment().with_escapes(sql) };
-        let plan = match self.plan(sql, variables)? {
-            Planned::Rows(plan) => plan,
-            Planned::Utility(statement) => {
-                let rows = self.utility(*statement, sql, variables).map_err(without_place)?;
-                return Ok((Command::Utility, rows));
-            }
-            Planned::Explain(explain) => {
-                return Ok((Command::Query, self.explain(&explain, variables)?));
-            }
-            Planned::Script(statements) => {
-                let nothing = (Command::Utility, Rows::default());
-                return statements.into_iter().try_fold(nothing, |_, one| {
-                    self.execute(&sql[one.text_range], variables, limit)
-                });
-            }
-        };
-        let command =
-            if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
-        let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
-        // An expression that reads no table needs no statement of its own.
-        let is_plain = plan.kind == StatementKind::Select
-            && plan.relations.is_empty()
-            && plan.routines.is_empty();
-        if !is_plain && self.environment().transaction.is_locking() {
-            let replan = || match self.plan(sql, variables)? {
-                Planned::Rows(plan) => Ok(plan),
-                Planned::Utility(_) | Planned::Explain(_) | Planned::Script(_) => {
-                    Err(stale_schema())
-                }
-            };
-            let rows = self.run_locking(plan, replan, parameters, limit);
-            return Ok((command, rows.map_err(without_place)?));
-        }
-        if is_plain || !self.volatile {
-            return Ok((command, self.run(plan, parameters, limit).map_err(without_place)?));
-        }
-        let environment = self.begin_statement();
-        let transaction = &environment.transaction;
-        let answered = self.run(plan, parameters, limit).map_err(without_place);
-        match &answered {
-            Ok(_) => transaction.finish_statement(),
-            Err(_) => transaction.abandon_statement(),
-        }
-        Ok((command, answered?))
+        self.execute_source(Source::Text(sql), variables, limit)
     }
 
     fn prepare(
@@ -424,7 +459,7 @@ impl Host for Call {
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
         let environment = self.environment();
-        let planned = self.plan(&environment.with_escapes(sql), variables)?;
+        let planned = self.plan(Source::Text(&environment.with_escapes(sql)), variables)?;
         let Planned::Rows(plan) = planned else { return Ok(None) };
         Ok(SimpleExpression::new(plan, environment).map(|simple| Box::new(simple) as Box<_>))
     }

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
-use catalog::{Relation, RelationKind, Routine};
+use catalog::{Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
 use procedures::{Argument, Binding, Host, Interpreter, Signature};
+use syntax::ast;
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::compiled::Body;
-use crate::execution::routines::statements::{Call, refused};
+use crate::execution::routines::statements::{Call, Source, refused};
 use crate::execution::routines::{Settled, with_stack};
 
 /// Transition tables have numbers that no relation gets.
@@ -84,6 +85,32 @@ fn record_argument(name: &str, relation: &Relation, row: Option<&Row>) -> Argume
     }
 }
 
+/// `SELECT expr`.
+fn select_of(expr: ast::Expr) -> ast::Statement {
+    let select = ast::Select {
+        distinct: ast::Distinct::All,
+        items: vec![ast::SelectItem { expr, alias: None, location: 0 }],
+        into: None,
+        from: Vec::new(),
+        as_of: None,
+        filter: None,
+        group_by: Vec::new(),
+        group_distinct: false,
+        having: None,
+        windows: Vec::new(),
+        location: 0,
+    };
+    ast::Statement::Query(Box::new(ast::Query {
+        with: None,
+        body: ast::QueryBody::Select(Box::new(select)),
+        order_by: Vec::new(),
+        limit: None,
+        offset: None,
+        locking: Vec::new(),
+        location: 0,
+    }))
+}
+
 fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResult<bool> {
     let mut bindings = Vec::new();
     for (name, row) in [("old", firing.old), ("new", firing.new)] {
@@ -110,15 +137,22 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
             value: record(firing.relation, row),
         });
     }
-    let answered = call.query(&format!("SELECT {condition}"), &bindings, 1)?;
+    let answered = match bound::is_bound(condition) {
+        true => {
+            let owner = bound::Owner::Relation(firing.relation);
+            let syntax =
+                select_of(bound::expression(&call.environment().catalog, owner, condition)?);
+            call.execute_source(Source::Bound { position: 0, syntax: &syntax }, &bindings, 1)?.1
+        }
+        false => call.query(&format!("SELECT {condition}"), &bindings, 1)?,
+    };
     Ok(matches!(answered.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
 }
 
 /// Evaluates a trigger's WHEN condition.
 pub fn applies(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResult<bool> {
     let Some(condition) = &firing.trigger.when else { return Ok(true) };
-    let call =
-        Call::for_sql(environment.for_routine(None), true, catalog::bound::is_bound(condition));
+    let call = Call::for_sql(environment.for_routine(None), true, bound::is_bound(condition));
     condition_holds(&call, firing, condition)
 }
 

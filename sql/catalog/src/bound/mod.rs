@@ -6,11 +6,17 @@
 //! /*bound:1:LENGTH:TREE*/SQL
 //! ```
 //!
-//! `TREE` is the definition (postcard, base64). `SQL` is generated from it, has `LENGTH` bytes and leaves the binder no
-//! choice; it is generated again when an object that it names changes. So the whole string is valid SQL. A string without
-//! the comment is *unbound*: the format of cluster version 1. See `docs/internals/decisions/bound-definitions.md`.
+//! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`], [`query`] and [`statements`].
+//! `SQL` is the deparsed form of what these return, and has `LENGTH` bytes. Nodes of release 0.2.0 plan from it, so it is
+//! generated again when an object that it names changes. A string without the comment is *unbound*: the format of cluster
+//! version 1. See `docs/internals/decisions/bound-definitions.md`.
 
+mod aliases;
+mod call_syntax;
+mod constants;
+mod definition_syntax;
 mod index_builds;
+mod lower;
 mod print;
 mod sites;
 #[cfg(test)]
@@ -23,18 +29,21 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+pub use call_syntax::looks_like_call;
+pub use definition_syntax::{expression, portable_expression, query, statements};
 pub use index_builds::{IndexBuild, unicode_version};
-pub use print::{Printer, Style, looks_like_call};
+pub use print::{Printer, Style};
 pub use sites::{Owner, Site, Stored, Usage, all_stored, stored_in, stored_in_relation, texts_mut};
 pub use tree::{Reference, Tree};
 
 use crate::user_values::composite_fields;
 use crate::{Catalog, Descriptor, Relation};
+use lower::{Lowering, Naming};
 use tree::{Node, Root};
 
 const PREFIX: &str = "/*bound:1:";
 
-/// Splits off a leading bound definition: its encoded tree, its SQL and what follows.
+/// Splits off a leading bound definition: its encoded tree, its SQL and the remaining text.
 fn split(text: &str) -> Option<(&str, &str, &str)> {
     let (length, rest) = text.strip_prefix(PREFIX)?.split_once(':')?;
     let (tree, rest) = rest.split_once('*')?;
@@ -46,7 +55,7 @@ pub fn is_bound(text: &str) -> bool {
     matches!(split(text), Some((_, _, "")))
 }
 
-/// The executable SQL of a stored definition.
+/// The SQL of a stored definition.
 pub fn sql(text: &str) -> &str {
     match split(text) {
         Some((_, sql, "")) => sql,
@@ -119,18 +128,18 @@ impl Tree {
             let label = Printer::new(&self, catalog, owner, Style::Message).key_expression();
             self.label = label.unwrap_or_default();
         }
-        let sql = self.to_sql(catalog, owner, Style::Executable)?;
+        let sql = self.to_sql(catalog, owner, Naming::Pinned)?;
         let tree = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(&self).expect("trees serialize"));
         Ok(format!("{PREFIX}{}:{tree}*/{sql}", sql.len()))
     }
 
-    pub fn to_sql(
-        &self,
-        catalog: &Catalog,
-        owner: Owner<'_>,
-        style: Style<'_>,
-    ) -> SqlResult<String> {
-        Printer::new(self, catalog, owner, style).print().ok_or_else(|| {
+    /// The unbound text that cluster version 1 stores.
+    pub fn to_portable_sql(&self, catalog: &Catalog, owner: Owner<'_>) -> SqlResult<String> {
+        self.to_sql(catalog, owner, Naming::Portable)
+    }
+
+    fn to_sql(&self, catalog: &Catalog, owner: Owner<'_>, naming: Naming) -> SqlResult<String> {
+        Lowering::new(self, catalog, owner, naming).sql().ok_or_else(|| {
             let message = "a stored definition refers to an object that does not exist";
             SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
         })
@@ -143,12 +152,12 @@ impl Tree {
         }
     }
 
-    /// The names of the owning table's columns that it reads, in order of first use.
+    /// The names of the owning table's columns that the tree reads, in order of first use.
     pub fn own_columns(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().filter(|field| field.composite == 0).map(|field| field.name.as_str())
     }
 
-    /// What it depends on. Fields appear as columns of their table, or of their composite type under the type's OID.
+    /// The objects that the tree depends on. Fields appear as columns of their table, or of their composite type under the type's OID.
     pub fn dependencies(&self, catalog: &Catalog, owner: Option<&Relation>) -> BTreeSet<Reference> {
         let resolve = |reference: &Reference| {
             let Reference::Field(field) = reference else { return Some(*reference) };

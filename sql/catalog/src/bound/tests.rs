@@ -54,11 +54,30 @@ fn the_recorded_icu_version_is_the_linked_one() {
     }
 }
 
-/// `format-1.txt` is a stored view with most kinds of nodes. Never regenerate its tree.
+/// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never regenerate it.
 #[test]
 fn a_tree_of_format_1_keeps_its_meaning() {
     let stored = include_str!("format-1.txt").trim_end();
     let tree = Tree::decode(stored).expect("it decodes");
-    let encoded = tree.encode(&Catalog::default(), Owner::None, Usage::Query).expect("it prints");
-    assert_eq!(encoded, stored);
+    let catalog = Catalog::default();
+    let lowered = Lowering::new(&tree, &catalog, Owner::None, Naming::Pinned).statements();
+    let released = statements(&catalog, Owner::None, sql(stored)).expect("it parses");
+    assert_eq!(without_locations(&lowered.expect("it lowers")), without_locations(&released));
+    let encoded = tree.encode(&catalog, Owner::None, Usage::Query).expect("it lowers");
+    assert_eq!(split(&encoded).map(|parts| parts.0), split(stored).map(|parts| parts.0));
+    let deparsed = statements(&catalog, Owner::None, sql(&encoded)).expect("it parses");
+    assert_eq!(without_locations(&deparsed), without_locations(&released));
+}
+
+fn without_locations(syntax: &impl std::fmt::Debug) -> String {
+    let text = format!("{syntax:?}");
+    let parts = text.split("location: ");
+    parts.map(|part| part.trim_start_matches(|letter: char| letter.is_ascii_digit())).collect()
+}
+
+#[test]
+fn bound_expression_is_read_from_its_tree() {
+    let text = stored("a").replace("'a'::text", "'b'::text");
+    let lowered = expression(&Catalog::default(), Owner::None, &text).expect("it lowers");
+    assert_eq!(lowered.to_string(), "'a'::text");
 }

@@ -544,7 +544,16 @@ impl Query {
         }
     }
 
-    /// Whether it is more than its body.
+    /// The FROM clause and the targets of a SELECT, INSERT, UPDATE or DELETE.
+    pub fn select(&self) -> Option<&Select> {
+        match &self.body {
+            Body::Select(select) => Some(select),
+            Body::Modification(statement) => Some(&statement.scope),
+            Body::Values(_) | Body::SetOperation { .. } | Body::Parenthesized(_) => None,
+        }
+    }
+
+    /// Whether the query has a WITH, ORDER BY, OFFSET, LIMIT or locking clause.
     pub fn has_clauses(&self) -> bool {
         !(self.ctes.is_empty() && self.order_by.is_empty() && self.locks.is_empty())
             || self.offset.is_some()

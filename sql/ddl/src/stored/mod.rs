@@ -9,7 +9,7 @@ mod indexes;
 mod migration;
 mod refresh;
 
-use catalog::bound::{self, Owner, Reference, Stored, Style, Tree, Usage};
+use catalog::bound::{self, Owner, Reference, Stored, Tree, Usage};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use planner::bind::stored::{BoundDefinition, Context, Input};
 use protocol::ClusterVersion;
@@ -52,7 +52,7 @@ fn oid_of(reference: &Reference) -> Option<Oid> {
     }
 }
 
-/// The string to store. It is bound once more, so that a fault in printing fails the DDL and not every later use.
+/// The string to store. Its SQL is bound once more, so that a fault in lowering or deparsing fails the DDL and not every later use.
 fn checked_text(
     context: Context<'_>,
     bound: &BoundDefinition,
@@ -61,9 +61,9 @@ fn checked_text(
     let Context { catalog, owner, usage, .. } = context;
     let text = match with_tree {
         true => bound.tree.clone().encode(catalog, owner, usage)?,
-        false => bound.tree.to_sql(catalog, owner, Style::Portable)?,
+        false => bound.tree.to_portable_sql(catalog, owner)?,
     };
-    let again = Context { input: Input::Stored, ..context }.text(&text)?;
+    let again = Context { input: Input::Stored, ..context }.text(bound::sql(&text))?;
     let types =
         |bound: &BoundDefinition| bound.outputs.iter().map(|one| one.1.oid).collect::<Vec<_>>();
     if usage == Usage::Query && types(bound) != types(&again) {
@@ -143,7 +143,7 @@ impl Run<'_> {
             // Reading generated SQL flattens nested conditions, so the second round is the fixed point.
             for _ in 0..2 {
                 let tree = self.tree(table, Usage::Expression, &text).ok()?;
-                text = tree.to_sql(&self.catalog, owner, Style::Portable).ok()?;
+                text = tree.to_portable_sql(&self.catalog, owner).ok()?;
             }
             Some(text)
         };
@@ -152,10 +152,9 @@ impl Run<'_> {
 
     /// A stored expression as syntax whose functions and operators are open to resolution again.
     pub fn stored_expression(&self, text: &str) -> SqlResult<Expr> {
-        let portable = |tree: Tree| tree.to_sql(&self.catalog, Owner::None, Style::Portable).ok();
-        let sql = Tree::decode(text).and_then(portable);
-        syntax::parse_expression(sql.as_deref().unwrap_or(text)).map_err(|failure| {
-            error(sqlstate::DATA_CORRUPTED, format!("invalid stored expression: {failure}"))
+        bound::portable_expression(&self.catalog, text).map_err(|failure| {
+            let message = format!("invalid stored expression: {}", failure.message());
+            error(sqlstate::DATA_CORRUPTED, message)
         })
     }
 }

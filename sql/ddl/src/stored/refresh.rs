@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use catalog::bound::{self, Stored, Style, Tree, Usage};
+use catalog::bound::{self, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
@@ -141,7 +141,7 @@ impl Run<'_> {
             }
             Effect::Renames => {
                 if !is_bound {
-                    unchanged = tree.to_sql(before, old.owner, Style::Portable).ok();
+                    unchanged = tree.to_portable_sql(before, old.owner).ok();
                 }
                 let own_type = new.owner.relation().map_or(0, |table| table.type_oid);
                 tree.rename_fields(own_type, before, &self.catalog);
@@ -149,9 +149,14 @@ impl Run<'_> {
         }
         let text = match is_bound {
             true => tree.encode(&self.catalog, new.owner, new.usage),
-            false => tree.to_sql(&self.catalog, new.owner, Style::Portable),
+            false => tree.to_portable_sql(&self.catalog, new.owner),
         };
-        text.ok().filter(|text| Some(text) != unchanged.as_ref())
+        let text = text.ok().filter(|text| text != old.text)?;
+        // Another release may have spelled the same SQL differently, which is no reason to write the descriptor.
+        if let Some(tree) = Tree::decode(old.text) {
+            unchanged = tree.encode(before, old.owner, old.usage).ok();
+        }
+        (Some(&text) != unchanged.as_ref()).then_some(text)
     }
 }
 

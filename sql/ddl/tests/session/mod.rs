@@ -59,6 +59,10 @@ impl CatalogView for Session {
             .cloned())
     }
 
+    fn catalog_snapshot(&self) -> &Catalog {
+        &self.catalog
+    }
+
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>> {
         self.catalog.relation(relation).cloned()
     }
@@ -73,6 +77,14 @@ impl CatalogView for Session {
 
     fn routines(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef> {
         catalog::routines::candidates(&self.catalog, &self.schemas(schema), name)
+    }
+
+    fn operators(&self, schema: Option<&str>, name: &str) -> Vec<functions::OperatorDef> {
+        catalog::operators::candidates(&self.catalog, &self.schemas(schema), name)
+    }
+
+    fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
+        catalog::routines::by_oid(&self.catalog, function)
     }
 
     fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {

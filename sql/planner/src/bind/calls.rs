@@ -1,5 +1,6 @@
 //! Function calls: which function, with which arguments, and what kind of call it is.
 
+use catalog::bound::Owner;
 use functions::polymorphism::bind;
 use functions::{
     ArgumentSource, Call as GivenCall, FunctionBody, FunctionKind, Resolution, ResolvedFunction,
@@ -8,7 +9,6 @@ use functions::{
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use super::coerce::parse_expression;
 use super::expressions::location_of;
 use super::json::takes_fields;
 use super::{Binder, error, unsupported};
@@ -290,7 +290,9 @@ impl Binder<'_> {
                         .ok_or_else(|| undefined(self, name, &types, location))?
                 }
                 ArgumentSource::Default(index) => {
-                    let parsed = parse_expression(&called.defaults[*index])?;
+                    let (snapshot, text) =
+                        (self.catalog.catalog_snapshot(), &called.defaults[*index]);
+                    let parsed = catalog::bound::expression(snapshot, Owner::None, text)?;
                     let default = self.stored_text(|binder| binder.expr(&parsed))?;
                     self.assign(default, SqlType::new(wanted), name, location)?
                 }

@@ -1,8 +1,8 @@
 //! Making an expression have a type: literals read, parameters typed, casts added.
 
+use catalog::bound::Owner;
 use functions::type_catalog::{base_type, element_type};
 use functions::{CastContext, CastPath, apply_cast, find_cast, input_output};
-use syntax::ast;
 use types::{Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
 use super::scope::Clause;
@@ -219,7 +219,7 @@ impl Binder<'_> {
         let before = self.domain_value.replace(value);
         let mut bound = Vec::with_capacity(checks.len());
         for (name, text) in &checks {
-            let condition = self.stored_expression(text, Clause::Check)?;
+            let condition = self.stored_expression(Owner::None, text, Clause::Check)?;
             let condition = self.boolean(condition, "CHECK", location)?;
             bound.push((name.clone(), condition));
         }
@@ -391,9 +391,14 @@ impl Binder<'_> {
         element_type(self.catalog.types(), array)
     }
 
-    /// Parses and binds an expression stored in the catalog, in the current scope. Errors tell no place in it.
-    pub fn stored_expression(&mut self, text: &str, clause: Clause) -> SqlResult<Expr> {
-        let parsed = parse_expression(text)?;
+    /// Binds an expression stored in the catalog, in the current scope. Errors tell no place in it.
+    pub fn stored_expression(
+        &mut self,
+        owner: Owner<'_>,
+        text: &str,
+        clause: Clause,
+    ) -> SqlResult<Expr> {
+        let parsed = catalog::bound::expression(self.catalog.catalog_snapshot(), owner, text)?;
         let before = std::mem::replace(&mut self.of_table, true);
         let bound =
             self.in_clause(clause, |binder| binder.stored_text(|binder| binder.expr(&parsed)));
@@ -403,24 +408,4 @@ impl Binder<'_> {
             failure
         })
     }
-}
-
-/// Parses one expression from text.
-pub fn parse_expression(text: &str) -> SqlResult<ast::Expr> {
-    let statement = parse_one(&format!("SELECT {}", catalog::bound::sql(text)))?;
-    if let ast::Statement::Query(query) = statement
-        && let ast::QueryBody::Select(select) = query.body
-        && let Some(item) = select.items.into_iter().next()
-    {
-        return Ok(item.expr);
-    }
-    Err(types::SqlError::new(sqlstate::INTERNAL_ERROR, "a stored expression cannot be read"))
-}
-
-/// Parses one statement from stored text.
-pub fn parse_one(text: &str) -> SqlResult<ast::Statement> {
-    let statements = crate::parse(catalog::bound::sql(text))?;
-    statements.into_iter().next().ok_or_else(|| {
-        types::SqlError::new(sqlstate::INTERNAL_ERROR, "a stored statement is empty")
-    })
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use catalog::bound::Owner;
 use catalog::partitions::{Members, Partitioning};
 use catalog::{IndexKey, Relation};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -62,7 +63,11 @@ impl Binder<'_> {
                 }
                 IndexKey::Expression { sql, .. } => {
                     let (first, levels) = self.open_row(row)?;
-                    let bound = self.stored_expression(sql, Clause::IndexExpression);
+                    let bound = self.stored_expression(
+                        Owner::Relation(table),
+                        sql,
+                        Clause::IndexExpression,
+                    );
                     self.levels = levels;
                     let mut bound = bound?;
                     shift_columns(&mut bound, first);

@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use catalog::Relation;
+use catalog::bound::Owner;
 use catalog::row_security::{Policy, PolicyCommand, ROW};
 use types::{Datum, SqlResult, oid, sqlstate};
 
-use super::coerce::parse_expression;
 use super::expressions::constant;
 use super::scope::{Boundary, Clause, Level};
 use super::{Binder, error};
@@ -158,7 +158,11 @@ impl Binder<'_> {
                 0,
             ));
         }
-        let parsed = parse_expression(sql)?;
+        let parsed = catalog::bound::expression(
+            self.catalog.catalog_snapshot(),
+            Owner::Relation(relation),
+            sql,
+        )?;
         let item = self.row_item(relation, first, ROW.to_owned())?;
         let mut level = Level::new(Boundary::Open);
         level.columns.clone_from(&item.columns);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::bound::Owner;
 use catalog::{ConstraintKind, Generated, IndexKey, ReferentialAction, Relation, RelationKind};
 use syntax::ast;
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
@@ -120,7 +121,8 @@ impl Binder<'_> {
             if column.generated == Generated::Virtual
                 && let Some(sql) = &column.default
             {
-                let bound = self.stored_expression(sql, Clause::Generated)?;
+                let bound =
+                    self.stored_expression(Owner::Relation(relation), sql, Clause::Generated)?;
                 let ty = crate::logical::column_type(column);
                 shown.expr = self.assign(bound, ty, &column.name, 0)?;
             }
@@ -134,12 +136,13 @@ impl Binder<'_> {
 
     fn row_expression(
         &mut self,
+        relation: &Relation,
         sql: &str,
         clause: Clause,
         first: ColumnId,
         boolean: bool,
     ) -> SqlResult<Expr> {
-        let mut bound = self.stored_expression(sql, clause)?;
+        let mut bound = self.stored_expression(Owner::Relation(relation), sql, clause)?;
         if boolean {
             bound = self.boolean(bound, "CHECK", 0)?;
         }
@@ -154,7 +157,7 @@ impl Binder<'_> {
             match &constraint.kind {
                 ConstraintKind::Check { sql, .. } => checks.push(Check {
                     name: constraint.name.clone(),
-                    condition: self.row_expression(sql, Clause::Check, first, true)?,
+                    condition: self.row_expression(relation, sql, Clause::Check, first, true)?,
                 }),
                 ConstraintKind::ForeignKey(key) => {
                     let parent = if key.parent == relation.oid {
@@ -207,12 +210,14 @@ impl Binder<'_> {
                         Expr::Column { index: position, ty: crate::logical::column_type(column) }
                     }
                     IndexKey::Expression { sql, .. } => {
-                        self.row_expression(sql, Clause::IndexExpression, first, false)?
+                        self.row_expression(relation, sql, Clause::IndexExpression, first, false)?
                     }
                 });
             }
             let predicate = match &index.predicate {
-                Some(sql) => Some(self.row_expression(sql, Clause::IndexPredicate, first, true)?),
+                Some(sql) => {
+                    Some(self.row_expression(relation, sql, Clause::IndexPredicate, first, true)?)
+                }
                 None => None,
             };
             indexes.push(TargetIndex { index: index.clone(), keys, predicate });
@@ -224,7 +229,8 @@ impl Binder<'_> {
                 && !column.dropped
                 && let Some(sql) = &column.default
             {
-                let bound = self.stored_expression(sql, Clause::Generated)?;
+                let bound =
+                    self.stored_expression(Owner::Relation(relation), sql, Clause::Generated)?;
                 let ty = crate::logical::column_type(column);
                 let mut bound = self.assign(bound, ty, &column.name, 0)?;
                 shift_columns(&mut bound, first);
@@ -448,7 +454,7 @@ impl Binder<'_> {
                 && let catalog::UserTypeKind::Domain { default: Some(sql), .. } = &user.kind
             {
                 let levels = std::mem::take(&mut self.levels);
-                let bound = self.stored_expression(sql, Clause::Default);
+                let bound = self.stored_expression(Owner::None, sql, Clause::Default);
                 self.levels = levels;
                 return self.assign(bound?, ty, &column.name, 0);
             }
@@ -459,7 +465,7 @@ impl Binder<'_> {
             };
         };
         let levels = std::mem::take(&mut self.levels);
-        let bound = self.stored_expression(sql, Clause::Default);
+        let bound = self.stored_expression(Owner::None, sql, Clause::Default);
         self.levels = levels;
         self.assign(bound?, ty, &column.name, 0)
     }

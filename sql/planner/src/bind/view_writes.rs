@@ -10,7 +10,6 @@ use catalog::{Relation, RelationKind, triggers};
 use syntax::ast;
 use types::{SqlError, SqlResult, sqlstate};
 
-use super::coerce::parse_one;
 use super::scope::{Boundary, Clause, Item, Level, ScopeColumn};
 use super::views::checked_role;
 use super::{Binder, error};
@@ -262,10 +261,7 @@ impl Binder<'_> {
                 return Err(error(sqlstate::STATEMENT_TOO_COMPLEX, "too many views", 0));
             }
             let text = current.view.as_ref().map_or("", |view| view.query.as_str());
-            let ast::Statement::Query(mut query) = parse_one(text)? else {
-                return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
-            };
-
+            let mut query = catalog::bound::query(self.catalog.catalog_snapshot(), text)?;
             if let Some(detail) = not_updatable(&query) {
                 return Err(refusal(&current, write, detail));
             }

@@ -6,7 +6,6 @@ use catalog::{Relation, View};
 use syntax::ast;
 use types::{Oid, SqlResult, sqlstate};
 
-use super::coerce::parse_one;
 use super::row_locks::RowLock;
 use super::select::BoundQuery;
 use super::{Binder, error};
@@ -27,10 +26,7 @@ impl Binder<'_> {
         lock: Option<RowLock>,
     ) -> SqlResult<BoundQuery> {
         self.reads_rows(relation);
-        let statement = parse_one(&view.query)?;
-        let ast::Statement::Query(query) = statement else {
-            return Err(error(sqlstate::INTERNAL_ERROR, "view definition is not a query", 0));
-        };
+        let query = catalog::bound::query(self.catalog.catalog_snapshot(), &view.query)?;
         let owner = checked_role(relation);
         let mut bound = self.stored_text(|binder| binder.apart(&query, owner, lock))?;
         let mut seen = std::collections::BTreeSet::new();
@@ -56,7 +52,7 @@ impl Binder<'_> {
              pg_catalog.pg_get_sequence_data({}::pg_catalog.oid)",
             relation.oid
         );
-        let ast::Statement::Query(query) = parse_one(&text)? else {
+        let Some(ast::Statement::Query(query)) = crate::parse(&text)?.pop() else {
             return Err(error(sqlstate::INTERNAL_ERROR, "sequence definition is not a query", 0));
         };
         self.apart(&query, self.check_as, None)

@@ -63,6 +63,14 @@ impl Printer {
         }
     }
 
+    /// As [`Printer::operand`], for the places where the grammar does not allow a trailing `::type` either.
+    pub fn primary(&mut self, expr: &Expr) {
+        let is_cast = matches!(expr, Expr::TypeCast(_));
+        self.push(if is_cast { "(" } else { "" });
+        self.operand(expr);
+        self.push(if is_cast { ")" } else { "" });
+    }
+
     fn arguments(&mut self, arguments: &[Expr]) {
         self.push("(");
         self.list(arguments, Printer::expression);
@@ -593,9 +601,18 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            printer.expression(&argument.value);
+            // A trailing IS JSON would take the constructor's WITH UNIQUE as its own.
+            if json.modifiers.is_empty() {
+                printer.expression(&argument.value);
+            } else {
+                printer.operand(&argument.value);
+            }
             if argument.format_json {
                 printer.push(" FORMAT JSON");
+            }
+            if let Some(encoding) = &argument.encoding {
+                printer.push(" ENCODING ");
+                printer.identifier(encoding);
             }
         });
         if !json.order_by.is_empty() {

@@ -107,6 +107,11 @@ impl fmt::Display for ObjectName {
     }
 }
 
+/// The text of an expression, in parentheses if it could not be an operand without them.
+pub fn deparse_operand(expr: &Expr) -> String {
+    Printer::text(|printer| printer.operand(expr))
+}
+
 /// The text of a statement that can stand in WITH, PREPARE or a view; `None` for others.
 pub fn deparse(statement: &Statement) -> Option<String> {
     Some(match statement {

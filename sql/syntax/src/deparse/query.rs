@@ -22,7 +22,7 @@ impl Printer {
             Some(Limit { count: None, .. }) => self.push(" LIMIT ALL"),
             Some(Limit { count: Some(count), with_ties: true }) => {
                 self.push(" FETCH FIRST ");
-                self.operand(count);
+                self.primary(count);
                 self.push(" ROWS WITH TIES");
             }
             Some(Limit { count: Some(count), .. }) => {
@@ -75,9 +75,9 @@ impl Printer {
                 printer.identifier(&cycle.mark_column);
                 if let Some((value, default)) = &cycle.mark_values {
                     printer.push(" TO ");
-                    printer.operand(value);
+                    printer.primary(value);
                     printer.push(" DEFAULT ");
-                    printer.operand(default);
+                    printer.primary(default);
                 }
                 printer.push(" USING ");
                 printer.identifier(&cycle.path_column);

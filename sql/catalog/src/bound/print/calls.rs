@@ -1,74 +1,21 @@
 //! Prints function calls, windows and sort keys.
 
+use super::Printer;
 use super::expressions::Parent;
-use super::{Printer, Style};
-use crate::bound::tree::{Call, CallClauses, Callee, Json, Node, Over, SortKey, Value, Window};
-
-/// Whether the grammar accepts the node wherever it accepts a function call.
-pub fn looks_like_call(node: &Node) -> bool {
-    matches!(
-        node,
-        Node::Call(_) | Node::NullIf(_) | Node::Construct { .. } | Node::Keyword(_) | Node::Json(_)
-    )
-}
-
-/// SQL's own syntax for a built-in function, as a template.
-fn sql_syntax(name: &str, arguments: &[&Node]) -> Option<String> {
-    let word = |node: &Node| match node {
-        Node::Constant { value: Value::Text(word), .. } => {
-            word.chars().all(|letter| letter.is_ascii_alphabetic()).then(|| word.clone())
-        }
-        _ => None,
-    };
-    let is_text = |node: &Node| matches!(node, Node::Constant { ty, .. } | Node::Cast { ty, .. } if ty.oid == types::oid::TEXT);
-    let template = match (name, arguments) {
-        ("extract", [field, _]) => return Some(format!("EXTRACT({} FROM @1)", word(field)?)),
-        ("normalize", [_, form]) => return Some(format!("NORMALIZE(@0, {})", word(form)?)),
-        ("is_normalized", [_, form]) => return Some(format!("(@0 IS {} NORMALIZED)", word(form)?)),
-        ("normalize", [_]) => "NORMALIZE(@0)",
-        ("is_normalized", [_]) => "(@0 IS NORMALIZED)",
-        ("position", [_, _]) => "POSITION((@1) IN (@0))",
-        ("substring", [_, pattern]) if is_text(pattern) => return None,
-        ("substring", [_, _]) => "SUBSTRING(@0 FROM @1)",
-        ("substring", [_, _, escape]) if is_text(escape) => "SUBSTRING(@0 SIMILAR @1 ESCAPE @2)",
-        ("substring", [_, _, _]) => "SUBSTRING(@0 FROM @1 FOR @2)",
-        ("overlay", [_, _, _]) => "OVERLAY(@0 PLACING @1 FROM @2)",
-        ("overlay", [_, _, _, _]) => "OVERLAY(@0 PLACING @1 FROM @2 FOR @3)",
-        ("btrim", [_]) => "TRIM(BOTH FROM @0)",
-        ("btrim", [_, _]) => "TRIM(BOTH @1 FROM @0)",
-        ("ltrim", [_]) => "TRIM(LEADING FROM @0)",
-        ("ltrim", [_, _]) => "TRIM(LEADING @1 FROM @0)",
-        ("rtrim", [_]) => "TRIM(TRAILING FROM @0)",
-        ("rtrim", [_, _]) => "TRIM(TRAILING @1 FROM @0)",
-        ("overlaps", [_, _, _, _]) => "((@0, @1) OVERLAPS (@2, @3))",
-        ("pg_collation_for", [_]) => "COLLATION FOR (@0)",
-        _ => return None,
-    };
-    Some(template.to_owned())
-}
+use crate::bound::call_syntax::SqlSyntaxCall;
+use crate::bound::tree::{Call, CallClauses, Json, Node, Over, SortKey, Window};
 
 impl<'a> Printer<'a> {
     pub(super) fn call(&mut self, call: &'a Call) -> Option<()> {
-        if call.sql_syntax
-            && !matches!(self.style, Style::Executable)
-            && let Callee::Builtin { name, .. } = &call.function
-        {
-            // This syntax hides implicit casts.
-            let arguments = call.arguments.iter().map(|(_, value)| match value {
-                Node::Cast { operand, implicit: true, .. } => &**operand,
-                value => value,
-            });
-            let arguments: Vec<&Node> = arguments.collect();
-            if let ("timezone", [zone, value]) = (name.as_str(), arguments.as_slice()) {
+        if let Some(call) = SqlSyntaxCall::of(call) {
+            if let ("timezone", [zone, value]) = (call.name, call.arguments.as_slice()) {
                 return self.parenthesized(true, |printer| {
                     printer.operand(value, Parent::Other)?;
                     printer.push(" AT TIME ZONE ");
                     printer.operand(zone, Parent::Other)
                 });
             }
-            if let Some(template) = sql_syntax(name, &arguments) {
-                return self.template(&template, &arguments);
-            }
+            return self.template(&call.template, &call.arguments);
         }
         let clauses = &call.clauses;
         self.push(&self.function_name(&call.function)?);
@@ -147,10 +94,10 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    /// The expression behind a select list position. Executable SQL keeps the position, so that it is evaluated once.
+    /// The expression behind a select list position.
     pub(super) fn selected(&self, key: &'a Node) -> &'a Node {
         match key {
-            Node::Output(position) if !self.is_executable() => {
+            Node::Output(position) => {
                 self.level.targets.get(*position).map_or(key, |target| &target.1)
             }
             key => key,

@@ -1,12 +1,12 @@
 //! Prints expressions. The pretty form omits the parentheses that PostgreSQL omits.
 
-use super::{Printer, Style};
+use super::Printer;
 use crate::bound::Owner;
+use crate::bound::constants::current_fields;
 use crate::bound::tree::{Branch, Callee, Comparison, Node, OwnRow, SubqueryKind, Subscript, Type};
 use crate::quote_identifier;
-use crate::row_security::ROW;
 
-/// What an operand stands in.
+/// The kind of node around an operand, which decides whether the operand needs parentheses.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Parent {
     Arithmetic { precedence: u8, is_left: bool },
@@ -85,7 +85,7 @@ impl<'a> Printer<'a> {
     pub(super) fn unexpanded(&mut self, node: &'a Node) -> Option<()> {
         self.node(node)?;
         match node {
-            Node::WholeRow { ty, .. } if !self.is_executable() => self.cast_to(Type::new(*ty)),
+            Node::WholeRow { ty, .. } => self.cast_to(Type::new(*ty)),
             _ => Some(()),
         }
     }
@@ -100,7 +100,7 @@ impl<'a> Printer<'a> {
             Node::SystemColumn { range, name } => self.column(*range, name),
             Node::WholeRow { range, .. } => {
                 self.identifier(&self.aliases.range(*range)?);
-                self.push_if(!self.is_executable(), ".*");
+                self.push(".*");
             }
             Node::OwnColumn { row, field } => self.own_column(*row, *field)?,
             Node::Output(position) => self.push(&position.checked_add(1)?.to_string()),
@@ -115,29 +115,20 @@ impl<'a> Printer<'a> {
                 self.join(terms, " AND ", |p, term| p.operand(term, Parent::And))?
             }
             Node::Or(terms) => self.join(terms, " OR ", |p, term| p.operand(term, Parent::Or))?,
-            Node::Not(operand) => match &**operand {
-                Node::Distinct(pair)
-                    if self.is_executable() && !self.spells_out(&pair.operator) =>
-                {
-                    self.infix(pair, "IS NOT DISTINCT FROM")?;
-                }
-                _ => {
-                    self.push("NOT ");
-                    self.operand(operand, Parent::Not)?;
-                }
-            },
+            Node::Not(operand) => {
+                self.push("NOT ");
+                self.operand(operand, Parent::Not)?;
+            }
             Node::Test { operand, test } => {
                 self.operand(operand, Parent::Other)?;
                 self.push(&format!(" IS {test}"));
             }
-            Node::Distinct(pair) => self.distinct(pair)?,
-            Node::NullIf(pair) => self.null_if(pair)?,
+            Node::Distinct(pair) => self.infix(pair, "IS DISTINCT FROM")?,
+            Node::NullIf(pair) => self.template("NULLIF(@0, @1)", &[&pair.left, &pair.right])?,
             Node::RowComparison(pair) => {
                 self.parenthesized(true, |p| p.infix(pair, &p.operator_name(&pair.operator)?))?;
             }
-            Node::Quantified { comparison, all, is_list } => {
-                self.quantified(comparison, *all, *is_list)?;
-            }
+            Node::Quantified { comparison, all, .. } => self.quantified(comparison, *all)?,
             Node::Subquery { kind, query } => {
                 let close = self.open_subquery(kind)?;
                 self.query(query, &[], false)?;
@@ -179,10 +170,9 @@ impl<'a> Printer<'a> {
 
     fn cast(&mut self, operand: &'a Node, ty: Type) -> Option<()> {
         limits::check();
-        let wraps = !self.is_pretty() && !self.is_executable();
+        let wraps = !self.is_pretty();
         // PostgreSQL applies a cast between string types below COLLATE.
         if let Node::Collate { operand, collation } = operand
-            && !self.is_executable()
             && functions::type_catalog::category(self.catalog, ty.oid) == 'S'
         {
             return self.parenthesized(wraps, |printer| {
@@ -196,8 +186,7 @@ impl<'a> Printer<'a> {
     }
 
     fn column(&mut self, range: usize, name: &str) {
-        let qualifier = self.aliases.range(range).or_else(|| self.aliases.using_alias(range));
-        if let Some(range) = qualifier.filter(|_| self.level.qualifies_columns) {
+        if let Some(range) = self.aliases.range(range).filter(|_| self.level.qualifies_columns) {
             self.identifier(&range);
             self.push(".");
         }
@@ -208,25 +197,17 @@ impl<'a> Printer<'a> {
         let qualifier = match row {
             OwnRow::Old => Some("old"),
             OwnRow::New => Some("new"),
-            OwnRow::Policy if self.is_executable() => Some(ROW),
             _ if field.is_none() || self.level.qualifies_columns => {
                 Some(self.owner.relation()?.name.as_str())
             }
             OwnRow::Table | OwnRow::Policy => None,
         };
         let name = match field {
-            Some(field) => Some(quote_identifier(&self.tree.fields.get(field)?.name)),
-            None => (!self.is_executable()).then(|| "*".to_owned()),
+            Some(field) => quote_identifier(&self.tree.fields.get(field)?.name),
+            None => "*".to_owned(),
         };
-        // A row that is being written has no system columns yet.
-        if matches!(self.style, Style::Executable)
-            && row != OwnRow::Policy
-            && name.as_deref() == Some("tableoid")
-        {
-            self.push(&format!("'{}'::oid", self.owner.relation()?.oid));
-            return Some(());
-        }
-        let parts: Vec<String> = qualifier.map(quote_identifier).into_iter().chain(name).collect();
+        let parts: Vec<String> =
+            qualifier.map(quote_identifier).into_iter().chain([name]).collect();
         self.push(&parts.join("."));
         Some(())
     }
@@ -234,7 +215,7 @@ impl<'a> Printer<'a> {
     fn parameter(&mut self, number: usize) -> Option<()> {
         let Owner::Routine(routine) = self.owner else { return None };
         let name = &routine.inputs().nth(number)?.name;
-        if name.is_empty() || matches!(self.style, Style::Executable) {
+        if name.is_empty() {
             self.push(&format!("${}", number + 1));
         } else if self.level.has_ranges {
             self.push(&crate::qualified(&routine.name, name));
@@ -256,17 +237,7 @@ impl<'a> Printer<'a> {
                 .map_or(Parent::Other, |precedence| Parent::Arithmetic { precedence, is_left })
         };
         if let Some(left) = left {
-            // The parser limits nesting, so a long left-associative chain must stay flat.
-            let continues_chain = match (left, self.style) {
-                (Node::Operator { left: Some(_), .. }, Style::Executable) => true,
-                (Node::Operator { left: Some(_), operator: inner, .. }, Style::Portable) => {
-                    inner == operator && self.operator_name(inner)? == "||"
-                        || !needs_parentheses(left, parent(true))
-                }
-                _ => false,
-            };
             match (left, right) {
-                _ if continues_chain => self.bare(left)?,
                 (Node::Row(fields), Node::Subquery { .. }) if fields.len() > 1 => {
                     self.list("(", fields, ")")?
                 }
@@ -285,12 +256,6 @@ impl<'a> Printer<'a> {
         self.operand(&pair.right, Parent::Other)
     }
 
-    /// IN, CASE, NULLIF and IS DISTINCT FROM have no syntax to name their operator. Executable SQL expands them if it is a
-    /// user's.
-    fn spells_out(&self, operator: &Callee) -> bool {
-        self.is_executable() && matches!(operator, Callee::Operator(_))
-    }
-
     /// Prints text in which `@0`, `@1` … stand for the nodes.
     pub(super) fn template(&mut self, template: &str, nodes: &[&'a Node]) -> Option<()> {
         let mut parts = template.split('@');
@@ -303,41 +268,7 @@ impl<'a> Printer<'a> {
         Some(())
     }
 
-    fn distinct(&mut self, pair: &'a Comparison) -> Option<()> {
-        if !self.spells_out(&pair.operator) {
-            return self.infix(pair, "IS DISTINCT FROM");
-        }
-        let start =
-            "CASE pg_catalog.num_nulls(@0, @1) WHEN 2 THEN false WHEN 1 THEN true ELSE NOT ";
-        self.template(start, &[&pair.left, &pair.right])?;
-        self.infix(pair, &self.operator_name(&pair.operator)?)?;
-        self.push(" END");
-        Some(())
-    }
-
-    fn null_if(&mut self, pair: &'a Comparison) -> Option<()> {
-        if !self.spells_out(&pair.operator) {
-            return self.template("NULLIF(@0, @1)", &[&pair.left, &pair.right]);
-        }
-        self.push("CASE WHEN ");
-        self.infix(pair, &self.operator_name(&pair.operator)?)?;
-        self.template(" THEN NULL ELSE @0 END", &[&pair.left])
-    }
-
-    fn quantified(&mut self, pair: &'a Comparison, all: bool, is_list: bool) -> Option<()> {
-        // The optimizer matches the IN lists of queries with those of index predicates.
-        if is_list && self.is_executable() && !self.spells_out(&pair.operator) {
-            let (left, array) = match (&pair.left, &pair.right) {
-                (Node::Cast { operand: left, .. }, Node::Cast { operand: array, .. }) => {
-                    (&**left, &**array)
-                }
-                (left, Node::Cast { operand: array, .. }) => (left, &**array),
-                sides => sides,
-            };
-            self.node(left)?;
-            let Node::Array { elements, .. } = array else { return None };
-            return self.list(if all { " NOT IN (" } else { " IN (" }, elements, ")");
-        }
+    fn quantified(&mut self, pair: &'a Comparison, all: bool) -> Option<()> {
         self.operand(&pair.left, Parent::Other)?;
         let operator = self.operator_name(&pair.operator)?;
         self.push(&format!(" {operator} {} ", if all { "ALL" } else { "ANY" }));
@@ -373,10 +304,14 @@ impl<'a> Printer<'a> {
 
     fn composite(&mut self, ty: types::Oid, fields: &'a [(usize, Node)]) -> Option<()> {
         self.push("ROW(");
-        self.join(self.current_fields(ty, fields)?, ", ", |printer, (_, value)| {
-            printer.push_if(value.is_none(), "NULL");
-            value.map_or(Some(()), |value| printer.unexpanded(value))
-        })?;
+        self.join(
+            current_fields(self.tree, self.catalog, ty, fields)?,
+            ", ",
+            |printer, (_, value)| {
+                printer.push_if(value.is_none(), "NULL");
+                value.map_or(Some(()), |value| printer.unexpanded(value))
+            },
+        )?;
         self.push(")");
         self.cast_to(Type::new(ty))
     }
@@ -387,18 +322,14 @@ impl<'a> Printer<'a> {
         branches: &'a [Branch],
         otherwise: &'a Node,
     ) -> Option<()> {
-        let expands = branches.iter().flat_map(|one| &one.equality).any(|one| self.spells_out(one));
         self.line(0, "CASE ");
         self.level.indent += 4;
-        if let Some(operand) = operand.filter(|_| !expands) {
+        if let Some(operand) = operand {
             self.node(operand)?;
         }
         for branch in branches {
             self.line(0, "WHEN ");
-            match branch.equality.as_ref().filter(|_| expands) {
-                Some(equality) => self.operator(equality, operand, &branch.condition, None)?,
-                None => self.node(&branch.condition)?,
-            }
+            self.node(&branch.condition)?;
             self.push(" THEN ");
             self.node(&branch.result)?;
         }
@@ -418,7 +349,7 @@ impl<'a> Printer<'a> {
             self.push("[");
             match subscript {
                 Subscript::Index(index) => {
-                    self.push_if(slices && !self.is_executable(), "1:");
+                    self.push_if(slices, "1:");
                     self.node(index)?;
                 }
                 Subscript::Slice(lower, upper) => {

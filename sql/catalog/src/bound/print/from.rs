@@ -1,7 +1,7 @@
 //! Prints FROM items.
 
-use super::calls::looks_like_call;
 use super::{Printer, identifiers};
+use crate::bound::looks_like_call;
 use crate::bound::tree::{Callee, FromItem, Join, Node, Source, Type};
 use crate::quote_identifier;
 
@@ -38,16 +38,12 @@ impl<'a> Printer<'a> {
                 self.functions(item.range, calls, *ordinality)?
             }
             Source::Join(join) => {
-                let wraps = range.alias.is_some() || !self.omits_join_parentheses();
+                let wraps = range.alias.is_some() || !self.is_pretty();
                 self.parenthesized(wraps, |printer| printer.joined(item.range, join))?;
                 self.alias(item.range, None);
             }
         }
         Some(())
-    }
-
-    fn omits_join_parentheses(&self) -> bool {
-        self.is_pretty() || self.is_executable()
     }
 
     /// Prints the alias and the column aliases, unless the item has them anyway.
@@ -80,11 +76,11 @@ impl<'a> Printer<'a> {
                 let types = definitions.iter().map(|(_, ty)| *ty);
                 return self.definitions(self.aliases.column_list(range).into_iter().zip(types));
             }
-            (_, Some(arrays)) if !self.is_executable() => {
+            (_, Some(arrays)) => {
                 self.push("UNNEST");
                 self.parenthesized(true, |printer| printer.join(arrays, ", ", Self::node))?;
             }
-            _ => {
+            (_, None) => {
                 self.push("ROWS FROM(");
                 self.join(calls, ", ", |printer, (call, definitions)| {
                     printer.row_function(call)?;
@@ -126,21 +122,17 @@ impl<'a> Printer<'a> {
         self.range_item(left)?;
         self.clause(&format!("     {} ", join.keywords));
         let is_unnamed_join = self.aliases.range(right.range).is_none();
-        let wraps = is_unnamed_join && self.omits_join_parentheses();
+        let wraps = is_unnamed_join && self.is_pretty();
         self.parenthesized(wraps, |printer| printer.range_item(right))?;
         if join.merged() > 0 {
             let names = (1..).take(join.merged()).map(|number| self.aliases.column(range, number));
             let names: Vec<String> = names.collect::<Option<_>>()?;
             self.push(&format!(" USING ({})", identifiers(&names)));
-            let written = join.using_alias.clone().filter(|_| !self.is_executable());
-            if let Some(alias) = &written.or_else(|| self.aliases.using_alias(range)) {
+            if let Some(alias) = &join.using_alias {
                 self.push(&format!(" AS {}", quote_identifier(alias)));
             }
         } else if let Some(on) = &join.on {
-            self.template(
-                if self.omits_join_parentheses() { " ON @0" } else { " ON (@0)" },
-                &[on],
-            )?;
+            self.template(if self.is_pretty() { " ON @0" } else { " ON (@0)" }, &[on])?;
         } else {
             self.push_if(join.keywords != "CROSS JOIN", " ON TRUE");
         }

@@ -1,8 +1,7 @@
-//! Prints a bound tree as SQL with the catalog's current names. It infers no types.
+//! Prints a bound tree for `pg_get_viewdef`, `pg_get_expr` and messages, with the catalog's current names. It infers no types.
 //!
 //! Methods return `None` if the tree refers to something that does not exist.
 
-mod aliases;
 mod calls;
 mod constants;
 mod expressions;
@@ -11,19 +10,14 @@ mod modifications;
 mod names;
 mod queries;
 
-pub use calls::looks_like_call;
-
-use super::Owner;
+use super::aliases::Aliases;
 use super::tree::{Body, Node, Root, Tree};
+use super::{Owner, looks_like_call};
 use crate::{Catalog, SystemContext, quote_identifier};
 
-/// Whom the SQL is for.
+/// The layout of the SQL, and how it names objects.
 #[derive(Clone, Copy)]
 pub enum Style<'a> {
-    /// The planner: every function and operator is pinned.
-    Executable,
-    /// Nodes of cluster version 1, and binding again after a column's type has changed. User objects are qualified.
-    Portable,
     /// `pg_get_*def`: PostgreSQL's layout, with the session's search path and output formats.
     Display { session: &'a dyn SystemContext, pretty: bool },
     /// Error messages: as the pretty display, without schemas.
@@ -43,7 +37,7 @@ pub struct Printer<'a> {
     /// Select and FROM lists wrap at this width.
     width: usize,
     out: String,
-    aliases: aliases::Aliases<'a>,
+    aliases: Aliases<'a>,
     level: Level<'a>,
     /// WITH queries in scope, which hide tables.
     ctes: Vec<&'a str>,
@@ -69,7 +63,7 @@ impl<'a> Printer<'a> {
             style,
             width: 0,
             out: String::new(),
-            aliases: aliases::Aliases::new(tree, catalog, style),
+            aliases: Aliases::new(tree, catalog, None),
             level: Level::default(),
             ctes: Vec::new(),
         }
@@ -87,9 +81,6 @@ impl<'a> Printer<'a> {
                     self.aliases.reserve(&table.name);
                 }
                 self.node(node)?;
-            }
-            (Root::Queries(queries), _) if self.is_executable() => {
-                self.join(queries, ";\n", |printer, query| printer.query(query, &[], true))?;
             }
             (Root::Queries(queries), Owner::Routine(routine)) => {
                 self.level.is_nested = true;
@@ -119,12 +110,8 @@ impl<'a> Printer<'a> {
 
     /// An index or partition key: in parentheses unless it looks like a call.
     pub fn key_expression(self) -> Option<String> {
-        let is_call = calls::looks_like_call(self.tree.expression()?);
+        let is_call = looks_like_call(self.tree.expression()?);
         self.print().map(|text| if is_call { text } else { format!("({text})") })
-    }
-
-    fn is_executable(&self) -> bool {
-        matches!(self.style, Style::Executable | Style::Portable)
     }
 
     fn is_pretty(&self) -> bool {
@@ -172,8 +159,7 @@ impl<'a> Printer<'a> {
         self.out.truncate(self.out.trim_end_matches(' ').len());
     }
 
-    /// Starts a line, `shift` columns from the current indentation. Executable SQL is a single line, and so is the
-    /// RETURN clause of a function.
+    /// Starts a line, `shift` columns from the current indentation. The RETURN clause of a function is a single line.
     fn line(&mut self, shift: i32, text: &str) {
         self.trim();
         if !self.breaks_lines() {
@@ -190,8 +176,7 @@ impl<'a> Printer<'a> {
     }
 
     fn breaks_lines(&self) -> bool {
-        let is_return = matches!(self.owner, Owner::Routine(one) if one.standard_body == Some('r'));
-        !self.is_executable() && !is_return
+        !matches!(self.owner, Owner::Routine(one) if one.standard_body == Some('r'))
     }
 
     /// Starts a clause of the current query.

@@ -1,6 +1,7 @@
 //! Prints the INSERT, UPDATE and DELETE statements of a function body.
 
-use super::{Printer, looks_like_call};
+use super::Printer;
+use crate::bound::looks_like_call;
 use crate::bound::tree::{Action, Assignment, Body, Conflict, Modification, Node, Query, Source};
 use crate::{AttributeNumber, Relation, quote_identifier};
 

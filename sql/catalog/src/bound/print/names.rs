@@ -5,7 +5,7 @@ use types::{Oid, oid};
 
 use super::{Printer, Style};
 use crate::bound::tree::{Callee, Collation, Type};
-use crate::{PG_CATALOG, SystemContext, TEMPORARY_SCHEMA, objects, qualified, quote_identifier};
+use crate::{PG_CATALOG, SystemContext, TEMPORARY_SCHEMA, objects, quote_identifier};
 
 impl Printer<'_> {
     /// The schema and a dot, or nothing if the style finds the object without.
@@ -27,8 +27,7 @@ impl Printer<'_> {
             _ if schema != PG_CATALOG && extension.is_none() => self.prefix(schema, |session| {
                 Some(objects::search_path(self.catalog, session).contains(&schema))
             }),
-            Style::Executable => Some("pg_catalog.".to_owned()),
-            Style::Portable | Style::Message => Some(String::new()),
+            Style::Message => Some(String::new()),
             Style::Display { session, .. } => {
                 Some(objects::extension_prefix(self.catalog, session, extension))
             }
@@ -65,7 +64,6 @@ impl Printer<'_> {
             (None, Style::Message) => {
                 objects::made_type_name(self.catalog, &[crate::PUBLIC], ty.oid)
             }
-            (None, _) => objects::made_type_name(self.catalog, &[], ty.oid),
         }
     }
 
@@ -82,10 +80,7 @@ impl Printer<'_> {
                     let is_hidden = builtins.any(|one| one.arguments == routine.input_types());
                     Some(!is_hidden && objects::routine_is_visible(self.catalog, session, *oid)?)
                 })?;
-                let name = prefix + &quote_identifier(&routine.name);
-                // The binder reads an OID in the database position as the only candidate.
-                let is_pinned = matches!(self.style, Style::Executable);
-                Some(if is_pinned { format!("\"{oid}\".{name}") } else { name })
+                Some(prefix + &quote_identifier(&routine.name))
             }
             Callee::Operator(_) => None,
         }
@@ -101,8 +96,7 @@ impl Printer<'_> {
                 let prefix = self.prefix(operator.schema, |session| {
                     objects::operator_is_visible(self.catalog, session, *oid)
                 })?;
-                let is_pinned = matches!(self.style, Style::Executable);
-                (if is_pinned { format!("\"{oid}\".{prefix}") } else { prefix }, &operator.name)
+                (prefix, &operator.name)
             }
             Callee::Routine(_) | Callee::Constructor(_) => return None,
         };
@@ -110,10 +104,9 @@ impl Printer<'_> {
     }
 
     pub(super) fn collation_name(&self, collation: &Collation) -> Option<String> {
-        match (collation, self.style) {
-            (Collation::Builtin(name), Style::Executable) => Some(qualified("pg_catalog", name)),
-            (Collation::Builtin(name), _) => Some(quote_identifier(name)),
-            (Collation::User(oid), _) => {
+        match collation {
+            Collation::Builtin(name) => Some(quote_identifier(name)),
+            Collation::User(oid) => {
                 let own = self.catalog.collation(*oid)?;
                 let prefix = self.prefix(own.schema, |session| {
                     Some(crate::collations::is_visible(self.catalog, session, *oid))

@@ -14,14 +14,10 @@ impl<'a> Printer<'a> {
     ) -> Option<()> {
         limits::check();
         let (outer, ctes) = (self.level, self.ctes.len());
-        let select = match &query.body {
-            Body::Select(select) => Some(&**select),
-            Body::Modification(statement) => Some(&statement.scope),
-            Body::Values(_) | Body::SetOperation { .. } | Body::Parenthesized(_) => None,
-        };
+        let select = query.select();
         let ranges = select.map_or(0, |select| select.items().len());
         let scope = self.aliases.enter(select)?;
-        self.level.qualifies_columns = self.is_executable() || outer.is_nested || ranges != 1;
+        self.level.qualifies_columns = outer.is_nested || ranges != 1;
         self.level.is_nested = true;
         self.level.has_ranges |= ranges > 0;
         self.level.targets = select.map_or(&[], |select| &select.targets);
@@ -104,12 +100,7 @@ impl<'a> Printer<'a> {
             self.push(&format!(" CYCLE {} SET ", identifiers(&cycle.columns)));
             self.identifier(&cycle.mark);
             if let Some((marked, unmarked)) = &cycle.values {
-                let template = if self.is_executable() {
-                    " TO (@0) DEFAULT (@1)"
-                } else {
-                    " TO @0 DEFAULT @1"
-                };
-                self.template(template, &[marked, unmarked])?;
+                self.template(" TO @0 DEFAULT @1", &[marked, unmarked])?;
             }
             self.push(&format!(" USING {}", quote_identifier(&cycle.path)));
         }
@@ -225,20 +216,11 @@ impl<'a> Printer<'a> {
         self.node(node)
     }
 
-    fn column_name(&self, node: &Node) -> Option<String> {
-        match node {
-            Node::Column { range, number } => self.aliases.column(*range, *number),
-            Node::SystemColumn { name, .. } => Some(name.clone()),
-            Node::OwnColumn { field, .. } => Some(self.tree.fields.get((*field)?)?.name.clone()),
-            _ => None,
-        }
-    }
-
     fn target(&mut self, node: &'a Node, name: &str, exposes_names: bool) -> Option<()> {
         self.unexpanded(node)?;
-        let is_implied = match self.column_name(node) {
+        let is_implied = match self.aliases.column_name(node) {
             Some(own) => own == name,
-            None => name == "?column?" && !exposes_names && !self.is_executable(),
+            None => name == "?column?" && !exposes_names,
         };
         self.push_if(!is_implied, &format!(" AS {}", quote_identifier(name)));
         Some(())
@@ -288,7 +270,7 @@ impl<'a> Printer<'a> {
     /// A key of ORDER BY or DISTINCT ON, where a bare name would mean an output before a column.
     fn output_key(&mut self, key: &'a Node, names: &[&str]) -> Option<()> {
         let (level, node) = (self.level, self.selected(key));
-        if let Some(column) = self.column_name(node) {
+        if let Some(column) = self.aliases.column_name(node) {
             self.level.qualifies_columns |= level.targets.iter().enumerate().any(|(at, target)| {
                 names.get(at).copied().unwrap_or(&target.0) == column && target.1 != *node
             });
@@ -324,13 +306,13 @@ impl<'a> Printer<'a> {
             let mut ranges: Vec<Option<usize>> = lock.ranges.iter().copied().map(Some).collect();
             match select {
                 _ if !ranges.is_empty() => {}
-                Some(select) if !self.is_executable() => {
+                Some(select) => {
                     let lockable = select.items().into_iter().filter(|item| {
                         matches!(item.source, Source::Table { .. } | Source::Subquery(_))
                     });
                     ranges.extend(lockable.map(|item| Some(item.range)));
                 }
-                _ => ranges.push(None),
+                None => ranges.push(None),
             }
             for range in ranges {
                 self.clause(&format!(" FOR {}", lock.strength));

@@ -177,15 +177,14 @@ impl<'a> Context<'a> {
         output_columns(&mut self.binder(&self.variables()), query)
     }
 
-    /// Binds the SQL of a stored definition.
+    /// Binds a stored definition.
     pub fn text(self, text: &str) -> SqlResult<BoundDefinition> {
-        let sql = catalog::bound::sql(text);
         if self.usage != Usage::Query {
-            let expr = syntax::parse_expression(sql)
-                .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
+            let expr = catalog::bound::expression(self.catalog, self.owner, text)?;
             return self.expression(&self.repaired(expr)).map_err(without_location);
         }
-        self.statements(&crate::parse(sql)?).map_err(without_location)
+        let statements = catalog::bound::statements(self.catalog, self.owner, text)?;
+        self.statements(&statements).map_err(without_location)
     }
 
     /// The first release stored the default `'abc'` of a `char(3)` or `bit(3)` with a cast to length 1.

@@ -1,4 +1,4 @@
-//! Chooses names for FROM items and their columns, so that printed SQL still means the same after tables and columns were
+//! Chooses names for FROM items and their columns, so that a lowered or printed tree still means the same after tables and columns were
 //! renamed or added.
 //!
 //! A range name is unique among those of its query and the enclosing ones. A USING column keeps its name, which is forced
@@ -6,18 +6,19 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::Style;
-use crate::bound::tree::{FromItem, Join, ORDINALITY, Range, RangeColumn, Select, Source, Tree};
+use super::lower::Naming;
+use super::tree::{FromItem, Join, Node, ORDINALITY, Range, RangeColumn, Select, Source, Tree};
 use crate::{AttributeNumber, Catalog};
 
 const MAXIMUM_NAME_BYTES: usize = 63;
 
-/// The columns that a FROM item has today, with their numbers. One that a join or function gained after binding has number 0.
+/// The columns that a FROM item has now, with their numbers. One that a join or function gained after binding has number 0.
 type Columns = Vec<(AttributeNumber, String)>;
 
 pub(super) struct Aliases<'a> {
     tree: &'a Tree,
     catalog: &'a Catalog,
+    /// The names are for the binder. Otherwise they are for display, and follow PostgreSQL's output.
     is_executable: bool,
     /// Computed USING columns are qualified with a USING alias, so that no other column has to change its name.
     aliases_using: bool,
@@ -31,8 +32,11 @@ pub(super) struct Aliases<'a> {
     bare_names: Vec<String>,
 }
 
-/// What was in scope before a query.
-pub(super) struct Scope(usize, usize);
+/// The number of names that were in scope before a query.
+pub(super) struct Scope {
+    visible_ranges: usize,
+    bare_names: usize,
+}
 
 fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
     let mut candidate = name.to_owned();
@@ -48,12 +52,13 @@ fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
 }
 
 impl<'a> Aliases<'a> {
-    pub fn new(tree: &'a Tree, catalog: &'a Catalog, style: Style<'_>) -> Aliases<'a> {
+    /// Without `naming`, the names are for display.
+    pub fn new(tree: &'a Tree, catalog: &'a Catalog, naming: Option<Naming>) -> Aliases<'a> {
         Aliases {
             tree,
             catalog,
-            is_executable: matches!(style, Style::Executable | Style::Portable),
-            aliases_using: matches!(style, Style::Executable),
+            is_executable: naming.is_some(),
+            aliases_using: naming == Some(Naming::Pinned),
             using_aliases: HashMap::new(),
             ranges: HashMap::new(),
             columns: HashMap::new(),
@@ -80,13 +85,24 @@ impl<'a> Aliases<'a> {
         self.columns.get(&(range, number)).cloned()
     }
 
+    /// The name of the column that a node reads, if it is a column reference.
+    pub fn column_name(&self, node: &Node) -> Option<String> {
+        match node {
+            Node::Column { range, number } => self.column(*range, *number),
+            Node::SystemColumn { name, .. } => Some(name.clone()),
+            Node::OwnColumn { field, .. } => Some(self.tree.fields.get((*field)?)?.name.clone()),
+            _ => None,
+        }
+    }
+
     pub fn column_list(&self, range: usize) -> Vec<String> {
         self.lists.get(&range).cloned().unwrap_or_default()
     }
 
     /// Names everything in the FROM clause of a query.
     pub fn enter(&mut self, select: Option<&Select>) -> Option<Scope> {
-        let scope = Scope(self.visible_ranges.len(), self.bare_names.len());
+        let scope =
+            Scope { visible_ranges: self.visible_ranges.len(), bare_names: self.bare_names.len() };
         let Some(select) = select else { return Some(scope) };
         let mut has_bare_names = false;
         for item in select.items() {
@@ -109,7 +125,7 @@ impl<'a> Aliases<'a> {
                 }
                 (None, _) => &self.catalog.relation(range.relation)?.name,
             };
-            // Executable SQL refers to a whole row by its bare name, which a column would capture.
+            // A lowered tree refers to a whole row by its bare name, which a column would capture.
             let is_bare = self.is_executable && range.reads_whole_row;
             let name = unique(name, |name| {
                 self.visible_ranges.contains(name) || is_bare && self.is_column_name(name)
@@ -118,7 +134,7 @@ impl<'a> Aliases<'a> {
             self.ranges.insert(item.range, name);
         }
         // PostgreSQL's output ignores the bare names of enclosing queries.
-        let first_bare = if self.is_executable { 0 } else { scope.1 };
+        let first_bare = if self.is_executable { 0 } else { scope.bare_names };
         for item in &select.from {
             self.name_using_columns(item, &[], has_bare_names.then_some(first_bare))?;
         }
@@ -130,8 +146,8 @@ impl<'a> Aliases<'a> {
     }
 
     pub fn leave(&mut self, scope: Scope) {
-        self.visible_ranges.truncate(scope.0);
-        self.bare_names.truncate(scope.1);
+        self.visible_ranges.truncate(scope.visible_ranges);
+        self.bare_names.truncate(scope.bare_names);
     }
 
     fn is_column_name(&self, name: &str) -> bool {
@@ -179,6 +195,17 @@ impl<'a> Aliases<'a> {
     fn name_columns(&mut self, item: &FromItem, reserved: &[String]) -> Option<Columns> {
         limits::check();
         let range = self.tree.ranges.get(item.range)?;
+        // The common case, which planning pays for: the columns of a table keep their names.
+        if matches!(item.source, Source::Table { .. })
+            && range.aliased_columns == 0
+            && reserved.is_empty()
+        {
+            let live = self.catalog.relation(range.relation)?.live_columns();
+            let named: Columns = live.map(|column| (column.number, column.name.clone())).collect();
+            self.columns
+                .extend(named.iter().map(|(number, name)| ((item.range, *number), name.clone())));
+            return Some(named);
+        }
         let stored = range.columns.iter().map(|column| (column.number, column.name.clone()));
         let natural: Columns = match (&item.source, range.relation) {
             (Source::Join(join), _) => self.join_columns(item.range, join, reserved)?,
@@ -217,7 +244,7 @@ impl<'a> Aliases<'a> {
         Some(named)
     }
 
-    /// The columns of a range that is not a relation. The composite result of a function has the fields of today.
+    /// The columns of a range that is not a relation. The composite result of a function has the type's current fields.
     fn derived_columns(&self, range: &Range) -> Option<Columns> {
         let call = |column: &RangeColumn| column.field.map(|(call, _)| call);
         let field = |column: &RangeColumn| self.tree.fields.get(column.field?.1);

@@ -1,0 +1,74 @@
+//! The binder's input for a stored definition.
+//!
+//! A bound definition is lowered from its tree. SQL is parsed only for an unbound definition, and for a tree that no longer
+//! fits the catalog: DDL does not update the temporary views of other sessions, and binding their SQL reports the missing
+//! object by its name.
+
+use std::collections::BTreeSet;
+
+use syntax::SyntaxError;
+use syntax::ast::{Expr, Query, Statement};
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::lower::{Lowering, Naming};
+use super::{Owner, Tree, sql};
+use crate::Catalog;
+use crate::user_values::composite_fields;
+
+/// A stored expression. Whole-row references and `tableoid` refer to the owner.
+pub fn expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<Expr> {
+    let lower = |tree: &Tree| Lowering::new(tree, catalog, owner, Naming::Pinned).expression();
+    lowered_or_parsed(catalog, text, lower, syntax::parse_expression)
+}
+
+/// A stored expression whose functions and operators the binder resolves again, for columns that may have other types.
+pub fn portable_expression(catalog: &Catalog, text: &str) -> SqlResult<Expr> {
+    let lower =
+        |tree: &Tree| Lowering::new(tree, catalog, Owner::None, Naming::Portable).expression();
+    lowered_or_parsed(catalog, text, lower, syntax::parse_expression)
+}
+
+/// The statements of a function body or a view.
+pub fn statements(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<Vec<Statement>> {
+    let lower = |tree: &Tree| Lowering::new(tree, catalog, owner, Naming::Pinned).statements();
+    let parse = |sql: &str| Ok(syntax::parse(sql)?.into_iter().map(|one| one.statement).collect());
+    lowered_or_parsed(catalog, text, lower, parse)
+}
+
+/// The query of a view, or of CREATE TABLE AS.
+pub fn query(catalog: &Catalog, text: &str) -> SqlResult<Box<Query>> {
+    let Some(Statement::Query(query)) = statements(catalog, Owner::None, text)?.into_iter().next()
+    else {
+        return Err(SqlError::new(sqlstate::INTERNAL_ERROR, "view definition is not a query"));
+    };
+    Ok(query)
+}
+
+fn lowered_or_parsed<T>(
+    catalog: &Catalog,
+    text: &str,
+    lower: impl FnOnce(&Tree) -> Option<T>,
+    parse: impl FnOnce(&str) -> Result<T, SyntaxError>,
+) -> SqlResult<T> {
+    let tree = Tree::decode(text).filter(|tree| has_current_fields(tree, catalog));
+    match tree.as_ref().and_then(lower) {
+        Some(lowered) => Ok(lowered),
+        None => {
+            parse(sql(text)).map_err(|failure| SqlError::new(failure.sqlstate, failure.message))
+        }
+    }
+}
+
+/// Whether the composite types still have the fields that the tree names. After a rename that the tree has missed, lowering
+/// would take the field for a new one and make it NULL.
+fn has_current_fields(tree: &Tree, catalog: &Catalog) -> bool {
+    // Type 0 stands for the owning table, and the name of a dropped field is empty.
+    let fields = || tree.fields.iter().filter(|one| one.composite != 0 && !one.name.is_empty());
+    let composites: BTreeSet<_> = fields().map(|field| field.composite).collect();
+    composites.into_iter().all(|composite| {
+        let current = composite_fields(catalog, composite).unwrap_or_default();
+        fields()
+            .filter(|field| field.composite == composite)
+            .all(|field| current.iter().any(|(name, ..)| *name == field.name))
+    })
+}

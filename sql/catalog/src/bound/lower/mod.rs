@@ -1,0 +1,130 @@
+//! Lowers a bound tree to the binder's input, with the catalog's current names.
+//!
+//! The result is a syntax tree that the parser could have produced, so the binder needs no rules of its own for stored
+//! definitions. Methods return `None` if the tree refers to an object that does not exist.
+
+mod calls;
+mod comparisons;
+mod expressions;
+mod from;
+mod modifications;
+mod names;
+mod queries;
+
+use syntax::ast;
+
+use super::Owner;
+use super::aliases::Aliases;
+use super::tree::{Root, Tree};
+use crate::Catalog;
+
+/// The location of a lowered node: errors in it have no position.
+const NOWHERE: ast::Location = 0;
+
+/// How a lowered tree names functions and operators.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Naming {
+    /// Every function and operator is pinned to one overload.
+    Pinned,
+    /// User-defined objects are qualified, but overloads are resolved again. For nodes of cluster version 1, and for
+    /// binding an expression again after a column's type has changed.
+    Portable,
+}
+
+pub(super) struct Lowering<'a> {
+    tree: &'a Tree,
+    catalog: &'a Catalog,
+    owner: Owner<'a>,
+    naming: Naming,
+    aliases: Aliases<'a>,
+    level: Level,
+}
+
+/// The state of one query level.
+#[derive(Clone, Copy, Default)]
+struct Level {
+    qualifies_columns: bool,
+    /// This query or an enclosing one has a FROM item, whose columns could hide a function's parameter.
+    has_ranges: bool,
+}
+
+impl<'a> Lowering<'a> {
+    pub fn new(tree: &'a Tree, catalog: &'a Catalog, owner: Owner<'a>, naming: Naming) -> Self {
+        let aliases = Aliases::new(tree, catalog, Some(naming));
+        Lowering { tree, catalog, owner, naming, aliases, level: Level::default() }
+    }
+
+    pub fn expression(mut self) -> Option<ast::Expr> {
+        if let Some(table) = self.owner.relation() {
+            self.aliases.reserve(&table.name);
+        }
+        self.node(self.tree.expression()?)
+    }
+
+    pub fn statements(mut self) -> Option<Vec<ast::Statement>> {
+        let Root::Queries(queries) = &self.tree.root else { return None };
+        self.each(queries, Self::statement)
+    }
+
+    /// The SQL of the lowered tree. An expression is a single operand, so it can be embedded in other SQL.
+    pub fn sql(self) -> Option<String> {
+        match self.tree.root {
+            Root::Expression(_) => self.expression().as_ref().map(syntax::deparse_operand),
+            Root::Queries(_) => {
+                let texts: Option<Vec<_>> =
+                    self.statements()?.iter().map(syntax::deparse).collect();
+                Some(texts?.join(";\n"))
+            }
+        }
+    }
+
+    fn is_pinned(&self) -> bool {
+        self.naming == Naming::Pinned
+    }
+
+    fn each<T, U>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut lower: impl FnMut(&mut Self, T) -> Option<U>,
+    ) -> Option<Vec<U>> {
+        items.into_iter().map(|item| lower(self, item)).collect()
+    }
+
+    /// Lowers an optional part. The outer `None` is a failure, as for all methods.
+    fn optional<T, U>(
+        &mut self,
+        part: Option<T>,
+        lower: impl FnOnce(&mut Self, T) -> Option<U>,
+    ) -> Option<Option<U>> {
+        part.map_or(Some(None), |part| lower(self, part).map(Some))
+    }
+}
+
+fn object_name(parts: Vec<String>) -> ast::ObjectName {
+    ast::ObjectName { parts, location: NOWHERE }
+}
+
+fn column_reference(fields: Vec<String>) -> ast::Expr {
+    ast::Expr::ColumnRef(ast::ColumnRef { fields, star: false, location: NOWHERE })
+}
+
+fn literal(value: ast::LiteralValue) -> ast::Expr {
+    ast::Expr::Literal(ast::Literal { value, location: NOWHERE })
+}
+
+fn integer(value: i32) -> ast::Expr {
+    literal(ast::LiteralValue::Integer(value))
+}
+
+/// `ROW(a, b)`.
+fn explicit_row(fields: Vec<ast::Expr>) -> ast::Expr {
+    ast::Expr::Row { fields, explicit: true, location: NOWHERE }
+}
+
+/// `(a, b)`, or the only member itself.
+fn implicit_row(mut fields: Vec<ast::Expr>) -> Option<ast::Expr> {
+    match fields.len() {
+        0 | 1 => fields.pop(),
+        _ => Some(ast::Expr::Row { fields, explicit: false, location: NOWHERE }),
+    }
+}

@@ -1,0 +1,137 @@
+//! Lowers the INSERT, UPDATE and DELETE statements of a function body.
+
+use syntax::ast::{self, ConflictAction, ConflictTarget, Statement};
+
+use super::{Lowering, NOWHERE};
+use crate::bound::tree::{Action, Assignment, Conflict, Modification, Source};
+use crate::{AttributeNumber, Relation};
+
+fn target_columns(table: &Relation, numbers: &[AttributeNumber]) -> Option<Vec<ast::TargetColumn>> {
+    let column = |number: &AttributeNumber| {
+        let name = table.column_by_number(*number)?.name.clone();
+        Some(ast::TargetColumn { name, indirection: Vec::new(), location: NOWHERE })
+    };
+    numbers.iter().map(column).collect()
+}
+
+fn overriding_named(word: Option<&str>) -> Option<ast::Overriding> {
+    match word {
+        None => Some(ast::Overriding::None),
+        Some("USER") => Some(ast::Overriding::User),
+        Some("SYSTEM") => Some(ast::Overriding::System),
+        Some(_) => None,
+    }
+}
+
+impl Lowering<'_> {
+    pub(super) fn modification(
+        &mut self,
+        Modification { action, scope }: &Modification,
+        with: Option<ast::With>,
+    ) -> Option<Statement> {
+        let (target, others) = scope.from.split_first()?;
+        let table: &Relation =
+            self.catalog.relation(self.tree.ranges.get(target.range)?.relation)?;
+        let name = self.relation_name(table.oid)?;
+        let only = matches!(target.source, Source::Table { only: true, .. });
+        let alias = Some(self.aliases.range(target.range)?).filter(|alias| *alias != table.name);
+        let filter = self.optional_node(scope.filter.as_ref())?;
+        let items = self.targets(scope)?;
+        let returning = (!items.is_empty()).then_some(ast::Returning {
+            old_alias: None,
+            new_alias: None,
+            items,
+        });
+        Some(match action {
+            Action::Insert { columns, overriding, source, conflict } => {
+                Statement::Insert(Box::new(ast::Insert {
+                    with,
+                    table: name,
+                    alias,
+                    columns: target_columns(table, columns)?,
+                    overriding: overriding_named(overriding.as_deref())?,
+                    source: match source {
+                        Some(query) => ast::InsertSource::Query(Box::new(self.query(query)?)),
+                        None => ast::InsertSource::DefaultValues,
+                    },
+                    on_conflict: self.optional(conflict.as_deref(), |lowering, conflict| {
+                        lowering.conflict(table, conflict)
+                    })?,
+                    returning,
+                    location: NOWHERE,
+                }))
+            }
+            Action::Update(assignments) => Statement::Update(Box::new(ast::Update {
+                with,
+                table: ast::RelationName { name, only },
+                alias,
+                assignments: self.assignments(table, assignments)?,
+                from: self.each(others, Self::range_item)?,
+                filter,
+                returning,
+                location: NOWHERE,
+            })),
+            Action::Delete => Statement::Delete(Box::new(ast::Delete {
+                with,
+                table: ast::RelationName { name, only },
+                alias,
+                using: self.each(others, Self::range_item)?,
+                filter,
+                returning,
+                location: NOWHERE,
+            })),
+        })
+    }
+
+    fn conflict(&mut self, table: &Relation, conflict: &Conflict) -> Option<ast::OnConflict> {
+        let target = match conflict.constraint {
+            Some(oid) => {
+                let name = table.constraints.iter().find(|one| one.oid == oid)?.name.clone();
+                Some(ConflictTarget::Constraint { name, location: NOWHERE })
+            }
+            None if conflict.keys.is_empty() => None,
+            None => Some(self.inference(conflict)?),
+        };
+        let action = match conflict.assignments.as_slice() {
+            [] => ConflictAction::Nothing,
+            assignments => ConflictAction::Update {
+                assignments: self.assignments(table, assignments)?,
+                filter: self.optional_node(conflict.filter.as_ref())?,
+            },
+        };
+        Some(ast::OnConflict { target, action, location: NOWHERE })
+    }
+
+    /// The keys and the predicate that select an index. As in CREATE INDEX, their columns are not qualified.
+    fn inference(&mut self, conflict: &Conflict) -> Option<ConflictTarget> {
+        let qualifies_columns = std::mem::take(&mut self.level.qualifies_columns);
+        let elements = self.each(&conflict.keys, |lowering, key| {
+            Some(ast::IndexElement {
+                expr: lowering.node(key)?,
+                collation: None,
+                operator_class: None,
+                operator_class_options: Vec::new(),
+                direction: ast::SortDirection::Default,
+                nulls: ast::NullsOrder::Default,
+                location: NOWHERE,
+            })
+        })?;
+        let predicate = self.optional_node(conflict.predicate.as_ref())?;
+        self.level.qualifies_columns = qualifies_columns;
+        Some(ConflictTarget::Inference { elements, predicate, location: NOWHERE })
+    }
+
+    fn assignments(
+        &mut self,
+        table: &Relation,
+        assignments: &[Assignment],
+    ) -> Option<Vec<ast::Assignment>> {
+        self.each(assignments, |lowering, (columns, value)| {
+            let (mut targets, value) = (target_columns(table, columns)?, lowering.node(value)?);
+            Some(match targets.len() {
+                0 | 1 => ast::Assignment::Column { target: targets.pop()?, value },
+                _ => ast::Assignment::Columns { targets, source: value, location: NOWHERE },
+            })
+        })
+    }
+}
