@@ -20,6 +20,7 @@ use crate::archive::Archive;
 use crate::change::Change;
 use crate::compaction::Tuning;
 use crate::error::{Error, Result};
+use crate::history;
 use crate::layer::{LayerKind, LayerWriter, Record};
 use crate::manifest::{ClusterShape, Edit, Update};
 use crate::source::{Source, is_archived};
@@ -178,6 +179,10 @@ impl Archiver {
                 Shipping { stored: tip.watermark, stream: CommitStream::new(tip) }
             }
         };
+        if stream.position().heads.is_empty() && self.archive.manifest().stores_heads() {
+            let position = history::with_heads(stream.position().clone(), &*self.source.journals)?;
+            stream = CommitStream::new(position);
+        }
         let (from, watermark) = (stored, self.source.storage.watermark());
         let commits = stream.pull(&*self.source.journals, watermark, self.tuning.batch_bytes)?;
         let tip = stream.position().clone();

@@ -26,7 +26,10 @@ use crate::store::Store;
 pub const HEADER: &str = "archive.json";
 /// No frame can be read without the header.
 pub const HEADER_COPY: &str = "archive-copy.json";
-const FORMAT: u8 = 1;
+/// The format of the header, and of every frame that needs no later one.
+pub const FIRST_FORMAT: u8 = 1;
+/// The format of edits and checkpoints whose stream positions may have journal heads.
+pub const FORMAT_WITH_HEADS: u8 = 2;
 const KEY_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
 /// The secret that an archive's encryption keys are derived from.
@@ -96,7 +99,7 @@ impl Header {
     fn read_from(store: &dyn Store, name: &str) -> Result<Header> {
         let header: Header = serde_json::from_slice(&store.read(name, None)?)
             .map_err(|error| Error::damaged(name, error))?;
-        check_format(header.format)?;
+        check_format(header.format, FIRST_FORMAT)?;
         if header.checksum != header.expected_checksum() {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
@@ -104,10 +107,10 @@ impl Header {
     }
 }
 
-fn check_format(format: u8) -> Result<()> {
-    if format > FORMAT {
+fn check_format(format: u8, newest: u8) -> Result<()> {
+    if format > newest {
         return Err(Error::Incompatible(format!(
-            "the archive has format {format}, but this binary reads up to {FORMAT}; use a newer Quorate"
+            "the archive has format {format}, but this binary reads up to {newest}; use a newer Quorate"
         )));
     }
     Ok(())
@@ -126,7 +129,7 @@ impl Objects {
         let archive_id = Uuid::new_v4();
         let key_fingerprint = key.map(|key| key.fingerprint(archive_id));
         let mut header = Header {
-            format: FORMAT,
+            format: FIRST_FORMAT,
             archive_id,
             cluster_id,
             key_fingerprint,
@@ -225,9 +228,13 @@ impl Objects {
 
     /// Appends a frame to `object`.
     pub fn seal(&self, name: &str, plain: &[u8], object: &mut Vec<u8>) {
+        self.seal_as(FIRST_FORMAT, name, plain, object);
+    }
+
+    fn seal_as(&self, format: u8, name: &str, plain: &[u8], object: &mut Vec<u8>) {
         let context = self.context(name, object.len() as u64);
         let mut body = lz4_flex::compress_prepend_size(plain);
-        let mut rest = vec![FORMAT];
+        let mut rest = vec![format];
         if let Some(key) = &self.key {
             let mut nonce = [0; NONCE_LEN];
             SystemRandom::new().fill(&mut nonce).expect("the system has random numbers");
@@ -235,7 +242,7 @@ impl Objects {
             key.cipher(&context)
                 .seal_in_place_append_tag(
                     Nonce::assume_unique_for_key(nonce),
-                    Aad::from([FORMAT]),
+                    Aad::from([format]),
                     &mut body,
                 )
                 .expect("a frame is far below the cipher's limit");
@@ -245,8 +252,8 @@ impl Objects {
         object.extend_from_slice(&rest);
     }
 
-    /// Verifies a frame's checksum and returns its body.
-    pub fn check<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<&'a [u8]> {
+    /// Verifies a frame's checksum and returns its format and its body.
+    pub fn check<'a>(&self, name: &str, offset: u64, frame: &'a [u8]) -> Result<(u8, &'a [u8])> {
         let Some((checksum, rest @ [format, body @ ..])) = frame.split_first_chunk() else {
             return Err(Error::damaged(name, "truncated"));
         };
@@ -255,11 +262,11 @@ impl Objects {
         {
             return Err(Error::damaged(name, format!("checksum mismatch at byte {offset}")));
         }
-        check_format(*format).map(|()| body)
+        check_format(*format, FORMAT_WITH_HEADS).map(|()| (*format, body))
     }
 
     pub fn unseal(&self, name: &str, offset: u64, frame: &[u8]) -> Result<Vec<u8>> {
-        let mut body = self.check(name, offset, frame)?;
+        let (format, mut body) = self.check(name, offset, frame)?;
         let mut buffer;
         if let Some(key) = &self.key {
             let forged = || Error::damaged(name, "authentication failed");
@@ -269,7 +276,7 @@ impl Objects {
                 .cipher(&self.context(name, offset))
                 .open_in_place(
                     Nonce::assume_unique_for_key(*nonce),
-                    Aad::from([FORMAT]),
+                    Aad::from([format]),
                     &mut buffer,
                 )
                 .map_err(|_| forged())?;
@@ -278,9 +285,9 @@ impl Objects {
     }
 
     /// Creates an object of one frame; `false` if the name is taken.
-    pub fn create(&self, name: &str, value: &impl Serialize) -> Result<bool> {
+    pub fn create(&self, name: &str, format: u8, value: &impl Serialize) -> Result<bool> {
         let mut object = Vec::new();
-        self.seal(name, &postcard::to_stdvec(value).expect("plain data"), &mut object);
+        self.seal_as(format, name, &postcard::to_stdvec(value).expect("plain data"), &mut object);
         self.store.create(name, object.into())
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use protocol::Timestamp;
 
 use crate::archive::Archive;
+use crate::envelope::FIRST_FORMAT;
 use crate::error::Result;
 use crate::manifest::Manifest;
 use crate::time::WallTime;
@@ -88,7 +89,7 @@ fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
 }
 
 fn store_time(archive: &Archive, time: u64) -> Result<()> {
-    archive.objects().create(&format!("{FOLDER}/{time:020}"), &())?;
+    archive.objects().create(&format!("{FOLDER}/{time:020}"), FIRST_FORMAT, &())?;
     let others = stored_times(archive)?.into_iter().filter(|(_, other)| *other != time);
     archive.objects().store().delete(others.map(|(name, _)| name).collect())
 }

@@ -1,26 +1,28 @@
 //! Decides whether a position of the commit stream lies on the history that a node's journals hold.
 //!
-//! A copied or rolled-back data directory has the cluster id of its original, and reuses its journal positions and, if the
-//! clock went back, its timestamps. Commits tell the two apart. A position is on a history if:
+//! A copied or rolled-back data directory has the cluster id of its original and reuses its journal positions. If the
+//! clock went back, it also reuses its range of timestamps. Only the commits differ. A position is on a history if:
 //!
 //! 1. every journal reaches the position;
 //! 2. no commit up to the position is later than its watermark, because the stream would skip that commit;
-//! 3. the last commit up to the watermark is the last one that the consumer has seen.
+//! 3. each journal's last commit up to the watermark is the one in the position's [`JournalHeads`].
 //!
 //! ```text
-//!  original      c1 ─ ceiling ─┬─ ceiling ─ ceiling ─ position, with last commit c1
+//!  original      c1 ─ ceiling ─┬─ ceiling ─ ceiling ─ position, with head c1
 //!  rolled back                 └─ c2 ────── ceiling ─ ceiling ─ c3
 //! ```
 //!
-//! Here c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on a node that lags. A
-//! consumer that is told [`Verdict::Behind`] therefore has the source commit something: on the position's own history that
-//! commit comes after the position, and on another it does not.
+//! Here c2 breaks rule 2, or rule 3 if the clock went back. Before c2 only rule 1 is broken, as on a node that lags. After
+//! [`Verdict::Behind`] the caller therefore makes a commit on the source. On the position's own history that commit comes
+//! after the position, and on another history it does not.
+//!
+//! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit of all journals.
 
-use protocol::Timestamp;
 use protocol::journal::JournalEntry;
+use protocol::{JournalId, Timestamp};
 
-use crate::error::Result;
-use crate::stream::{JournalReader, StreamPosition};
+use crate::error::{Error, Result};
+use crate::stream::{JournalHeads, JournalReader, StreamPosition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -31,8 +33,62 @@ pub enum Verdict {
     Diverged,
 }
 
+struct JournalScan {
+    /// The last commit that is in an entry up to the position, or not after the watermark.
+    head: Timestamp,
+    /// The journal ends before the position.
+    is_short: bool,
+}
+
+/// Finds a journal's head at a position. Stops early at a head after `limit`.
+fn scan_journal(
+    journals: &dyn JournalReader,
+    journal: JournalId,
+    position: &StreamPosition,
+    limit: Timestamp,
+) -> Result<JournalScan> {
+    let consumed = position.positions[&journal];
+    let (mut read, mut head) = journals.mark_before(journal, consumed)?;
+    while head <= limit {
+        let entries = journals.read(journal, read)?;
+        if entries.is_empty() {
+            return Ok(JournalScan { head, is_short: read < consumed });
+        }
+        for (at, entry) in entries {
+            read = at;
+            let JournalEntry::Transactions(commits) = &*entry else { continue };
+            for commit in commits {
+                if at > consumed && commit.tau_commit > position.watermark {
+                    return Ok(JournalScan { head, is_short: false });
+                }
+                head = head.max(commit.tau_commit);
+            }
+        }
+    }
+    Ok(JournalScan { head, is_short: false })
+}
+
+/// Reads the heads of a position that is known to lie on this node's history and that its storage has reached. Blocks on
+/// the disk. Fails with [`Error::Trimmed`].
+pub fn with_heads(
+    position: StreamPosition,
+    journals: &dyn JournalReader,
+) -> Result<StreamPosition> {
+    let head_of = |journal: &JournalId| {
+        let scan = scan_journal(journals, *journal, &position, position.watermark)?;
+        if scan.is_short || scan.head > position.watermark {
+            return Err(Error::NotReady(format!(
+                "journal {journal} on this node does not match the stream's position"
+            )));
+        }
+        Ok((*journal, scan.head))
+    };
+    let heads = position.positions.keys().map(head_of).collect::<Result<JournalHeads>>()?;
+    Ok(StreamPosition { heads, ..position })
+}
+
 /// Judges a position on a node whose storage had reached `applied` before the call. `snapshot` is the timestamp of rows that
-/// the consumer has copied without seeing their commits, or zero. Fails with [`crate::Error::Trimmed`].
+/// the consumer has copied without seeing their commits, or zero. Fails with [`Error::Trimmed`].
 pub fn judge(
     position: &StreamPosition,
     snapshot: Timestamp,
@@ -42,34 +98,23 @@ pub fn judge(
     let watermark = position.watermark;
     let last_seen = position.last_commit.map(|(_, tau)| tau);
     let latest_allowed = last_seen.map_or(watermark, |tau| tau.max(snapshot).min(watermark));
+    // A commit after `applied` may not have reached this node yet.
+    let is_lost = |expected: Option<Timestamp>, found: Timestamp| {
+        expected.is_some_and(|tau| found < tau && tau <= applied)
+    };
     let (mut latest, mut is_behind) = (Timestamp::ZERO, applied < watermark);
-    for (&journal, &consumed) in &position.positions {
-        let (mut read, earlier) = journals.mark_before(journal, consumed)?;
-        latest = latest.max(earlier);
-        'journal: while latest <= latest_allowed {
-            let entries = journals.read(journal, read)?;
-            if entries.is_empty() {
-                is_behind |= read < consumed;
-                break;
-            }
-            for (at, entry) in entries {
-                read = at;
-                let JournalEntry::Transactions(commits) = &*entry else { continue };
-                for commit in commits {
-                    if at > consumed && commit.tau_commit > watermark {
-                        break 'journal;
-                    }
-                    latest = latest.max(commit.tau_commit);
-                }
-            }
-        }
-        if latest > latest_allowed {
+    for &journal in position.positions.keys() {
+        let expected = position.heads.get(journal);
+        let limit = expected.map_or(latest_allowed, |head| head.min(latest_allowed));
+        let scan = scan_journal(journals, journal, position, limit)?;
+        if scan.head > limit || is_lost(expected, scan.head) {
             return Ok(Verdict::Diverged);
         }
+        latest = latest.max(scan.head);
+        is_behind |= scan.is_short;
     }
-    Ok(match last_seen {
-        Some(tau) if latest < tau && tau <= applied => Verdict::Diverged,
-        _ if is_behind => Verdict::Behind,
-        _ => Verdict::Continues,
-    })
+    if is_lost(last_seen, latest) {
+        return Ok(Verdict::Diverged);
+    }
+    Ok(if is_behind { Verdict::Behind } else { Verdict::Continues })
 }

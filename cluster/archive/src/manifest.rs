@@ -29,6 +29,7 @@ pub use self::edit::{Edit, Update};
 pub use self::log::ManifestLog;
 pub(crate) use self::replay::separate_damage;
 use self::salvage::Damage;
+use crate::envelope::{FIRST_FORMAT, FORMAT_WITH_HEADS};
 use crate::error::{Error, Result};
 use crate::layer::{Layer, LayerId};
 use crate::stream::StreamPosition;
@@ -143,6 +144,16 @@ impl Manifest {
     /// Whether the cluster's version has the copies of edits, pins and the header, and the stored time for expiry.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
+    }
+
+    /// Whether the cluster's version allows journal heads in the tip.
+    pub(crate) fn stores_heads(&self) -> bool {
+        self.shape.version >= ClusterVersion::V3
+    }
+
+    /// The format of the frames that hold this manifest and its edits.
+    fn frame_format(&self) -> u8 {
+        if self.stores_heads() { FORMAT_WITH_HEADS } else { FIRST_FORMAT }
     }
 
     pub(crate) fn has_expired_data(&self) -> bool {

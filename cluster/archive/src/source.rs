@@ -59,7 +59,7 @@ impl Source {
         StreamPosition {
             watermark: applied.watermark,
             positions: applied.positions,
-            last_commit: None,
+            ..StreamPosition::default()
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! It runs the crossbar's merge on its own, so it sees the same order as storage and can never stall it.
 
+mod position;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,9 +12,9 @@ use parking_lot::Mutex;
 use protocol::adjudication::Promise;
 use protocol::delivery::DeliveredTransaction;
 use protocol::journal::{JournalEntry, Position};
-use protocol::{JournalId, Timestamp, TransactionId};
-use serde::{Deserialize, Serialize};
+use protocol::{JournalId, Timestamp};
 
+pub use self::position::{JournalHeads, StreamPosition};
 use crate::error::{Error, Result};
 
 /// A node's committed journal entries.
@@ -98,16 +100,6 @@ impl Retention {
     }
 }
 
-/// A consistent cut of the stream. It means the same on every node of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct StreamPosition {
-    pub watermark: Timestamp,
-    /// For each journal, an entry up to which no commit is after the watermark.
-    pub positions: Positions,
-    /// The last commit that the consumer has seen, which names its history; see [`crate::history`].
-    pub last_commit: Option<(TransactionId, Timestamp)>,
-}
-
 /// See the module. After an error it must be replaced.
 pub struct CommitStream {
     merge: Merge,
@@ -138,7 +130,7 @@ impl CommitStream {
         watermark: Timestamp,
         max_bytes: usize,
     ) -> Result<Vec<DeliveredTransaction>> {
-        let (mut commits, mut bytes) = (Vec::new(), 0);
+        let (mut commits, mut bytes) = (Vec::<DeliveredTransaction>::new(), 0);
         while self.merge.watermark() < watermark && bytes < max_bytes {
             // Reading only the journals that hold the merge back buffers one read of each.
             for journal in self.merge.behind(self.merge.watermark().next()).collect::<Vec<_>>() {
@@ -161,8 +153,9 @@ impl CommitStream {
                 commits.extend(delivery.transactions);
             }
         }
-        if let Some(last) = commits.last() {
-            self.position.last_commit = Some((last.id, last.tau_commit));
+        for commit in &commits {
+            self.position.heads.advance(commit.journal, commit.tau_commit);
+            self.position.last_commit = Some((commit.id, commit.tau_commit));
         }
         Ok(commits)
     }

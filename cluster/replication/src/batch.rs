@@ -8,7 +8,7 @@ use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::key::{REPLICATION_TABLE, deleted_range, table_of};
 use protocol::transaction::{Addition, DecidedTransaction, Delta, Write};
-use protocol::{Timestamp, TransactionId};
+use protocol::{JournalId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -96,6 +96,11 @@ impl Batcher {
         Batcher { end: from, until: until.unwrap_or(Timestamp::MAX), is_over: false }
     }
 
+    /// The end of the last batch.
+    pub fn end(&self) -> &Checkpoint {
+        &self.end
+    }
+
     /// The timeline has ended, or `until` is reached. What follows in the journals must not be sent.
     pub fn is_over(&self) -> bool {
         self.is_over
@@ -104,14 +109,15 @@ impl Batcher {
     /// Takes the next commits and the stream's position after them. Returns at least one batch.
     pub fn cut<'a>(
         &mut self,
-        commits: impl IntoIterator<Item = &'a DecidedTransaction>,
+        commits: impl IntoIterator<Item = (JournalId, &'a DecidedTransaction)>,
         reached: &StreamPosition,
     ) -> Result<Vec<Batch>> {
         let (mut batches, mut changes, mut ids, mut bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0);
         // A checkpoint inside a journal entry makes the stream repeat that entry.
         let done = self.end.position.watermark;
-        for commit in commits.into_iter().filter(|commit| commit.tau_commit > done) {
+        for (journal, commit) in commits.into_iter().filter(|(_, commit)| commit.tau_commit > done)
+        {
             let (tau, state) = (commit.tau_commit, store::state_written_by(commit)?);
             if tau > self.until
                 || state.as_ref().is_some_and(|new| new.timeline() != self.end.timeline)
@@ -130,17 +136,16 @@ impl Batcher {
             changes.extend(
                 changes_of(commit).inspect(|(key, change)| bytes += change.size_bytes(key)),
             );
-            if changes.len() > before {
-                ids.push(commit.id);
-                self.end.last_write = tau;
-            }
-            let marker = state.map_or(self.end.marker, |new| new.marker());
-            if marker.is_some() && marker != self.end.marker {
-                self.end.last_write = tau;
-            }
-            self.end.marker = marker;
+            let has_changes = changes.len() > before;
+            ids.extend(has_changes.then_some(commit.id));
             self.end.position.watermark = tau;
             self.end.position.last_commit = Some((commit.id, tau));
+            self.end.position.heads.advance(journal, tau);
+            let marker = state.map_or(self.end.marker, |new| new.marker());
+            if has_changes || marker.is_some() && marker != self.end.marker {
+                self.end.record_write();
+            }
+            self.end.marker = marker;
         }
         if !self.is_over {
             self.end.position.positions.clone_from(&reached.positions);
@@ -206,9 +211,9 @@ impl Changes {
 
 #[cfg(test)]
 mod tests {
+    use protocol::TableId;
     use protocol::key::{LOCK_TABLE, PRIMARY_INDEX, prefix};
     use protocol::transaction::DecidedWrite;
-    use protocol::{JournalId, TableId};
     use types::{Datum, oid};
 
     use super::*;
@@ -233,13 +238,14 @@ mod tests {
         let at = |tau, position| StreamPosition {
             watermark: Timestamp(tau),
             positions: [(JournalId(0), protocol::journal::Position(position))].into(),
-            last_commit: None,
+            ..StreamPosition::default()
         };
         let mut batcher =
             Batcher::new(Checkpoint::of_snapshot(TimelineId::default(), at(10, 1)), None);
         let user = |tau| commit(tau, TableId(2_000), BATCH_BYTES);
         let commits = [user(10), user(11), user(11), user(12), commit(13, LOCK_TABLE, 1)];
-        let batches = batcher.cut(&commits, &at(20, 5)).expect("valid");
+        let commits = commits.iter().map(|commit| (JournalId(0), commit));
+        let batches = batcher.cut(commits, &at(20, 5)).expect("valid");
         let outline = |batch: &Batch| {
             let Checkpoint { position, last_write, .. } = &batch.end;
             (

@@ -27,7 +27,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use self::world::{Budget, Ending, World, digest};
+use self::world::{Action, Budget, Ending, World, digest};
 use crate::simulated::{self, Mutation};
 
 fn variable(name: &str) -> Option<u64> {
@@ -132,34 +132,69 @@ fn mutants_of_rollbacks_and_removals_are_caught_by_the_simulation() {
     }
 }
 
-#[test]
-fn a_standby_that_followed_a_rolled_back_primary_does_not_cross_the_fork_of_one_that_did_not() {
-    use self::world::Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
-    let run = || {
-        let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
-        let mut world = World::new(3, budget);
-        let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
-        let rolled_back = [(0, RollBack { keeps_clock: true }), (0, Idle), (2, Fetch), (2, Commit)];
-        for action in [&lost[..], &rolled_back, &[(1, FailOver)]].concat() {
-            world = world.after(action).unwrap_or_else(|| panic!("{action:?} is impossible"));
-        }
-        world.settle().map(drop)
-    };
-    assert_eq!(run(), Ok(()));
-    simulated::enter(Some(Mutation::CrossByTime));
-    assert!(run().is_err(), "the mutant survived");
+/// Takes the steps, and then ends all faults.
+fn play(clusters: usize, budget: Budget, steps: &[(usize, Action)]) -> Result<(), String> {
+    let mut world = World::new(clusters, budget);
+    for step in steps {
+        world = world.after(*step).unwrap_or_else(|| panic!("{step:?} is impossible"));
+    }
+    world.settle().map(drop)
+}
+
+/// The steps must end without a violation, and with one under the mutation.
+fn assert_catches(mutation: Mutation, clusters: usize, budget: Budget, steps: &[(usize, Action)]) {
+    simulated::enter(None);
+    assert_eq!(play(clusters, budget, steps), Ok(()));
+    simulated::enter(Some(mutation));
+    assert!(play(clusters, budget, steps).is_err(), "{mutation:?} survived");
 }
 
 #[test]
-fn a_switching_primary_that_fails_over_after_its_removal_becomes_independent() {
-    use self::world::Action::{Commit, FailOver, Fetch, Hear, Remove, Request, TakeOver};
-    let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
-    let mut world = World::new(2, budget);
-    let switchover = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
-    for action in [&switchover[..], &[(1, Remove(0)), (0, FailOver)]].concat() {
-        world = world.after(action).unwrap_or_else(|| panic!("{action:?} is impossible"));
+fn standby_of_a_rolled_back_primary_does_not_cross_a_fork_with_the_lost_write() {
+    use Action::{Commit, Copy, FailOver, Fetch, Idle, RollBack, Write};
+    let budget = Budget { writes: 1, failovers: 1, replacements: 1, ..Budget::default() };
+    let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
+    let rolled_back = [(0, RollBack { keeps_clock: true }), (0, Idle), (2, Fetch), (2, Commit)];
+    let steps = [&lost[..], &rolled_back, &[(1, FailOver)]].concat();
+    assert_catches(Mutation::CrossByTime, 3, budget, &steps);
+}
+
+#[test]
+fn rolled_back_primary_does_not_take_its_first_marker_for_its_second() {
+    use Action::{Commit, Copy, Fetch, Hear, Request, RollBack, TakeOver, Write};
+    let budget = Budget { writes: 1, requests: 1, replacements: 1, ..Budget::default() };
+    let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
+    let first_marker = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit)];
+    for keeps_clock in [false, true] {
+        let second_marker = [(0, RollBack { keeps_clock }), (0, Hear(1, 0))];
+        let steps = [&lost[..], &first_marker, &second_marker, &[(1, TakeOver)]].concat();
+        assert_catches(Mutation::UncheckedFork, 2, budget, &steps);
     }
-    assert_eq!(world.settle().map(drop), Ok(()));
+}
+
+#[test]
+fn timeline_that_is_begun_twice_after_a_rollback_has_two_different_starts() {
+    use Action::{Commit, Copy, FailOver, Fetch, Hear, RollBack, Write};
+    let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
+    let first_start = [(1, Copy), (1, FailOver), (2, Hear(1, 1))];
+    let write = [(0, Write), (1, Fetch), (1, Commit), (3, Fetch), (3, Commit)];
+    let second_start = [(1, FailOver), (3, Hear(1, 1))];
+    let fork_at_second_start = [(3, FailOver), (2, Hear(3, 2))];
+    for keeps_clock in [false, true] {
+        let rollback = [(1, RollBack { keeps_clock })];
+        let steps =
+            [&first_start[..], &rollback, &write, &second_start, &fork_at_second_start].concat();
+        assert_catches(Mutation::CrossByLastWrite, 4, budget, &steps);
+    }
+}
+
+#[test]
+fn switching_primary_that_fails_over_after_its_removal_becomes_independent() {
+    use Action::{Commit, FailOver, Fetch, Hear, Remove, Request, TakeOver};
+    let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
+    let switchover = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
+    let steps = [&switchover[..], &[(1, Remove(0)), (0, FailOver)]].concat();
+    assert_eq!(play(2, budget, &steps), Ok(()));
 }
 
 #[test]

@@ -49,7 +49,7 @@ use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::peers::Peers;
 use crate::state::State;
-use crate::store::{self, Record, Store};
+use crate::store::{self, Record, Store, blocking};
 use crate::timeline::TimelineId;
 
 const TICK: Duration = Duration::from_millis(250);
@@ -126,16 +126,6 @@ pub struct Replication {
     shown_standbys: Mutex<BTreeSet<String>>,
 }
 
-/// Runs reads of storage or journals from async code.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    if crate::simulated::is_simulated() {
-        return work();
-    }
-    runtime::spawn_blocking(work).await.map_err(Error::unavailable)?
-}
-
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -149,6 +139,7 @@ impl Replication {
             source: Source { journals, storage, rows: member.rows() },
             commits: member.commits().clone(),
             clock: member.clock().clone(),
+            version: member.membership().version().clone(),
         };
         let service = Arc::new(Replication {
             config,

@@ -17,6 +17,10 @@ pub enum Mutation {
     AnyMarker,
     /// A checkpoint has the rows of a fork if neither has a write after the other's watermark.
     CrossByTime,
+    /// A checkpoint has the rows of a fork if their last writes are equal, whatever their digests.
+    CrossByLastWrite,
+    /// A switching primary accepts a fork with its marker, without checking the fork against its journals.
+    UncheckedFork,
     /// A stream continues wherever the journals reach its position.
     OnlyPositions,
     /// A standby does not store that it was removed.

@@ -67,6 +67,16 @@ pub enum Step {
     },
 }
 
+/// The result of looking for the fork of a switchover in the old primary's own journals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForkCheck {
+    OnHistory,
+    /// The old primary was rolled back, so its rows may differ from those of the fork.
+    Diverged,
+    /// The journals no longer reach back to the fork.
+    Trimmed,
+}
+
 /// The file of the last lost transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Export {
@@ -104,6 +114,13 @@ pub struct State {
     /// Stored in a row of its own, because it changes with every batch.
     #[serde(skip)]
     checkpoint: Option<Checkpoint>,
+}
+
+/// The timeline that follows `parent`, and its fork.
+fn successor(history: &[Timeline], parent: TimelineId) -> Option<(&Timeline, &Checkpoint)> {
+    history.iter().find_map(|next| {
+        next.fork.as_ref().filter(|fork| fork.timeline == parent).map(|fork| (next, fork))
+    })
 }
 
 impl State {
@@ -157,8 +174,8 @@ impl State {
         checkpoint.is_some_and(|at| Some(at.position.watermark) == self.diverged_at)
     }
 
-    /// Whether this cluster began the timeline of a checkpoint, and was then rolled back to before that. Its journals cannot
-    /// tell, because a checkpoint at the start of a timeline names no commit.
+    /// Whether this cluster began the checkpoint's timeline and was then rolled back to before its start. The journals do
+    /// not show that if the rollback lost no commit before the start, or if the checkpoint has no heads.
     pub fn has_lost_timeline_of(&self, at: &Checkpoint) -> bool {
         let is_at_start = at.position.last_commit.is_none() && at.last_write == Timestamp::ZERO;
         let began_elsewhere = |one: &Timeline| {
@@ -232,12 +249,28 @@ impl State {
         }
     }
 
-    /// Like all transitions, `None` if nothing changes.
-    pub fn receive(&self, peer: &Announcement) -> Option<State> {
+    /// The fork of the timeline that completes this cluster's switchover, if `peer` announces one.
+    pub fn switchover_fork<'a>(&self, peer: &'a Announcement) -> Option<&'a Checkpoint> {
+        let marker = self.marker()?;
+        let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
+        let (next, fork) = successor(history, self.timeline())?;
+        (!next.id.is_forced && fork.marker == Some(marker)).then_some(fork)
+    }
+
+    /// Like all transitions, returns `None` if nothing changes. A switchover ends only with the `check` of its
+    /// [fork](State::switchover_fork), because a rolled-back primary can commit a second marker for the same attempt.
+    pub fn receive(&self, peer: &Announcement, check: Option<ForkCheck>) -> Option<State> {
         let skips_check = is_mutated(Mutation::NoEpochCheck) && self.marker().is_some();
         if peer.timeline != self.timeline() && !skips_check {
             let history = peer.history.as_ref().filter(|_| peer.timeline > self.timeline())?;
-            return Some(self.clone().follow(history));
+            let switchover = match self.switchover_fork(peer) {
+                Some(fork) if is_mutated(Mutation::UncheckedFork) => {
+                    Some((fork, ForkCheck::OnHistory))
+                }
+                Some(fork) => Some((fork, check?)),
+                None => None,
+            };
+            return Some(self.clone().follow(history, switchover));
         }
         let latest = Attempt { target: peer.cluster, number: peer.attempts };
         match self.role {
@@ -260,38 +293,46 @@ impl State {
         }
     }
 
-    fn follow(mut self, history: &[Timeline]) -> State {
+    fn follow(
+        mut self,
+        history: &[Timeline],
+        switchover: Option<(&Checkpoint, ForkCheck)>,
+    ) -> State {
         let own = self.history.pop();
         history.clone_into(&mut self.history);
         self.request_deadline = None;
         if let (Role::Primary | Role::Switching(_), Some(own)) = (&self.role, own) {
-            let handed_over = self.successor(own.id).filter(|(next, fork)| {
-                !next.id.is_forced && fork.marker.is_some() && fork.marker == self.marker()
-            });
-            self.checkpoint = handed_over.map(|(_, fork)| fork.clone());
-            self.role = match self.checkpoint {
-                Some(_) => Role::Standby,
-                None => Role::Fenced { own: Box::new(own), is_exported: false },
+            (self.role, self.checkpoint) = match switchover {
+                Some((fork, ForkCheck::OnHistory)) => (Role::Standby, Some(fork.clone())),
+                // A standby without a checkpoint seeds again.
+                Some((_, ForkCheck::Trimmed)) => (Role::Standby, None),
+                Some((_, ForkCheck::Diverged)) | None => {
+                    (Role::Fenced { own: Box::new(own), is_exported: false }, None)
+                }
             };
         }
         self.cross_forks()
     }
 
     fn successor(&self, parent: TimelineId) -> Option<(&Timeline, &Checkpoint)> {
-        self.history.iter().find_map(|next| {
-            next.fork.as_ref().filter(|fork| fork.timeline == parent).map(|fork| (next, fork))
-        })
+        successor(&self.history, parent)
     }
 
-    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline. That its watermark has passed the
-    /// fork's last write proves nothing: it may have followed a primary that lost this write in a rollback.
+    /// Moves a checkpoint that has the rows of a fork to the start of the next timeline. A watermark beyond the fork's last
+    /// write is not enough: the standby may have followed a primary that lost this write in a rollback.
     fn cross_forks(mut self) -> State {
+        let has_same_rows = |own: &Checkpoint, fork: &Checkpoint| {
+            if is_mutated(Mutation::CrossByTime) {
+                !own.is_ahead_of(fork) && !fork.is_ahead_of(own)
+            } else if is_mutated(Mutation::CrossByLastWrite) {
+                own.last_write == fork.last_write
+            } else {
+                own.has_rows_of(fork)
+            }
+        };
         while let Some(own) = &self.checkpoint
             && let Some((next, fork)) = self.successor(own.timeline)
-            && match is_mutated(Mutation::CrossByTime) {
-                true => !own.is_ahead_of(fork) && !fork.is_ahead_of(own),
-                false => own.last_write == fork.last_write,
-            }
+            && has_same_rows(own, fork)
         {
             self.checkpoint = Some(Checkpoint::at_start(next));
         }

@@ -13,8 +13,8 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::Source;
 use archive::stream::StreamPosition;
+use archive::{Source, history};
 use bytes::Bytes;
 use protocol::adjudication::Commit;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix};
@@ -22,7 +22,7 @@ use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, ConflictClass, DecidedTransaction, Outcome, Refusal, SchemaUse, Write,
 };
-use protocol::{Timestamp, TransactionId};
+use protocol::{ActiveVersion, ClusterVersion, Timestamp, TransactionId};
 use runtime::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -138,6 +138,16 @@ pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, V
     (writes, vec![SchemaUse::Definition(REPLICATION_TABLE)])
 }
 
+/// Runs reads of storage or journals from async code.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    if crate::simulated::is_simulated() {
+        return work();
+    }
+    runtime::spawn_blocking(work).await.map_err(Error::unavailable)?
+}
+
 /// The result of [`Store::update`].
 pub struct Updated {
     pub record: Option<Record>,
@@ -150,6 +160,7 @@ pub struct Store {
     /// Not gated.
     pub commits: Arc<dyn Commit>,
     pub clock: Arc<dyn Clock>,
+    pub version: ActiveVersion,
 }
 
 impl Store {
@@ -163,6 +174,21 @@ impl Store {
     pub async fn present(&self) -> Result<StreamPosition> {
         self.reach(self.clock.now().latest).await?;
         Ok(self.source.position())
+    }
+
+    /// Whether a position lacks the journal heads that the cluster version allows.
+    pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
+        position.heads.is_empty() && self.version.allows(ClusterVersion::V3)
+    }
+
+    /// Adds the journal heads to a position on this cluster's history, if it [lacks them](Store::lacks_heads).
+    pub async fn with_heads(&self, position: StreamPosition) -> Result<StreamPosition> {
+        if !self.lacks_heads(&position) {
+            return Ok(position);
+        }
+        let journals = self.source.journals.clone();
+        blocking(move || history::with_heads(position, &*journals).map_err(Error::unavailable))
+            .await
     }
 
     /// Commits the record that `decide` derives from the current one and its position, together with `changes`.
@@ -185,10 +211,15 @@ impl Store {
         for _ in 0..MAX_ATTEMPTS {
             let position = self.present().await?;
             let before = read(&*self.source.storage, position.watermark)?;
-            let Some(after) = decide(before.as_ref(), &position)? else {
-                return Ok(Updated { record: before, commit: None });
-            };
             let tau = position.watermark;
+            let mut after = decide(before.as_ref(), &position)?;
+            // Heads cost a read of the journals, so only the start of a new timeline gets them.
+            let timeline = after.as_ref().and_then(|after| after.state.history().last());
+            if timeline.is_some_and(|timeline| timeline.start == position) {
+                let start = self.with_heads(position).await?;
+                after = decide(before.as_ref(), &start)?;
+            }
+            let Some(after) = after else { return Ok(Updated { record: before, commit: None }) };
             let request = self.request(tau, changes_at(tau)?.borrow(), before.as_ref(), &after);
             let id = request.id;
             failure = match self.commits.commit(request).await {

@@ -9,7 +9,7 @@
 
 use archive::stream::StreamPosition;
 use protocol::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
 /// The greater one wins. Two of one epoch arise only from failovers on different sides of a partition.
@@ -38,16 +38,31 @@ pub struct Attempt {
     pub number: u64,
 }
 
-/// A database state, as a prefix of a timeline.
+/// A database state, as a prefix of a timeline. It must be the last field of any postcard message that contains it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub timeline: TimelineId,
     pub position: StreamPosition,
-    /// No replicated row was written between this and the position. It is the time of a write, of a switchover's marker or of
-    /// a snapshot, and so tells apart the histories of a primary that was rolled back.
+    /// The timestamp of the last replicated write, switchover marker or snapshot; zero at the start of a timeline. No
+    /// replicated row was written between it and the position.
     pub last_write: Timestamp,
     /// Set if writes were stopped for a switchover at the position.
     pub marker: Option<Attempt>,
+    /// The digest of the journal heads at `last_write`, or at the timeline's start. `None` before cluster version 3.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "trailing_digest"
+    )]
+    pub write_digest: Option<u64>,
+}
+
+/// postcard has no field names, so a missing last field shows as an unexpected end of the message.
+fn trailing_digest<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    match deserializer.is_human_readable() {
+        true => Option::deserialize(deserializer),
+        false => Ok(Option::deserialize(deserializer).unwrap_or(None)),
+    }
 }
 
 impl Checkpoint {
@@ -59,7 +74,21 @@ impl Checkpoint {
     }
 
     pub fn of_snapshot(timeline: TimelineId, position: StreamPosition) -> Checkpoint {
-        Checkpoint { timeline, last_write: position.watermark, position, marker: None }
+        let (last_write, write_digest) = (position.watermark, position.heads.digest());
+        Checkpoint { timeline, position, last_write, marker: None, write_digest }
+    }
+
+    /// Records that the last commit of the position is a replicated write or a marker.
+    pub fn record_write(&mut self) {
+        self.last_write = self.position.watermark;
+        self.write_digest = self.position.heads.digest();
+    }
+
+    /// Whether this and `other`, of the same timeline, are known to have the same rows. Equal last writes alone do not prove
+    /// that: after a rollback, a primary may have lost an earlier write of another journal, or begun the timeline again.
+    pub fn has_rows_of(&self, other: &Checkpoint) -> bool {
+        let digests = self.write_digest.zip(other.write_digest);
+        self.last_write == other.last_write && digests.is_none_or(|(own, other)| own == other)
     }
 
     /// Whether this has a write that `other`, of the same timeline, may lack.

@@ -203,4 +203,22 @@ mod tests {
         assert!(refusal(1, 2).is_some_and(|text| text.contains("quorate cluster finalize")));
         assert!(refusal(3, 2).is_some_and(|text| text.contains("incompatible version")));
     }
+
+    #[test]
+    fn checkpoint_digest_is_a_trailing_field_that_version_2_omits() {
+        let heads = [(protocol::JournalId(0), Timestamp(9))].into_iter().collect();
+        let old = Checkpoint::of_snapshot(Default::default(), Default::default());
+        let position = archive::stream::StreamPosition { heads, ..Default::default() };
+        let new = Checkpoint::of_snapshot(old.timeline, position);
+        let old_fields = (old.timeline, &old.position, old.last_write, old.marker);
+        assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&old_fields));
+        assert!(new.write_digest.is_some());
+        for end in [old, new] {
+            let batch = Batch { changes: Vec::new(), commits: Vec::new(), end: end.clone() };
+            let encoded = postcard::to_stdvec(&Message::Batch(batch)).unwrap();
+            let decoded: Message = postcard::from_bytes(&encoded).unwrap();
+            assert!(matches!(decoded, Message::Batch(batch) if batch.end == end));
+            assert_eq!(from_json::<Checkpoint>(&to_json(&end)), Ok(end));
+        }
+    }
 }

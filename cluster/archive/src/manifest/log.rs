@@ -127,9 +127,10 @@ impl ManifestLog {
     }
 
     fn create_edit(&self, number: u64, edit: &Edit, after: &Manifest) -> Result<bool> {
+        let (name, format) = (name(EDITS, number), after.frame_format());
         match self.last_edit.as_ref().filter(|_| after.keeps_copies()) {
-            Some(previous) => self.objects.create(&name(EDITS, number), &(edit, previous)),
-            None => self.objects.create(&name(EDITS, number), edit),
+            Some(previous) => self.objects.create(&name, format, &(edit, previous)),
+            None => self.objects.create(&name, format, edit),
         }
     }
 
@@ -193,7 +194,8 @@ impl ManifestLog {
     }
 
     fn checkpoint(&mut self) -> Result<()> {
-        if !self.objects.create(&name(CHECKPOINTS, self.end.number), &self.manifest)? {
+        let format = self.manifest.frame_format();
+        if !self.objects.create(&name(CHECKPOINTS, self.end.number), format, &self.manifest)? {
             return Ok(());
         }
         if self.manifest.damage.is_some() {

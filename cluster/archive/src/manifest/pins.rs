@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::log::LogEnd;
 use super::replay::{decode, read_manifest, separate_damage};
 use super::{Manifest, Pin, PinKind};
-use crate::envelope::Objects;
+use crate::envelope::{FIRST_FORMAT, Objects};
 use crate::error::{Error, Result};
 
 const FOLDER: &str = "pins";
@@ -44,7 +44,7 @@ pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) ->
         layers: pin.layers.iter().map(|id| (*id, manifest.layers[id].clone())).collect(),
         ..Manifest::default()
     };
-    objects.create(&object_name(name, pin), &(single, end.number)).map(|_| true)
+    objects.create(&object_name(name, pin), FIRST_FORMAT, &(single, end.number)).map(|_| true)
 }
 
 /// `manifest` still has the pin.

@@ -154,6 +154,12 @@ impl Database {
         database
     }
 
+    /// Takes the commits that `original` has made in one journal and not delivered yet, and moves to its time.
+    pub fn copy_pending(&mut self, original: &Database, journal: usize) {
+        self.pending[journal].clone_from(&original.pending[journal]);
+        self.now = original.now;
+    }
+
     pub fn state_at(&self, at: Timestamp) -> &State {
         self.history.range(..=at).next_back().expect("after the start").1
     }

@@ -1,8 +1,10 @@
 //! The archiver of a cluster whose data directory is copied, rolled back and wiped at random. `SEED=N` replays one run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use archive::{Error, OnGap};
+use archive::{ClusterShape, Error, OnGap};
+use protocol::ClusterVersion;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -10,9 +12,15 @@ use rand::{Rng, SeedableRng};
 use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;
 
-fn new_archive(database: &mut Database, random: &mut StdRng) -> Arc<TestStore> {
+fn new_archive(
+    database: &mut Database,
+    version: ClusterVersion,
+    random: &mut StdRng,
+) -> Arc<TestStore> {
     let store = Arc::<TestStore>::default();
     let archiver = database.claim(store.clone(), OnGap::Skip).expect("claims");
+    let shape = ClusterShape { version, ..ClusterShape::default() };
+    archiver.describe(shape, Duration::ZERO).expect("describes");
     database.work(random, 1, 1);
     settle(&archiver, DAY).expect("settles");
     store
@@ -22,8 +30,9 @@ fn new_archive(database: &mut Database, random: &mut StdRng) -> Arc<TestStore> {
 fn simulate(seed: u64) -> usize {
     eprintln!("replay with: SEED={seed} cargo test -p archive rolled_back");
     let random = &mut StdRng::seed_from_u64(seed);
+    let version = [ClusterVersion::V2, ClusterVersion::V3][seed as usize % 2];
     let mut database = Database::empty();
-    let mut store = new_archive(&mut database, random);
+    let mut store = new_archive(&mut database, version, random);
     let (mut copies, mut is_replaced, mut refusals) = (vec![database.copy()], false, 0);
     for _ in 0..100 {
         match random.random_range(0..12) {
@@ -58,7 +67,7 @@ fn simulate(seed: u64) -> usize {
                     Err(error @ (Error::Incompatible(_) | Error::NotReady(_))) if is_replaced => {
                         assert!(*store.objects.lock() == before, "a refused claim wrote");
                         if matches!(error, Error::Incompatible(_)) {
-                            store = new_archive(&mut database, random);
+                            store = new_archive(&mut database, version, random);
                             (is_replaced, refusals) = (false, refusals + 1);
                         }
                     }
@@ -71,9 +80,37 @@ fn simulate(seed: u64) -> usize {
 }
 
 #[test]
-fn a_rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
+fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
     match std::env::var("SEED") {
         Ok(seed) => _ = simulate(seed.parse().expect("a number")),
         Err(_) => assert!((0..20).map(simulate).sum::<usize>() >= 20, "the runs are too tame"),
     }
+}
+
+/// The archive starts at version 2, so its tip gets heads only with the upgrade.
+#[test]
+fn rollback_that_keeps_the_last_commit_but_loses_an_earlier_one_is_refused() {
+    let random = &mut StdRng::seed_from_u64(1);
+    let mut original = Database::empty();
+    let store = new_archive(&mut original, ClusterVersion::V2, random);
+    let archiver = original.claim(store.clone(), OnGap::Refuse).expect("claims");
+    let shape = ClusterShape { version: ClusterVersion::V3, ..ClusterShape::default() };
+    archiver.describe(shape, Duration::ZERO).expect("describes");
+
+    let (mut complete, mut torn) = (original.copy(), original.copy());
+    for journal in [0, 1] {
+        original.now = original.now.next();
+        original.write(journal, 0, Some([1, 0]));
+        complete.copy_pending(&original, journal);
+    }
+    torn.copy_pending(&original, 1);
+    for database in [&mut original, &mut complete, &mut torn] {
+        database.deliver();
+    }
+    settle(&archiver, DAY).expect("settles");
+    original.assert_restores(archiver.archive(), original.now);
+
+    torn.work(random, 0, 1);
+    assert!(matches!(torn.claim(store.clone(), OnGap::Skip), Err(Error::Incompatible(_))));
+    assert!(complete.claim(store, OnGap::Refuse).is_ok());
 }

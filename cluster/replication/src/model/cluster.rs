@@ -18,7 +18,7 @@ use super::world::digest;
 use crate::batch::Batcher;
 use crate::directory::Directory;
 use crate::simulated::{Mutation, compare_positions, is_mutated};
-use crate::state::{Announcement, State};
+use crate::state::{Announcement, ForkCheck, State};
 use crate::store::{self, Record};
 use crate::timeline::{Checkpoint, TimelineId};
 
@@ -77,7 +77,7 @@ fn commit_in(entry: &JournalEntry) -> Option<&DecidedTransaction> {
 
 fn position_at(watermark: Timestamp, entries: usize) -> StreamPosition {
     let positions = [(JOURNAL, Position(entries as u64))].into();
-    StreamPosition { watermark, positions, last_commit: None }
+    StreamPosition { watermark, positions, ..StreamPosition::default() }
 }
 
 struct Journal<'a>(&'a [Arc<JournalEntry>]);
@@ -150,7 +150,10 @@ impl Cluster {
     }
 
     pub fn position(&self) -> StreamPosition {
-        position_at(self.watermark, self.journal.len())
+        let last = self.journal.iter().rev().find_map(|entry| commit_in(entry));
+        let head = last.map_or(Timestamp::ZERO, |commit| commit.tau_commit);
+        let heads = [(JOURNAL, head)].into_iter().collect();
+        StreamPosition { heads, ..position_at(self.watermark, self.journal.len()) }
     }
 
     pub fn store(&mut self, record: Record) {
@@ -250,6 +253,16 @@ impl Cluster {
         }
     }
 
+    /// Checks the fork that ends this cluster's switchover, if `peer` announces one. A cluster of the model has one node,
+    /// so it is behind its own fork only after a rollback.
+    pub fn check_fork(&self, peer: &Announcement) -> Option<ForkCheck> {
+        let fork = self.state.switchover_fork(peer)?;
+        Some(match self.judge(&fork.position, fork.last_write) {
+            Verdict::Continues => ForkCheck::OnHistory,
+            Verdict::Behind | Verdict::Diverged => ForkCheck::Diverged,
+        })
+    }
+
     pub fn admits(&self, from: &Checkpoint) -> Verdict {
         match self.judge(&from.position, from.last_write) {
             Verdict::Continues if self.state.has_lost_timeline_of(from) => Verdict::Diverged,
@@ -273,7 +286,8 @@ impl Cluster {
         });
         let mut is_cut = false;
         for (commit, tau, count) in entries.chain([(None, self.watermark, self.journal.len())]) {
-            let batches = batcher.cut(commit, &position_at(tau, count));
+            let batches =
+                batcher.cut(commit.map(|commit| (JOURNAL, commit)), &position_at(tau, count));
             let batch = batches.expect("valid rows").pop().expect("at least one");
             rows.extend(batch.changes.iter().filter_map(|(key, _)| key.last().copied()));
             end = batch.end;

@@ -80,7 +80,8 @@ impl World {
                 })
             });
         }
-        let heard = if is_refused { None } else { receive(&asked, &request).ok()? };
+        let check = other.check_fork(&request.announcement);
+        let heard = if is_refused { None } else { receive(&asked, &request, check).ok()? };
         let mut answered = heard.unwrap_or_else(|| asked.clone());
         if answered.state.is_writable() {
             // A primary lists itself too.
@@ -88,7 +89,8 @@ impl World {
             answered.directory = listed.ok()?.unwrap_or(answered.directory);
         }
         let mut next = asker.clone();
-        if let Ok(heard) = receive(&asker, &summary(&answered)) {
+        let reply = summary(&answered);
+        if let Ok(heard) = receive(&asker, &reply, own.check_fork(&reply.announcement)) {
             next = heard.unwrap_or(next);
             let revision = answered.directory.revision();
             if !is_refused && next.directory.is_outdated_by(revision, next.state.timeline()) {
@@ -126,10 +128,6 @@ impl World {
 
     pub(super) fn roll_back(&self, at: usize, keeps_clock: bool) -> Option<World> {
         let (own, mut copy) = (&self.clusters[at], Cluster::clone(self.copies[at].as_ref()?));
-        // A rollback between a switchover's marker and its end is a documented limit.
-        if self.clusters.iter().any(|one| one.state.request_deadline().is_some()) {
-            return None;
-        }
         let ticks = if keeps_clock { own.clock.now.max(copy.clock.now) } else { copy.clock.now };
         let step = copy.clock.step;
         copy.clock.now.0 = ticks.0 / step * step + u64::from(self.replaced) + 1;

@@ -4,16 +4,19 @@
 //! | property | holds |
 //! | --- | --- |
 //! | a consumer that is let continue has exactly the source's commits up to its watermark | always |
+//! | standbys whose checkpoints claim the same rows have the same writes | always |
 //! | a consumer is never told that it has diverged, also by a node that lags | while the source has not been replaced |
+//!
+//! At cluster version 3 a rollback may also be *torn*: it shortens one journal and keeps the later commits of the others.
 
 use std::sync::Arc;
 
-use archive::history::{Verdict, judge};
-use archive::stream::{CommitStream, JournalReader, StreamPosition};
+use archive::history::{Verdict, judge, with_heads};
+use archive::stream::{CommitStream, JournalHeads, JournalReader, StreamPosition};
 use protocol::journal::{JournalEntry, Position};
 use protocol::key::{FIRST_USER_TABLE, LOCK_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -110,14 +113,18 @@ struct Consumer {
 
 impl Consumer {
     /// Copies the rows of a source whose last step was a commit.
-    fn seed(is_standby: bool, source: &Directory) -> Consumer {
+    fn seed(is_standby: bool, source: &Directory, version: ClusterVersion) -> Consumer {
         let (watermark, ends) = (source.watermark, source.journals.iter());
         let ends = ends.map(|entries| Position(entries.len() as u64));
-        let position = StreamPosition {
+        let mut position = StreamPosition {
             watermark,
             positions: source.journals().into_iter().zip(ends).collect(),
             last_commit: Some((TransactionId(Uuid::from_u128(watermark.0.into())), watermark)),
+            heads: JournalHeads::default(),
         };
+        if version >= ClusterVersion::V3 {
+            position = with_heads(position, source).expect("the position is the source's own");
+        }
         let at = Checkpoint::of_snapshot(TimelineId::default(), position);
         Consumer {
             is_standby,
@@ -131,7 +138,7 @@ impl Consumer {
         let mut stream = CommitStream::new(self.at.position.clone());
         let commits =
             stream.pull(node, node.watermark, max_bytes).map_err(|error| error.to_string())?;
-        let commits = commits.iter().map(|commit| &**commit);
+        let commits = commits.iter().map(|commit| (commit.journal, &**commit));
         if self.is_standby {
             let batches = Batcher::new(self.at.clone(), None).cut(commits, stream.position());
             for batch in batches.map_err(|error| error.to_string())? {
@@ -139,85 +146,130 @@ impl Consumer {
                 self.at = batch.end;
             }
         } else {
-            self.writes.extend(commits.filter(|one| is_write(one)).map(|commit| commit.id));
+            self.writes.extend(commits.filter(|(_, one)| is_write(one)).map(|(_, one)| one.id));
             self.at.position = stream.position().clone();
         }
         Ok(())
     }
 }
 
-/// One random run. Returns how many divergences were reported.
-fn simulate(seed: u64, judge: Judge) -> Result<usize, String> {
-    let mut random = StdRng::seed_from_u64(seed);
-    let journals = random.random_range(1..=3);
-    let empty = Directory { journals: vec![Vec::new(); journals], watermark: Timestamp::ZERO };
-    let (mut source, mut copies, mut clock) = (empty.clone(), Vec::new(), 1);
-    source.commit(0, Timestamp(clock * STEPS), LOCK_TABLE);
-    let mut consumers = [false, true].map(|is_standby| Consumer::seed(is_standby, &source));
-    let (mut lagging, mut divergences) = (source.clone(), 0);
-    let commit_weight = [1, 3, 10][random.random_range(0..3)];
-    for step in 1..STEPS {
-        clock += 1;
-        // No two steps have the same timestamp, whatever the clock does.
-        let (now, journal) = (Timestamp(clock * STEPS + step), random.random_range(0..journals));
-        match random.random_range(0..30 + commit_weight) {
-            0..12 => {
-                source.journals[journal].push(Arc::new(JournalEntry::Ceiling(now)));
-                source.watermark = now;
+/// The source, its consumers and the clock of one random run.
+struct Run {
+    random: StdRng,
+    version: ClusterVersion,
+    source: Directory,
+    /// An earlier state of the source's present history.
+    lagging: Directory,
+    copies: Vec<Directory>,
+    /// An archive and two standbys.
+    consumers: [Consumer; 3],
+    clock: u64,
+    divergences: usize,
+}
+
+impl Run {
+    fn new(seed: u64, version: ClusterVersion) -> Run {
+        let mut random = StdRng::seed_from_u64(seed);
+        let journals = vec![Vec::new(); random.random_range(1..=3)];
+        let mut source = Directory { journals, watermark: Timestamp::ZERO };
+        source.commit(0, Timestamp(STEPS), LOCK_TABLE);
+        let consumers =
+            [false, true, true].map(|is_standby| Consumer::seed(is_standby, &source, version));
+        let (lagging, copies) = (source.clone(), Vec::new());
+        Run { random, version, source, lagging, copies, consumers, clock: 1, divergences: 0 }
+    }
+
+    fn replace_source(&mut self, journal: usize) {
+        let journals = vec![Vec::new(); self.source.journals.len()];
+        let empty = Directory { journals, watermark: Timestamp::ZERO };
+        match self.random.random_range(0..12) {
+            0 => self.source = empty,
+            1..4 => self.source = self.copies.choose(&mut self.random).unwrap_or(&empty).clone(),
+            4..8 if self.version >= ClusterVersion::V3 => {
+                let entries = &mut self.source.journals[journal];
+                entries.truncate(entries.len().saturating_sub(self.random.random_range(1..8)));
             }
-            12..14 => lagging = source.clone(),
-            14..16 => copies.push(source.clone()),
-            16 => {
-                source = match random.random_range(0..8) {
-                    0 => empty.clone(),
-                    1 | 2 => copies.choose(&mut random).unwrap_or(&empty).clone(),
-                    _ => copies.last().unwrap_or(&empty).clone(),
-                };
-                let floor = source.watermark.0 / STEPS;
-                clock = if random.random() { floor } else { clock.max(floor) };
-                lagging = source.clone();
-                consumers.iter_mut().for_each(|consumer| consumer.may_have_diverged = true);
-            }
-            17..30 => {
-                let consumer = &mut consumers[random.random_range(0..2)];
-                let node = if random.random_ratio(1, 4) { &lagging } else { &source };
-                let snapshot =
-                    if consumer.is_standby { consumer.at.last_write } else { Timestamp::ZERO };
-                let verdict = judge(&consumer.at.position, snapshot, node, node.watermark);
-                match verdict.map_err(|error| error.to_string())? {
-                    Verdict::Continues => {
-                        consumer.pull(node, if random.random() { 1 } else { BATCH_BYTES })?;
-                        if consumer.writes != source.writes_until(consumer.at.position.watermark) {
-                            return Err(format!("a consumer has left the history in step {step}"));
-                        }
-                    }
-                    Verdict::Behind if random.random() => source.commit(0, now, LOCK_TABLE),
-                    Verdict::Behind => {}
-                    Verdict::Diverged if consumer.may_have_diverged => {
-                        divergences += 1;
-                        source.commit(journal, now, LOCK_TABLE);
-                        *consumer = Consumer::seed(consumer.is_standby, &source);
-                    }
-                    Verdict::Diverged => return Err(format!("a false alarm in step {step}")),
+            _ => self.source = self.copies.last().unwrap_or(&empty).clone(),
+        }
+        let floor = self.source.watermark.0 / STEPS;
+        self.clock = if self.random.random() { floor } else { self.clock.max(floor) };
+        self.lagging = self.source.clone();
+        self.consumers.iter_mut().for_each(|consumer| consumer.may_have_diverged = true);
+    }
+
+    /// A consumer asks a node whether it may continue, and acts on the verdict.
+    fn consume(&mut self, judge: Judge, journal: usize, now: Timestamp) -> Result<(), String> {
+        let Run { random, source, lagging, .. } = self;
+        let consumer = &mut self.consumers[random.random_range(0..3)];
+        let node = if random.random_ratio(1, 4) { &*lagging } else { &*source };
+        let snapshot = if consumer.is_standby { consumer.at.last_write } else { Timestamp::ZERO };
+        let verdict = judge(&consumer.at.position, snapshot, node, node.watermark);
+        match verdict.map_err(|error| error.to_string())? {
+            Verdict::Continues => {
+                consumer.pull(node, if random.random() { 1 } else { BATCH_BYTES })?;
+                if consumer.writes != source.writes_until(consumer.at.position.watermark) {
+                    return Err("a consumer has left the history".to_owned());
                 }
             }
-            _ if random.random_ratio(1, 4) => source.commit(journal, now, LOCK_TABLE),
-            _ => source.commit(journal, now, TableId(FIRST_USER_TABLE)),
+            Verdict::Behind if random.random() => source.commit(0, now, LOCK_TABLE),
+            Verdict::Behind => {}
+            Verdict::Diverged if consumer.may_have_diverged => {
+                self.divergences += 1;
+                source.commit(journal, now, LOCK_TABLE);
+                *consumer = Consumer::seed(consumer.is_standby, source, self.version);
+            }
+            Verdict::Diverged => return Err("a false alarm".to_owned()),
+        }
+        let [_, one, other] = &self.consumers;
+        if one.at.has_rows_of(&other.at) && one.writes != other.writes {
+            return Err("two checkpoints claim the same rows, but their writes differ".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// One random run. Returns how many divergences were reported.
+fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, String> {
+    let mut run = Run::new(seed, version);
+    let commit_weight = [1, 3, 10][run.random.random_range(0..3)];
+    for step in 1..STEPS {
+        run.clock += 1;
+        // No two steps have the same timestamp, whatever the clock does.
+        let now = Timestamp(run.clock * STEPS + step);
+        let journal = run.random.random_range(0..run.source.journals.len());
+        match run.random.random_range(0..36 + commit_weight) {
+            0..12 => {
+                run.source.journals[journal].push(Arc::new(JournalEntry::Ceiling(now)));
+                run.source.watermark = now;
+            }
+            12..14 => run.lagging = run.source.clone(),
+            14..16 => run.copies.push(run.source.clone()),
+            16 => run.replace_source(journal),
+            17..36 => {
+                let consumed = run.consume(judge, journal, now);
+                consumed.map_err(|violation| format!("{violation} in step {step}"))?;
+            }
+            _ if run.random.random_ratio(1, 4) => run.source.commit(journal, now, LOCK_TABLE),
+            _ => run.source.commit(journal, now, TableId(FIRST_USER_TABLE)),
         }
     }
-    Ok(divergences)
+    Ok(run.divergences)
 }
 
 #[test]
 fn after_rollbacks_a_consumer_has_a_prefix_of_the_history_or_is_refused() {
-    let run = |seed| {
-        simulate(seed, judge).unwrap_or_else(|violation| {
-            panic!("{violation}; replay with SEED={seed} cargo test -p replication after_rollbacks")
-        })
-    };
-    let divergences: Vec<usize> = seeds().map(run).collect();
-    let total: usize = divergences.iter().sum();
-    assert!(divergences.len() == 1 || total >= divergences.len(), "the runs are too tame");
+    for version in [ClusterVersion::V2, ClusterVersion::V3] {
+        let run = |seed| {
+            simulate(seed, version, judge).unwrap_or_else(|violation| {
+                panic!(
+                    "{violation}; replay with SEED={seed} cargo test -p replication after_rollbacks"
+                )
+            })
+        };
+        let divergences: Vec<usize> = seeds().map(run).collect();
+        let total: usize = divergences.iter().sum();
+        assert!(divergences.len() == 1 || total >= divergences.len(), "too few divergences");
+    }
 }
 
 #[test]
@@ -230,11 +282,44 @@ fn mutants_of_the_history_check_are_caught() {
     };
     let trusts_the_clock: Judge =
         |position, _, journals, applied| judge(position, position.watermark, journals, applied);
-    for (name, mutant) in [
-        ("only positions", only_positions),
-        ("no positions", no_positions),
-        ("trusts the clock", trusts_the_clock),
+    let no_heads: Judge = |position, snapshot, journals, applied| {
+        let heads = JournalHeads::default();
+        judge(&StreamPosition { heads, ..position.clone() }, snapshot, journals, applied)
+    };
+    for (name, version, mutant) in [
+        ("only positions", ClusterVersion::V2, only_positions),
+        ("only positions", ClusterVersion::V3, only_positions),
+        ("no positions", ClusterVersion::V2, no_positions),
+        ("no positions", ClusterVersion::V3, no_positions),
+        ("trusts the clock", ClusterVersion::V2, trusts_the_clock),
+        ("no heads", ClusterVersion::V3, no_heads),
     ] {
-        assert!((0..300).any(|seed| simulate(seed, mutant).is_err()), "{name} survived");
+        let is_caught = (0..300).any(|seed| simulate(seed, version, mutant).is_err());
+        assert!(is_caught, "{name} survived at version {version}");
     }
+}
+
+/// Two standbys end at the same write, and only one of them has an earlier write of another journal.
+#[test]
+fn torn_rollback_that_keeps_the_last_commit_is_detected() {
+    let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };
+    original.commit(0, Timestamp(1), LOCK_TABLE);
+    let [mut ahead, mut behind] =
+        [(); 2].map(|()| Consumer::seed(true, &original, ClusterVersion::V3));
+    original.commit(0, Timestamp(2), TableId(FIRST_USER_TABLE));
+    original.commit(1, Timestamp(3), TableId(FIRST_USER_TABLE));
+    ahead.pull(&original, BATCH_BYTES).unwrap();
+
+    let mut torn = original.clone();
+    torn.journals[0][1] = Arc::new(JournalEntry::Ceiling(Timestamp(4)));
+    let verdict = |consumer: &Consumer, source: &Directory| {
+        judge(&consumer.at.position, consumer.at.last_write, source, source.watermark)
+    };
+    assert_eq!(verdict(&ahead, &original), Ok(Verdict::Continues));
+    assert_eq!(verdict(&ahead, &torn), Ok(Verdict::Diverged));
+    assert_eq!(verdict(&behind, &torn), Ok(Verdict::Continues));
+
+    behind.pull(&torn, BATCH_BYTES).unwrap();
+    assert_eq!(behind.at.last_write, ahead.at.last_write);
+    assert!(!behind.at.has_rows_of(&ahead.at));
 }

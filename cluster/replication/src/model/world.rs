@@ -182,12 +182,14 @@ impl World {
             }
             Action::Expire => state.expire(Timestamp::MAX),
             Action::Hear(from, _) if !Self::listens(own, &self.clusters[from]) => return None,
-            Action::Hear(from, index) => state.receive(&self.clusters[from].announced[index]),
+            Action::Hear(from, index) => {
+                let peer = &self.clusters[from].announced[index];
+                state.receive(peer, own.check_fork(peer))
+            }
             Action::TakeOver => state.take_over(&own.position()),
-            Action::FailOver => spend(&mut budget.failovers)
-                .and_then(|()| state.fail_over(&own.position()))
-                // The same timeline twice, after a rollback, is a documented limit.
-                .filter(|next| !self.timelines.contains(&next.timeline())),
+            Action::FailOver => {
+                spend(&mut budget.failovers).and_then(|()| state.fail_over(&own.position()))
+            }
             Action::Reseed if state.role() != ClusterRole::Standby && self.replaced == 0 => {
                 return None;
             }

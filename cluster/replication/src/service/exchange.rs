@@ -19,7 +19,7 @@ use crate::batch::Changes;
 use crate::directory::{Directory, Revision};
 use crate::error::{Error, Result};
 use crate::peers::Summary;
-use crate::state::{Announcement, State};
+use crate::state::{Announcement, ForkCheck, State};
 use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire::{self, Description, Exchanged, Header, Request};
@@ -63,8 +63,12 @@ impl Service for PeerService {
     }
 }
 
-/// What a summary changes in a record.
-pub fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
+/// The record after a peer's summary, if it changes. `check` is as for [`State::receive`].
+pub fn receive(
+    record: &Record,
+    peer: &Summary,
+    check: Option<ForkCheck>,
+) -> Result<Option<Record>> {
     // A removed standby may have been promoted, and followed by a cluster that had not heard of the removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
@@ -76,10 +80,10 @@ pub fn receive(record: &Record, peer: &Summary) -> Result<Option<Record>> {
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
     {
         let admitted = record.with_directory(directory);
-        let state = admitted.state.receive(&peer.announcement);
+        let state = admitted.state.receive(&peer.announcement, check);
         return Ok(Some(state.map_or(admitted.clone(), |state| admitted.with_state(state))));
     }
-    Ok(record.state.receive(&peer.announcement).map(|state| record.with_state(state)))
+    Ok(record.state.receive(&peer.announcement, check).map(|state| record.with_state(state)))
 }
 
 /// Whether a peer still acts as the primary of an earlier timeline. It must hear of the present one even if it was removed,
@@ -232,7 +236,9 @@ impl Replication {
     /// Takes a summary that came directly from its cluster. Returns the record afterwards.
     async fn hear(&self, peer: Summary) -> Result<Arc<Record>> {
         let current = || self.record().ok_or_else(|| Error::unavailable("the node is starting"));
-        let is_transition = receive(&*current()?, &peer)?.is_some();
+        let before = current()?;
+        let fork = before.state.switchover_fork(&peer.announcement);
+        let is_transition = receive(&before, &peer, None)?.is_some() || fork.is_some();
         // First, so that whoever sees the transition knows the sender's addresses.
         {
             let mut memory = self.memory.lock();
@@ -240,7 +246,16 @@ impl Replication {
             memory.has_news = true;
         }
         if is_transition {
-            self.update(Changes::NONE, |record, _| receive(record, &peer)).await?;
+            let check = match fork {
+                Some(fork) => Some(self.check_fork(fork).await?),
+                None => None,
+            };
+            self.update(Changes::NONE, |record, _| {
+                // If the cached record was stale, the next exchange checks the right fork.
+                let is_checked = record.state.switchover_fork(&peer.announcement) == fork;
+                receive(record, &peer, check.filter(|_| is_checked))
+            })
+            .await?;
         }
         current()
     }

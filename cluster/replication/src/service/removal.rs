@@ -107,7 +107,7 @@ mod tests {
         let primary = State::first_primary(PRIMARY, Default::default());
         let snapshot = Checkpoint::of_snapshot(primary.timeline(), Default::default());
         let state = State::new_standby(cluster)
-            .receive(&primary.announce(TimelineId::default()))
+            .receive(&primary.announce(TimelineId::default()), None)
             .and_then(|state| state.finish_seeding(0, &snapshot, Default::default()))
             .expect("it has seeded");
         Record { state, directory: Directory::new(GLOBAL) }
@@ -130,7 +130,8 @@ mod tests {
             assert_eq!(told_by(&removed, informant), None);
         }
         let news = promoted(&standby(OTHER)).state.announce(TimelineId::default());
-        let record = record.with_state(record.state.receive(&news).expect("a later timeline"));
+        let record =
+            record.with_state(record.state.receive(&news, None).expect("a later timeline"));
         assert_eq!(told_by(&record, PRIMARY), None);
         assert_eq!(told_by(&record, Uuid::nil()), None);
         assert!(told_by(&record, OTHER).is_some_and(|next| next.is_removed()));

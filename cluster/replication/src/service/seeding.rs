@@ -112,6 +112,7 @@ impl Replication {
         position.last_commit = touched.commit;
         let tau = position.watermark;
         let _pin = self.store.source.rows.hold(tau);
+        let position = self.store.with_heads(position).await?;
         let record = store::read(&*self.store.source.storage, tau)?
             .filter(|record| record.state.is_writable());
         let record =

@@ -15,6 +15,7 @@ use super::{Replication, blocking};
 use crate::batch::{BATCH_BYTES, Batcher, Changes};
 use crate::error::{Error, Result};
 use crate::simulated::{Mutation, compare_positions, is_mutated};
+use crate::state::ForkCheck;
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Subscription};
 
@@ -62,6 +63,16 @@ impl Replication {
         let fork = forks.find(|fork| fork.position == *position);
         let last_write = fork.map_or(position.watermark, |fork| fork.last_write);
         self.check_on_history(position, last_write).await
+    }
+
+    /// Looks for the fork of a switchover in this cluster's journals.
+    pub(super) async fn check_fork(&self, fork: &Checkpoint) -> Result<ForkCheck> {
+        match self.check_on_history(&fork.position, fork.last_write).await {
+            Ok(()) => Ok(ForkCheck::OnHistory),
+            Err(Error::Diverged) => Ok(ForkCheck::Diverged),
+            Err(Error::Trimmed) => Ok(ForkCheck::Trimmed),
+            Err(error @ (Error::Unavailable(_) | Error::Refused(_) | Error::Removed)) => Err(error),
+        }
     }
 
     /// `last_write` is that of the position's checkpoint, so it is not before the checkpoint's snapshot.
@@ -113,21 +124,29 @@ impl Replication {
         if self.record().is_some_and(|record| record.state.has_lost_timeline_of(from)) {
             return Err(Error::Diverged);
         }
-        let mut cursor =
-            (CommitStream::new(from.position.clone()), Batcher::new(from.clone(), until));
+        let open = |from: Checkpoint| {
+            (CommitStream::new(from.position.clone()), Batcher::new(from, until))
+        };
+        let mut cursor = open(from.clone());
         let mut busy_until = Instant::now() + BUSY_FOR;
         loop {
             self.check_header(header)?;
             wire::check_versions(self.active_version(), header.supported_version)?;
             self.store.reach(self.now()).await?;
+            // A checkpoint from before cluster version 3 gets its heads here.
+            if self.store.lacks_heads(&cursor.1.end().position) {
+                let end = cursor.1.end().clone();
+                let position = self.store.with_heads(end.position.clone()).await?;
+                cursor = open(Checkpoint { position, ..end });
+            }
             let source = self.store.source.clone();
             let watermark = source.storage.watermark();
             let (batches, has_commits);
             (cursor, batches, has_commits) = blocking(move || {
                 let (stream, batcher) = &mut cursor;
                 let commits = stream.pull(&*source.journals, watermark, BATCH_BYTES)?;
-                let batches =
-                    batcher.cut(commits.iter().map(|commit| &**commit), stream.position())?;
+                let by_journal = commits.iter().map(|commit| (commit.journal, &**commit));
+                let batches = batcher.cut(by_journal, stream.position())?;
                 Ok((cursor, batches, !commits.is_empty()))
             })
             .await?;

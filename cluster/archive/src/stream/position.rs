@@ -1,0 +1,153 @@
+//! A position in the commit stream, and its JSON and postcard encodings.
+
+use std::collections::BTreeMap;
+
+use protocol::{JournalId, Timestamp, TransactionId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::Positions;
+
+/// The *head* of each journal: the timestamp of its last commit up to some point in time, or zero.
+///
+/// A rollback only removes the end of a journal, and a later commit gets another timestamp. Equal heads therefore mean
+/// equal sets of commits. Before cluster version 3 heads are not recorded, and the map is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct JournalHeads(BTreeMap<JournalId, Timestamp>);
+
+impl JournalHeads {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn get(&self, journal: JournalId) -> Option<Timestamp> {
+        self.0.get(&journal).copied()
+    }
+
+    /// Moves a journal's head to its next commit. Does nothing if heads are not recorded.
+    pub fn advance(&mut self, journal: JournalId, tau_commit: Timestamp) {
+        if let Some(head) = self.0.get_mut(&journal) {
+            *head = tau_commit;
+        }
+    }
+
+    /// A hash that is the same in every release; `None` if heads are not recorded.
+    pub fn digest(&self) -> Option<u64> {
+        let mut hasher = Xxh3::new();
+        self.0.values().for_each(|head| hasher.update(&head.0.to_le_bytes()));
+        (!self.is_empty()).then(|| hasher.digest())
+    }
+}
+
+impl FromIterator<(JournalId, Timestamp)> for JournalHeads {
+    fn from_iter<I: IntoIterator<Item = (JournalId, Timestamp)>>(heads: I) -> JournalHeads {
+        JournalHeads(heads.into_iter().collect())
+    }
+}
+
+/// A consistent cut of the stream. It means the same on every node of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct StreamPosition {
+    pub watermark: Timestamp,
+    /// For each journal, an entry up to which no commit is after the watermark.
+    pub positions: Positions,
+    /// The last commit that the consumer has seen.
+    pub last_commit: Option<(TransactionId, Timestamp)>,
+    /// The heads at the watermark, which identify the position's history; see [`crate::history`].
+    pub heads: JournalHeads,
+}
+
+#[derive(Serialize, Deserialize)]
+struct JsonPosition {
+    watermark: Timestamp,
+    positions: Positions,
+    last_commit: Option<(TransactionId, Timestamp)>,
+    #[serde(default, skip_serializing_if = "JournalHeads::is_empty")]
+    heads: JournalHeads,
+}
+
+/// The last field in postcard. Positions are stored in the middle of other types, so they cannot get a trailing field.
+/// The first two variants have the encoding of the `Option` that cluster version 2 stores here.
+#[derive(Serialize, Deserialize)]
+enum PostcardCommits {
+    None,
+    LastCommit((TransactionId, Timestamp)),
+    WithHeads(Option<(TransactionId, Timestamp)>, JournalHeads),
+}
+
+impl Serialize for StreamPosition {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let StreamPosition { watermark, positions, last_commit, heads } = self.clone();
+        if serializer.is_human_readable() {
+            return JsonPosition { watermark, positions, last_commit, heads }.serialize(serializer);
+        }
+        let commits = match heads.is_empty() {
+            true => last_commit.map_or(PostcardCommits::None, PostcardCommits::LastCommit),
+            false => PostcardCommits::WithHeads(last_commit, heads),
+        };
+        (watermark, positions, commits).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StreamPosition {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<StreamPosition, D::Error> {
+        if deserializer.is_human_readable() {
+            let JsonPosition { watermark, positions, last_commit, heads } =
+                JsonPosition::deserialize(deserializer)?;
+            return Ok(StreamPosition { watermark, positions, last_commit, heads });
+        }
+        let (watermark, positions, commits) = Deserialize::deserialize(deserializer)?;
+        let (last_commit, heads) = match commits {
+            PostcardCommits::None => (None, JournalHeads::default()),
+            PostcardCommits::LastCommit(commit) => (Some(commit), JournalHeads::default()),
+            PostcardCommits::WithHeads(last_commit, heads) => (last_commit, heads),
+        };
+        Ok(StreamPosition { watermark, positions, last_commit, heads })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::journal::Position;
+
+    use super::*;
+
+    #[derive(Serialize)]
+    struct Version2 {
+        watermark: Timestamp,
+        positions: Positions,
+        last_commit: Option<(TransactionId, Timestamp)>,
+    }
+
+    fn samples(heads: &JournalHeads) -> [StreamPosition; 2] {
+        let commit = (TransactionId(uuid::Uuid::from_u128(7)), Timestamp(300));
+        [None, Some(commit)].map(|last_commit| StreamPosition {
+            watermark: Timestamp(400),
+            positions: [(JournalId(0), Position(5)), (JournalId(1), Position(6))].into(),
+            last_commit,
+            heads: heads.clone(),
+        })
+    }
+
+    #[test]
+    fn position_without_heads_has_the_version_2_encodings() {
+        for position in samples(&JournalHeads::default()) {
+            let StreamPosition { watermark, positions, last_commit, .. } = position.clone();
+            let old = Version2 { watermark, positions, last_commit };
+            assert_eq!(postcard::to_stdvec(&position), postcard::to_stdvec(&old));
+            assert_eq!(serde_json::to_vec(&position).unwrap(), serde_json::to_vec(&old).unwrap());
+        }
+    }
+
+    #[test]
+    fn position_round_trips_with_and_without_heads() {
+        let heads = [(JournalId(0), Timestamp(300)), (JournalId(1), Timestamp::ZERO)];
+        for heads in [JournalHeads::default(), JournalHeads::from_iter(heads)] {
+            let sent = samples(&heads);
+            let binary = postcard::to_stdvec(&sent).unwrap();
+            assert_eq!(postcard::from_bytes::<[StreamPosition; 2]>(&binary).unwrap(), sent);
+            let json = serde_json::to_vec(&sent).unwrap();
+            assert_eq!(serde_json::from_slice::<[StreamPosition; 2]>(&json).unwrap(), sent);
+        }
+    }
+}
