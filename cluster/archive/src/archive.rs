@@ -23,7 +23,7 @@ const REPAIR_NOTICE_NANOS: u64 = 86_400 * 1_000_000_000;
 /// Displays as its URL.
 pub struct Archive {
     objects: Arc<Objects>,
-    /// Locked during I/O.
+    /// This lock is held during I/O.
     log: Mutex<ManifestLog>,
     /// The log's manifest, for readers that must not wait for the store.
     manifest: Mutex<Arc<Manifest>>,
@@ -108,14 +108,16 @@ impl Archive {
         manifest.resolve(target).map_err(|error| nearest::explain(self, at, error))
     }
 
-    /// Whether the last archiver has written files that no edit names. That is the only trace of deleted last edits.
+    /// Whether the last archiver has written files that no edit names. Such files are the only
+    /// evidence that the last edits were deleted.
     pub fn has_files_beyond_end(&self) -> Result<bool> {
         let (manifest, files) = (self.manifest(), self.objects.store().list(layer::FOLDER)?);
         let mut ids = files.iter().filter_map(|(name, _)| LayerId::of_file(name));
         Ok(ids.any(|id| id.epoch >= manifest.epoch() && !manifest.layers().contains_key(&id)))
     }
 
-    /// Makes the archive's present end survive the loss of any one edit. Otherwise the next edit does that.
+    /// Writes an empty edit, whose copy of the last edit lets the archive's end survive the loss of
+    /// either. The next regular edit has the same effect.
     pub fn protect_end(&self) -> Result<()> {
         self.with_log(ManifestLog::repeat_last_edit)
     }
@@ -135,7 +137,7 @@ impl Archive {
     pub(crate) fn commit(&self, edit: &Edit) -> Result<()> {
         let freed = self.with_log(|log| log.commit(edit))?;
         let names: Vec<String> = freed.iter().flat_map(|layer| layer.file_names()).collect();
-        // Without this edit, the manifest would still need the files.
+        // Copy the edit first: if it were lost, the manifest would still refer to the files.
         if !names.is_empty()
             && let Err(error) = self.protect_end().and_then(|()| self.objects.store().delete(names))
         {

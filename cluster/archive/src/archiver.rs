@@ -26,7 +26,7 @@ use crate::manifest::{ClusterShape, Edit, Update};
 use crate::source::{Source, is_archived};
 use crate::stream::CommitStream;
 
-/// What to do if this node's journals no longer reach back to the archive's tip.
+/// The action to take if this node's journals no longer reach back to the archive's tip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGap {
     /// Fail with [`Error::Trimmed`]: another node may still have the entries.
@@ -37,11 +37,11 @@ pub enum OnGap {
 
 struct Shipping {
     stream: CommitStream,
-    /// The archive's tip. The stream is ahead of it by time without commits.
+    /// The archive's tip. The stream may be ahead of it, but only by a time without commits.
     stored: Timestamp,
 }
 
-/// See the module.
+/// Writes one cluster's commits to an archive that it has claimed.
 pub struct Archiver {
     archive: Archive,
     source: Source,
@@ -126,7 +126,8 @@ impl Archiver {
         Ok(LayerWriter::new(self.archive.objects(), &self.tuning, self.epoch()?, kind, range))
     }
 
-    /// Records what has changed about the cluster. Must precede the commits that depend on it, and the first snapshot.
+    /// Records changes of the cluster's shape and clock offset. Must precede the commits that
+    /// depend on them, and the first snapshot.
     pub fn describe(&self, mut shape: ClusterShape, ahead_of_wall: Duration) -> Result<()> {
         let manifest = self.archive.manifest();
         // Only the node that was restored knows the parent.
@@ -160,12 +161,14 @@ impl Archiver {
         *self.checked_until.lock()
     }
 
-    /// Archives the next batch of what local storage has applied. Returns whether more is waiting.
+    /// Archives the next batch of the commits that local storage has applied. Returns whether more
+    /// are waiting.
     pub fn ship(&self) -> Result<bool> {
         self.ship_after(Duration::ZERO)
     }
 
-    /// The same, but time without commits is archived only after the [`Archive::idle_interval`].
+    /// Like [`Archiver::ship`], but a time without commits is archived only after the
+    /// [`Archive::idle_interval`].
     pub fn ship_if_due(&self) -> Result<bool> {
         self.ship_after(self.archive.idle_interval().unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! What happened to one key over some time, and how such changes compose.
+//! The net change of one key over a time range, and the composition of such changes.
 //!
 //! ```text
 //! 0 │ value        put
@@ -15,7 +15,7 @@ const PUT: u8 = 0;
 const DELETE: u8 = 1;
 const ADD: u8 = 2;
 
-/// An encoded change. It starts out as "nothing".
+/// An encoded change. The default is no change.
 #[derive(Default)]
 pub struct Change(Vec<u8>);
 
@@ -69,7 +69,7 @@ impl Change {
         Ok(())
     }
 
-    /// Becomes this change followed by an encoded one.
+    /// Applies a later encoded change on top of this one.
     pub fn then(&mut self, later: &[u8]) -> Result<()> {
         match later {
             [PUT, ..] | [DELETE] => {
@@ -83,7 +83,7 @@ impl Change {
         }
     }
 
-    /// The row, if this is the key's whole history.
+    /// The resulting row, provided that this change covers the key's whole history.
     pub fn row(&self) -> Result<Option<&[u8]>> {
         match &self.0[..] {
             [PUT, row @ ..] => Ok(Some(row)),

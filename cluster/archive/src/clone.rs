@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::image::{Image, Rows};
 use crate::layer::KeyRange;
 
-/// Lays `local` over the rows that the archive keeps for the pin `name`.
+/// Opens an engine that overlays `local` on the archive's rows at the pin `name`.
 pub fn open_clone(
     archive: &Archive,
     name: &str,
@@ -29,7 +29,8 @@ pub fn open_clone(
     open_clone_at(archive, pin.at, local)
 }
 
-/// The same over the rows at any restorable time. Without a pin, reads fail once their layers are compacted away.
+/// Like [`open_clone`], at any restorable time. Without a pin, reads fail once their layers are
+/// compacted away.
 pub fn open_clone_at(
     archive: &Archive,
     at: Timestamp,

@@ -13,7 +13,7 @@ use crate::manifest::Manifest;
 
 /// The window may exceed the retention by this much, which saves an edit per second.
 const EXPIRY_STEP_NANOS: u64 = 600 * 1_000_000_000;
-/// Storage can still read a timestamp this far behind the tip.
+/// A snapshot can be read from storage at a timestamp up to this far behind the tip.
 const RECENT_NANOS: u64 = 60 * 1_000_000_000;
 const MAX_MERGE_INPUTS: usize = 64;
 
@@ -102,7 +102,8 @@ pub fn next_merge(
     Some(tier[..tier.len().min(MAX_MERGE_INPUTS)].to_vec())
 }
 
-/// Small layers before the last snapshot, whose tiers will never fill.
+/// A run of small layers before the last snapshot. Their tiers will never fill, so they are merged
+/// as they are.
 fn leftovers(manifest: &Manifest, tuning: &Tuning) -> Option<Vec<Arc<Layer>>> {
     let mut snapshots = manifest.snapshots().rev();
     let (end, start) = (snapshots.next()?.to, snapshots.next()?.to);

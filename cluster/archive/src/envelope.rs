@@ -24,7 +24,7 @@ use crate::store::Store;
 
 /// The only object that is plain text.
 pub const HEADER: &str = "archive.json";
-/// No frame can be read without the header.
+/// A second copy of the header, without which no frame can be read.
 pub const HEADER_COPY: &str = "archive-copy.json";
 /// The format of the header, and of every frame that needs no later one.
 pub const FIRST_FORMAT: u8 = 1;
@@ -60,7 +60,7 @@ impl Key {
         LessSafeKey::new(self.0.expand(&[context], &AES_256_GCM).expect("a short key").into())
     }
 
-    /// Tells a wrong key from damage.
+    /// A hash of the key, stored in the header to distinguish a wrong key from damage.
     fn fingerprint(&self, archive: Uuid) -> String {
         let mut derived = [0; 32];
         self.0
@@ -116,7 +116,7 @@ fn check_format(format: u8, newest: u8) -> Result<()> {
     Ok(())
 }
 
-/// A store, with what is needed to seal and open its frames.
+/// A store, with the header and key that seal and open its frames.
 pub struct Objects {
     store: Arc<dyn Store>,
     header: Header,
@@ -186,7 +186,8 @@ impl Objects {
         }
     }
 
-    /// Replaces the header or its copy as long as the other one is intact. Returns the damage that it has repaired.
+    /// Rewrites the header or its copy, provided that the other one is intact. Returns the repaired
+    /// damage.
     pub fn repair_header(&self, keeps_copy: bool) -> Result<Option<Error>> {
         let mut repaired = None;
         for name in [HEADER].into_iter().chain(keeps_copy.then_some(HEADER_COPY)) {

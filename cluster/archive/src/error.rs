@@ -25,7 +25,7 @@ pub enum Error {
     /// Damage prevents a restore to the time that was asked for.
     #[error("{cause}; {}", describe_nearest(.nearest.as_ref()))]
     Unrestorable { cause: Box<Error>, nearest: Option<WallTime> },
-    /// Intact objects do not add up to the expected rows.
+    /// The objects are intact, but do not give the expected rows.
     #[error("the archive is inconsistent: {0}")]
     Inconsistent(String),
     /// The archive is another cluster's, or needs a newer binary.

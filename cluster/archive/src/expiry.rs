@@ -1,8 +1,9 @@
 //! The time by which data expires. Expiry cannot be undone, so it does not follow a jump of the clock.
 //!
-//! The *confirmed time* moves towards the time of day at the archive's end, but only a few times as fast as the
-//! archiver's monotonic clock runs. It keeps up with a right clock, makes up for a stop of the cluster gradually, and
-//! hardly moves while a clock is wrong for a short while. It is stored, so a restart confirms nothing either.
+//! The *confirmed time* moves towards the wall time at the archive's end, but at most a few times
+//! as fast as the archiver's monotonic clock runs. It keeps up with a correct clock, catches up
+//! gradually after the cluster was stopped, and hardly moves while a clock is briefly wrong. It is
+//! stored in the archive, so a restart does not advance it either.
 
 use std::time::Duration;
 
@@ -15,9 +16,11 @@ use crate::manifest::Manifest;
 use crate::time::WallTime;
 
 const FOLDER: &str = "clock";
-/// A cluster that runs for this part of the time still keeps up.
+/// The confirmed time runs at most this many times as fast as the monotonic clock. A cluster that
+/// is up for a quarter of the time still keeps up.
 const MAX_SPEED: u64 = 4;
-/// A longer time between two readings counts as this much: the monotonic clock of a virtual machine can jump too.
+/// The most that one interval between two readings counts, because the monotonic clock of a virtual
+/// machine can jump too.
 const MAX_STEP: Duration = Duration::from_secs(600);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
 /// On a store that charges for requests, the time is stored and data expires in steps of this size.
@@ -27,7 +30,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// See the module. Times of day are in nanoseconds.
+/// Tracks the confirmed time. Wall times are in nanoseconds.
 #[derive(Default)]
 pub struct ExpiryClock {
     /// The confirmed time, and the monotonic clock when it was set.
@@ -72,14 +75,15 @@ impl ExpiryClock {
     }
 }
 
-/// Without a stored time: one at which nothing more expires than has already.
+/// The confirmed time to assume if none is stored: one at which no further data expires.
 fn implied_time(manifest: &Manifest, retention: Duration) -> u64 {
     let first = manifest.windows().first().copied().or(manifest.last_span()).unwrap_or_default().0;
     let waited = if manifest.has_expired_data() { nanos(retention) } else { 0 };
     manifest.wall_time(first).nanos().saturating_add(waited)
 }
 
-/// The time is the object's name, which damage to its contents cannot change.
+/// The stored times with their objects. The time is in the object's name, so damaged contents
+/// cannot change it.
 fn stored_times(archive: &Archive) -> Result<Vec<(String, u64)>> {
     let parse = |(name, _): (String, u64)| {
         let time = name.split_once('/')?.1.get(..20)?.parse().ok()?;

@@ -1,7 +1,7 @@
 //! How often the archive of an idle database is extended, on a store that charges for requests.
 //!
-//! Only an edit tells a reader that a time had no commits, rather than commits that were lost. The archiver and a restore that
-//! waits for it both take the interval from the manifest.
+//! Only an edit tells a reader that a time had no commits, rather than commits that were lost. The
+//! archiver and a restore that waits for it both compute the interval from the manifest.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use protocol::Timestamp;
 
 use crate::archive::Archive;
 
-/// The edit that follows the last commits at the usual pace holds their copy.
+/// For this long after the last commit, edits keep their usual pace, so that the commit's edit gets
+/// its copy soon.
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the long interval applies.
@@ -22,7 +23,8 @@ impl Archive {
         let manifest = self.manifest();
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
-        // A new snapshot needs a recent tip. Nodes before version 3 would show an old one as lag.
+        // A new snapshot needs a recent tip, and nodes before cluster version 3 would report an old
+        // tip as lag.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
         if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
             return None;

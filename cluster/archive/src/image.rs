@@ -34,7 +34,7 @@ impl RangeDeletions {
 #[derive(Clone)]
 pub struct Image {
     objects: Arc<Objects>,
-    /// Oldest first.
+    /// One reader for each layer, oldest first.
     readers: Arc<[LayerReader]>,
     at: Timestamp,
     is_cached: bool,
@@ -110,7 +110,8 @@ impl Image {
     fn merge(&self, range: &KeyRange, direction: Direction) -> Result<Merge> {
         let open =
             |reader: &LayerReader| Cursor::open(reader, range, direction, self.readers.len());
-        // Threads would cost a clone's short scans more than the cache misses they overlap.
+        // A clone opens its cursors in sequence: for its short scans, starting threads costs more
+        // than the cache misses.
         let cursors = match self.is_cached {
             true => self.readers.iter().map(open).collect(),
             false => map_concurrently(self.objects.store(), &self.readers, open),
@@ -159,7 +160,7 @@ impl Rows {
         self.merge.peek().map(|(_, record)| record.key)
     }
 
-    /// Passes [`Rows::next_key`] and returns its row, unless that is deleted.
+    /// Consumes [`Rows::next_key`] and returns its row, unless the row is deleted.
     pub(crate) fn take_key(&mut self) -> Result<Option<Pair<'_>>> {
         let Some((_, first)) = self.merge.peek() else { return Ok(None) };
         first.key.clone_into(&mut self.key);

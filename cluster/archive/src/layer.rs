@@ -89,7 +89,8 @@ impl Layer {
     }
 }
 
-/// The records of a file or block, and where its frame is. A file's frame is its index.
+/// The key range of a file or block, and the byte range of its frame. For a file, that is the index
+/// frame.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Extent {
     pub first_key: Bytes,
@@ -125,7 +126,7 @@ impl KeyRange {
         self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// Which of these sorted extents may hold keys of the range.
+    /// The indexes of the sorted extents that may hold keys of the range.
     pub(crate) fn select(&self, extents: &[Extent]) -> std::ops::Range<usize> {
         let start = extents.partition_point(|extent| extent.last_key < self.start);
         start..extents.partition_point(|extent| self.ends_after(&extent.first_key)).max(start)

@@ -1,4 +1,5 @@
-//! The manifest: which layers exist, which times they restore, and who may add more. A state machine without I/O.
+//! The manifest: the layers, the times that they can restore, and the current archiver. A state
+//! machine without I/O.
 //!
 //! ```text
 //!  snapshots    S             S                   S
@@ -38,7 +39,7 @@ use crate::time::{ClockHistory, Target, WallTime};
 /// How long the pin of an abandoned restore lasts: 7 days.
 const RESTORE_PIN_NANOS: u64 = 7 * 86_400 * 1_000_000_000;
 
-/// What a restored cluster inherits besides rows.
+/// The configuration that a restored cluster inherits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterShape {
     pub adjudicators: u32,
@@ -49,7 +50,7 @@ pub struct ClusterShape {
     pub parent: Option<Parent>,
 }
 
-/// Where a restored cluster or clone forked.
+/// The source cluster and point in time of a restore or clone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parent {
     pub cluster_id: Uuid,
@@ -84,7 +85,7 @@ pub struct Pin {
     layers: Vec<LayerId>,
 }
 
-/// See the module.
+/// The state of an archive after a sequence of edits.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
     epoch: u64,
@@ -114,7 +115,7 @@ impl Manifest {
         &self.shape
     }
 
-    /// Where archiving continues.
+    /// The stream position from which archiving continues.
     pub fn tip(&self) -> Option<&StreamPosition> {
         self.tip.as_ref()
     }
@@ -141,7 +142,8 @@ impl Manifest {
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
     }
 
-    /// Whether the cluster's version has the copies of edits, pins and the header, and the stored time for expiry.
+    /// Whether the cluster's version allows copies of edits, pins and the header, and the stored
+    /// time for expiry.
     pub(crate) fn keeps_copies(&self) -> bool {
         self.shape.version >= ClusterVersion::V3
     }
@@ -162,13 +164,14 @@ impl Manifest {
 
     /// The timestamp before which data may expire, if the time of day is `now`.
     pub fn cutoff_at(&self, now: WallTime, retention: Duration) -> Timestamp {
-        // Timestamps keep a jump forward after its correction, and times of day repeat after a jump back. Data is old
-        // only if both say so.
+        // Timestamps stay ahead after a forward jump of the clock is corrected, and wall times
+        // repeat after a jump back. So data expires only if it is old by both.
         let before = |nanos: u64| {
             let time = WallTime::from_nanos(now.nanos().saturating_sub(nanos));
             self.clock.timestamp(time).min(self.end().minus_nanos(nanos))
         };
-        // The edit that expires data also drops the pins of restores, by their timestamps alone.
+        // Expiry also drops old restore pins, by their timestamps alone. Expire nothing if that
+        // would drop a pin too early.
         let too_early = before(RESTORE_PIN_NANOS)..self.end().minus_nanos(RESTORE_PIN_NANOS);
         if self
             .pins
@@ -184,7 +187,7 @@ impl Manifest {
         &self.pins
     }
 
-    /// Includes those that only pins keep.
+    /// All layers, including those that only pins refer to.
     pub(crate) fn layers(&self) -> &BTreeMap<LayerId, Arc<Layer>> {
         &self.layers
     }

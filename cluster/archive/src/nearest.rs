@@ -11,7 +11,8 @@ use crate::manifest::{Manifest, separate_damage};
 use crate::time::{Target, WallTime};
 use crate::verify::incomplete_layers;
 
-/// How much is downloaded to verify the answer. Of larger layers only the files' sizes are checked.
+/// The most that is downloaded to verify the result. Beyond it, only the sizes of files are
+/// checked.
 const CHECK_BYTES: u64 = 256 << 20;
 /// The precision of a [`WallTime`].
 const MICROSECOND: u64 = 1_000;
@@ -67,7 +68,8 @@ fn nearest_without(
             let end = log.find(|layer| bad.contains(&layer.id)).map_or(end, |layer| layer.from);
             let start = first.max(snapshot.to);
             if start <= end {
-                // Rounding may leave the range, and a pinned instant has layers of its own.
+                // Also try the neighbours: rounding to a wall time may leave the range, and a
+                // pinned instant uses other layers.
                 let tau = at.clamp(start, end);
                 candidates.extend([tau, tau.minus_nanos(MICROSECOND), tau.plus_nanos(MICROSECOND)]);
             }

@@ -23,7 +23,7 @@ use crate::nearest;
 /// Rows pass from the thread that merges to the one that writes in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 const QUEUED_BATCHES: usize = 16;
-/// Keys of an unwanted table that are read before seeking past it, which costs requests to every layer.
+/// After this many keys of an unwanted table, seek past it. A seek costs requests to every layer.
 const SEEK_AFTER_KEYS: usize = 10_000;
 /// How much of its base a new clone verifies. The rest is verified when it is read.
 const CLONE_CHECK_BYTES: u64 = 64 << 20;
@@ -32,12 +32,12 @@ const CLONE_CHECK_BYTES: u64 = 64 << 20;
 pub struct Progress {
     /// Rows and index entries loaded by this run.
     pub rows: u64,
-    /// Of the archive's objects.
+    /// Progress in stored bytes of the image's layers.
     pub done_bytes: u64,
     pub total_bytes: u64,
 }
 
-/// Which user tables to load.
+/// Selects the user tables to load.
 pub type TableFilter<'a> = &'a (dyn Fn(TableId) -> bool + Sync);
 pub type OnProgress<'a> = &'a mut (dyn FnMut(Progress) + Send);
 
@@ -60,7 +60,8 @@ fn check_consistent(image: &Image) -> Result<()> {
     }
 }
 
-/// An archive that is read-only, or has lost an edit, can still be restored. Returns whether `at` is pinned.
+/// Pins `at` if possible, and returns whether it did. An archive that is read-only or has lost an
+/// edit is restored without a pin.
 fn try_pin(archive: &Archive, name: &str, at: Timestamp) -> Result<bool> {
     match archive.pin(name, PinKind::Restore, at) {
         Err(error) if error.is_damage() || matches!(error, Error::Unavailable(_)) => {
@@ -118,13 +119,13 @@ pub fn restore(
     })
 }
 
-/// Pins `at` as `name` for good, and prepares `engine` for [`crate::open_clone`].
+/// Pins `at` permanently as `name`, and prepares `engine` for [`crate::open_clone`].
 pub fn clone(archive: &Archive, name: &str, at: Timestamp, engine: &DiskEngine) -> Result<()> {
     clone_as(archive, name, PinKind::Clone, at, engine)
 }
 
-/// The same with a pin of any kind. That of a restore expires, which suits a clone that is only temporary,
-/// and is left out if the archive cannot take it.
+/// Like [`clone`], with a pin of any kind. A restore pin suits a temporary clone: it expires, and
+/// is skipped if the archive cannot be written.
 pub fn clone_as(
     archive: &Archive,
     name: &str,
@@ -145,7 +146,7 @@ pub fn clone_as(
         set_base_name(engine, name)?;
         load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };
-    // If this fails too, the pin is listed and can be deleted.
+    // If unpinning fails too, the pin stays listed and an operator can delete it.
     prepare()
         .inspect_err(|_| drop(archive.unpin(name)))
         .map_err(|error| nearest::explain(archive, at, error))
@@ -214,7 +215,7 @@ fn produce(
 #[derive(Default)]
 struct Batch {
     bytes: Vec<u8>,
-    /// Of each row's key, value and end.
+    /// For each row, the offsets of its key, its value and its end.
     offsets: Vec<[usize; 3]>,
 }
 

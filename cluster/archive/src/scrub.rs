@@ -1,8 +1,8 @@
 //! Looks for damage while the archiver runs, and repairs it.
 //!
-//! The header, the manifest and the pins' objects are written again from memory. A layer cannot be: it is recorded as
-//! damaged, which makes the archiver take a new snapshot. No layer is deleted, since its other files and blocks, or a
-//! copy that an operator puts back, may still restore something.
+//! The header, the manifest and the pins' objects are rewritten from memory. A damaged layer is
+//! only recorded, which makes the archiver take a new snapshot. It is not deleted: its intact files
+//! and blocks, or a copy that an operator puts back, may still restore some times.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,30 +14,32 @@ use crate::layer::{Layer, LayerId, LayerReader};
 use crate::manifest::{Edit, Manifest, ManifestLog, pins, separate_damage};
 use crate::verify::incomplete_layers;
 
-/// A round ends when it has verified so many layer files, or bytes of them.
+/// A round ends after verifying this many layer files or bytes.
 const ROUND_FILES: u64 = 32;
 const ROUND_BYTES: u64 = 4 << 20;
 /// The pause between rounds keeps the load on the store below these rates.
 const OBJECTS_PER_SECOND: u64 = 10;
 const BYTES_PER_SECOND: u64 = 1 << 20;
 const MIN_PAUSE: Duration = Duration::from_secs(5);
-/// A store may charge for requests and bytes. So the pause grows by its first length every so many rounds, up to a factor.
+/// A store may charge for requests and bytes. So the pause grows by its initial length after each
+/// step of rounds, up to a maximum factor.
 const ROUNDS_PER_STEP: u32 = 12;
 const MAX_PAUSE_FACTOR: u32 = 60;
-/// On a store that does, the layers are listed this often, and the pause between rounds doubles up to a limit.
+/// On a metered store, the layers are listed this often, and the pause between rounds doubles up to
+/// a limit.
 const METERED_LISTING: Duration = Duration::from_secs(60);
 const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
 const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
-/// Of S3.
+/// The page size of an S3 listing.
 const NAMES_PER_LISTING: u64 = 1_000;
 
-/// See the module.
+/// Checks an archive in rounds, each of which verifies the next few layer files.
 #[derive(Default)]
 pub struct Scrubber {
     /// The layer file that was verified last.
     position: Option<(LayerId, usize)>,
     rounds: u32,
-    /// The pauses since the last round, and the least that they must add up to.
+    /// The time waited since the last round, and the minimum pause that the round returned.
     waited: Duration,
     pause: Duration,
 }

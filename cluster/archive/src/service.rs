@@ -1,7 +1,8 @@
 //! Backup on a running node: follows the cluster's settings, keeps unarchived journal entries, and archives when elected.
 //!
-//! The archiver broadcasts a report twice a second. From it the other nodes learn how far they may trim, what to show
-//! in status, and that they need not take over. Nothing in this file's periodic work waits for the store.
+//! The archiver broadcasts a report twice a second. It gives the other nodes their trim positions
+//! and their status, and keeps them from taking over. The periodic work in this file never waits
+//! for the store.
 
 mod election;
 mod settings;
@@ -37,12 +38,12 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// For a quorum, and for the store when an operator waits.
+/// The timeout for reaching a quorum, and for the store while an operator waits.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a node's start and stop wait for the archive.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// What the service needs of the node's cluster.
+/// The service's interface to the node's cluster.
 pub trait Cluster: Send + Sync {
     /// The nodes that can read all rows, and so may archive. Ascending.
     fn candidates(&self) -> Vec<u32>;
@@ -69,18 +70,19 @@ pub struct Config {
     pub clock: Arc<dyn Clock>,
     /// Used if the path in the cluster's settings does not exist on this node.
     pub key_file: Option<PathBuf>,
-    /// A witness stores no settings, and knows only what is reported.
+    /// A witness stores no settings, and takes them from the archiver's reports.
     pub is_witness: bool,
 }
 
-/// What to do with new settings while their store does not answer.
+/// Whether to accept new settings whose store does not answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IfUnavailable {
     Fail,
     Accept,
 }
 
-/// Sent as JSON, so that it can grow. `null` says that backup was turned off.
+/// The archiver's broadcast. It is JSON, so that fields can be added. `null` means that backup was
+/// turned off.
 #[derive(Clone, Serialize, Deserialize)]
 struct Report {
     settings: Settings,
@@ -101,7 +103,7 @@ struct State {
     settings: Settings,
     election: Election,
     archiver: Option<Arc<Archiver>>,
-    /// The newest one, perhaps this node's own.
+    /// The newest report, which may be this node's own.
     report: Option<Report>,
     /// Why this node could not open, claim or append to the archive.
     error: Option<String>,
@@ -110,9 +112,9 @@ struct State {
     maintenance_error: Option<String>,
     /// Unarchived entries were given up to protect the disk.
     is_over_budget: bool,
-    /// Somebody waits for this timestamp to be archived.
+    /// A caller is waiting for this timestamp to be archived.
     wanted: Timestamp,
-    /// Another node's archiver should extend the window, which a commit makes it do.
+    /// This node should commit a heartbeat, which makes another node's archiver extend the window.
     wants_edit: bool,
 }
 
@@ -125,7 +127,7 @@ impl State {
     }
 }
 
-/// See the module.
+/// The backup service of one node.
 pub struct BackupService {
     config: Config,
     state: Mutex<State>,
@@ -145,7 +147,8 @@ pub async fn blocking<T: Send + 'static>(
 }
 
 impl BackupService {
-    /// Begins to protect the journals. Must be called before they are first trimmed.
+    /// Starts retaining unarchived journal entries. Must be called before the journals are first
+    /// trimmed.
     pub fn start(config: Config) -> Arc<BackupService> {
         let (state, wake_worker, wake_maintenance) = Default::default();
         let service = Arc::new(BackupService { config, state, wake_worker, wake_maintenance });
@@ -226,7 +229,7 @@ impl BackupService {
             return state.resign();
         };
         let activity = archiver.archive().objects().store().activity();
-        // Another node's upload would take as long.
+        // A slow but running upload is no stall: another node's would take as long.
         let is_stalled = state.election.is_stalled(monotonic()) && activity != Activity::Running;
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
@@ -264,7 +267,7 @@ impl BackupService {
         retention.set(Holder::Backup, Some(&keep_after));
     }
 
-    /// Takes another node's broadcast.
+    /// Processes another node's report.
     pub fn receive(&self, body: &[u8]) {
         let Ok(report) = serde_json::from_slice::<Option<Report>>(body) else {
             return tracing::warn!("could not decode a backup report");
@@ -301,12 +304,13 @@ impl BackupService {
         Status::of_node(&mut self.state.lock(), self.config.node, now)
     }
 
-    /// Has the window of an idle database extended soon, for somebody who watches its end. Does not block.
+    /// Requests an early extension of an idle database's window, for a caller that polls its end.
+    /// Does not block.
     pub fn extend_window(&self) {
         let mut state = self.state.lock();
         let idle = state.report.as_ref().filter(|report| report.unchanged_until.is_some());
         let Some(after_tip) = idle.map(|report| report.tip.watermark.next()) else { return };
-        // Once for each tip.
+        // Request it only once for each tip.
         if state.wanted < after_tip {
             state.wanted = after_tip;
             state.wants_edit = state.archiver.is_none();
@@ -327,7 +331,8 @@ impl BackupService {
         self.config.cluster.commit(writes).await.map_err(Error::NotReady)
     }
 
-    /// A full disk refuses the commit, which must not hold up archiving.
+    /// Commits a heartbeat with a short timeout. A full disk rejects the commit, which must not
+    /// hold up archiving.
     async fn commit_heartbeat(&self) {
         let committing = runtime::spawn(self.config.cluster.commit(vec![settings::heartbeat()]));
         let _ = timeout(REPORT_INTERVAL, committing).await;
@@ -377,7 +382,7 @@ impl BackupService {
         })
     }
 
-    /// Changes the settings of the whole cluster, after trying them.
+    /// Changes the settings of the whole cluster, after checking that the archive opens with them.
     pub async fn configure(
         &self,
         change: &SettingsChange,
@@ -392,7 +397,8 @@ impl BackupService {
         let before = Settings::read(&self.config.source.storage)?;
         let mut change = change.clone();
         if before.destination.is_none() {
-            // The key that this node was started with waits for an archive.
+            // While backup is off, this node's `--archive-key-file` applies only once an archive is
+            // set.
             let own = self.config.key_file.clone();
             change.key_file = match change.location {
                 Some(_) => change.key_file.or(own),
@@ -454,7 +460,7 @@ impl BackupService {
     /// Before a clean stop: archives the last commits, if this node archives and the store answers in time.
     pub async fn finish(&self) {
         let Some(archiver) = self.state.lock().archiver.clone() else { return };
-        // Without a quorum, what was applied can still be archived.
+        // Without a quorum, the commits that storage has applied can still be archived.
         let _ = timeout(REPORT_INTERVAL, self.reach_now()).await;
         let ship_all = async {
             while worker::ship(self, &archiver).await? {}

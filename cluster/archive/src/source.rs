@@ -20,13 +20,14 @@ use crate::stream::{JournalReader, StreamPosition};
 /// In the sequence table, the rows that assign ranges of temporary table ids to nodes.
 const TEMPORARY_RANGE_TAG: u8 = 2;
 
-/// Has a row while a standby copies its primary's rows, which are inconsistent until it is done.
+/// The key of a row that exists while a standby is seeding, when its other rows are inconsistent.
 pub fn seeding_key() -> Bytes {
     Bytes::copy_from_slice(&prefix(REPLICATION_TABLE, PRIMARY_INDEX))
 }
 
-/// Leaves out what belongs to the source's nodes and sessions. A restored cluster must not contact those nodes, wait for
-/// their locks, write to their archive, or take their place in a global database.
+/// Whether a key belongs in a backup. The state of the source's nodes and sessions does not: a
+/// restored cluster must not contact those nodes, wait for their locks, write to their archive, or
+/// take their place in a global database.
 pub fn is_archived(key: &[u8]) -> bool {
     match table_of(key) {
         Some(NODE_TABLE | NOTIFICATION_TABLE | LOCK_TABLE | BACKUP_TABLE | CLUSTER_EVENT_TABLE) => {
@@ -50,7 +51,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Where local storage is in the commit stream.
+    /// The position that local storage has reached in the commit stream, without heads.
     pub fn position(&self) -> StreamPosition {
         let mut applied = self.storage.applied();
         for journal in self.journals.journals() {
@@ -67,14 +68,15 @@ impl Source {
     pub fn judge(&self, position: &StreamPosition, snapshot: Timestamp) -> Result<Verdict> {
         let own = self.position();
         let applied = own.watermark;
-        // After a restart, storage may be ahead of the journals until their leaders are heard.
+        // After a restart, storage may be ahead of the journals until their leaders have sent the
+        // commit index.
         for (journal, at) in own.positions {
             match self.journals.read(journal, at) {
                 Ok(_) | Err(Error::Trimmed) => {}
                 Err(error) => return Err(error),
             }
         }
-        // The outcome identifies the commit by its id, and outlasts trimming.
+        // Storage's outcome record identifies the commit by its id, and outlasts trimming.
         if let Some((id, tau)) = position.last_commit
             && tau <= applied
             && applied.nanos_since(tau) < self.storage.options().outcome_retention_nanos

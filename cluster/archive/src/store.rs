@@ -29,7 +29,7 @@ pub trait Store: std::fmt::Display + Send + Sync {
     /// Deletes those objects that exist.
     fn delete(&self, names: Vec<String>) -> Result<()>;
 
-    /// How many reads are worth running at once.
+    /// The number of reads to run concurrently.
     fn concurrency(&self) -> usize {
         1
     }
@@ -39,22 +39,22 @@ pub trait Store: std::fmt::Display + Send + Sync {
         false
     }
 
-    /// What the requests in flight are doing. Does not block.
+    /// The state of the requests in flight. Does not block.
     fn activity(&self) -> Activity {
         Activity::Idle
     }
 
-    /// Takes away the access of other users, where that is the archive's business.
+    /// Removes other users' access to the archive, if the store has file permissions.
     fn restrict_access(&self) {}
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Activity {
-    /// There are none, or nothing limits how long they take.
+    /// No request is in flight, or the store has no timeouts.
     Idle,
-    /// Within their time limits.
+    /// Requests are in flight and within their timeouts.
     Running,
-    /// One has failed for this reason, and is being repeated.
+    /// A request has failed for this reason, and is being retried.
     Failing(String),
 }
 

@@ -63,7 +63,7 @@ impl JournalReader for journal::Node {
 /// A journal that is not listed is at its beginning.
 pub type Positions = BTreeMap<JournalId, Position>;
 
-/// For each journal, the earlier of the two.
+/// For each journal, the earlier of the two positions.
 pub fn earliest(mut one: Positions, other: Positions) -> Positions {
     for (journal, position) in &mut one {
         *position = other.get(journal).copied().unwrap_or_default().min(*position);
@@ -78,7 +78,8 @@ pub enum Holder {
     Standbys,
 }
 
-/// Keeps a node's journals for all holders. Each keeps everything until it has said what it needs.
+/// Retains a node's journals for all holders. A holder keeps everything until it first calls
+/// [`Retention::set`].
 pub struct Retention {
     journals: Arc<journal::Node>,
     needed: Mutex<[Option<Positions>; 2]>,
@@ -100,7 +101,7 @@ impl Retention {
     }
 }
 
-/// See the module. After an error it must be replaced.
+/// A cursor over the merged journals. After an error it must be replaced.
 pub struct CommitStream {
     merge: Merge,
     read_up_to: BTreeMap<JournalId, Position>,
@@ -132,7 +133,8 @@ impl CommitStream {
     ) -> Result<Vec<DeliveredTransaction>> {
         let (mut commits, mut bytes) = (Vec::<DeliveredTransaction>::new(), 0);
         while self.merge.watermark() < watermark && bytes < max_bytes {
-            // Reading only the journals that hold the merge back buffers one read of each.
+            // Read only the journals that hold the merge back, so that at most one read of each is
+            // buffered.
             for journal in self.merge.behind(self.merge.watermark().next()).collect::<Vec<_>>() {
                 let after = self.read_up_to[&journal];
                 let entries = journals.read(journal, after)?;

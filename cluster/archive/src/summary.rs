@@ -1,4 +1,4 @@
-//! What an archive holds, as status, `quorate backup list` and `sys.backups` show it.
+//! The contents of an archive, as shown by status, `quorate backup list` and `sys.backups`.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ pub struct Backup {
     pub name: String,
     pub kind: PinKind,
     pub time: WallTime,
-    /// What a restore reads. Backups share most of it.
+    /// The stored bytes that a restore reads. Backups share most of them.
     pub size_bytes: u64,
 }
 
@@ -45,14 +45,14 @@ pub struct Summary {
     pub size_bytes: u64,
     /// An object with data up to this time was found damaged.
     pub damaged_until: Option<WallTime>,
-    /// That damage reaches to the latest times, until a new snapshot is complete.
+    /// The damage also affects the latest times, until a new snapshot is complete.
     pub is_end_damaged: bool,
-    /// Damage to other objects than layers, and what became of it.
+    /// Descriptions of damage to objects other than layers, and of its repair.
     pub damage: Vec<String>,
     pub parent: Option<Parent>,
 }
 
-/// Rounded inwards, so that the displayed ends can be restored.
+/// The restorable windows, rounded inwards so that the displayed ends can be restored.
 pub fn windows(manifest: &Manifest) -> Vec<Window> {
     let window = |(first, last): (Timestamp, Timestamp)| {
         let to = manifest.wall_time(last);

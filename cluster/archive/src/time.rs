@@ -10,7 +10,8 @@ use crate::error::{Error, Result};
 const MAX_NAME_BYTES: usize = 63;
 /// Smaller changes of the clock offset are not recorded.
 const OFFSET_TOLERANCE_NANOS: u64 = 10_000_000;
-/// An offset that shrinks gradually is recorded in steps, each of which seems to skip less than this.
+/// An offset that shrinks gradually is recorded in steps. A gap in wall time below this size is
+/// such a step, not a jump.
 const SLEW_NANOS: u64 = 1_000_000_000;
 
 /// A time of day with the precision of `timestamptz`. Displayed and serialized as RFC 3339.
@@ -61,7 +62,7 @@ impl From<WallTime> for String {
     }
 }
 
-/// What to restore.
+/// The point in time to restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Target {
@@ -141,7 +142,8 @@ pub fn check_name(name: &str) -> Result<()> {
     })
 }
 
-/// From which timestamps on cluster time was how many nanoseconds ahead of `now()`, because a clock was set back.
+/// How many nanoseconds cluster time was ahead of `now()` because a clock was set back, with the
+/// timestamp after which each offset applies.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClockHistory(Vec<(Timestamp, u64)>);
 
@@ -164,7 +166,7 @@ impl ClockHistory {
         self.0.drain(..self.0.partition_point(|(after, _)| *after < tau).saturating_sub(1));
     }
 
-    /// The timestamps after which the offset is another one.
+    /// The timestamps after which the offset changes.
     pub fn changes(&self) -> impl Iterator<Item = Timestamp> {
         self.0.iter().map(|(after, _)| *after)
     }

@@ -49,7 +49,7 @@ impl Digest {
     }
 }
 
-/// Has the archiver take a new snapshot, if this process may write to the archive.
+/// Makes the archiver take a new snapshot, if this process may write to the archive.
 fn report_damage(archive: &Archive, until: Timestamp) {
     if let Err(error) = archive.commit(&Edit::ReportDamage { until }) {
         tracing::warn!(%error, "could not record the damage in the archive");
@@ -70,7 +70,8 @@ pub(crate) fn incomplete_layers(
     Ok(found)
 }
 
-/// Fails with the damage that shows without reading a layer: a lost edit, or a file that is missing or cut off.
+/// Checks for damage that is visible without reading a layer: a lost edit, or a missing or
+/// truncated file.
 pub fn check_complete(archive: &Archive) -> Result<()> {
     let incomplete = incomplete_layers(archive, &archive.manifest())?;
     let manifest = archive.refresh()?;

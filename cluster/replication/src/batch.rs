@@ -19,10 +19,11 @@ use crate::timeline::Checkpoint;
 pub const BATCH_BYTES: usize = 1 << 20;
 /// A standby that is behind merges batches up to this size.
 const COMMIT_BYTES: usize = 4 << 20;
-/// What a change counts beyond its key and value.
+/// Bytes counted for each change in addition to its key and value.
 const CHANGE_OVERHEAD: usize = 64;
 
-/// Everything that is backed up, except what describes this cluster's own role.
+/// Whether standbys get a key: every archived key except those of the cluster's own replication
+/// state.
 pub fn is_replicated(key: &[u8]) -> bool {
     table_of(key) != Some(REPLICATION_TABLE) && archive::is_archived(key)
 }
@@ -31,7 +32,7 @@ pub fn is_replicated(key: &[u8]) -> bool {
 pub enum Change {
     Put(Bytes),
     Delete,
-    /// Not idempotent.
+    /// Deltas for counter columns. Applying them twice changes the result.
     Add(Vec<Delta>),
 }
 
@@ -76,7 +77,7 @@ pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, C
         )
 }
 
-/// The transactions between the previous batch's end and this one's. Without any, it is a heartbeat.
+/// The transactions between the previous batch's end and this one's. An empty batch is a heartbeat.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
     pub changes: Vec<(Bytes, Change)>,
@@ -101,7 +102,8 @@ impl Batcher {
         &self.end
     }
 
-    /// The timeline has ended, or `until` is reached. What follows in the journals must not be sent.
+    /// Whether the timeline has ended or `until` is reached. Later commits in the journals must not
+    /// be sent.
     pub fn is_over(&self) -> bool {
         self.is_over
     }
@@ -192,7 +194,8 @@ impl Changes {
         self.size_bytes
     }
 
-    /// The writes are unchecked: the checkpoint orders the commits of a standby.
+    /// The writes need no conflict checks, because all commits of a standby conflict on the
+    /// checkpoint row.
     pub fn to_request(&self) -> (Vec<Write>, Vec<Addition>) {
         let (mut writes, mut additions) = (Vec::new(), Vec::new());
         for (key, change) in &self.by_key {
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_end_between_timestamps_and_leave_out_local_and_repeated_commits() {
+    fn batcher_cuts_between_timestamps_and_skips_local_and_repeated_commits() {
         let at = |tau, position| StreamPosition {
             watermark: Timestamp(tau),
             positions: [(JournalId(0), protocol::journal::Position(position))].into(),
@@ -262,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn deltas_are_summed_or_folded_into_the_row_that_precedes_them() {
+    fn deltas_are_summed_or_folded_into_the_preceding_row() {
         let row = |value| {
             let mut bytes = Vec::new();
             encoding::encode_row(&[Datum::Int8(value)], &[oid::INT8], &mut bytes).expect("fits");

@@ -28,7 +28,7 @@ pub struct Command {
     pub timeout_ms: Option<u64>,
     /// A switchover is refused above this lag.
     pub max_lag_ms: Option<u64>,
-    /// A failover discards so many values of every sequence.
+    /// A failover advances every sequence by this number of values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_sequences: Option<u32>,
     /// The standby to remove.
@@ -61,9 +61,9 @@ impl Command {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Done,
-    /// It was done already.
+    /// The cluster was already in the requested state.
     Unchanged,
-    /// It would have been attempted.
+    /// The checks passed, and nothing was changed.
     DryRun,
     /// Nothing has changed.
     Refused,
@@ -71,7 +71,7 @@ pub enum Outcome {
     TimedOut,
 }
 
-/// What the old primary committed after `after` is not on the new one.
+/// The old primary's commits after `after` are missing on the new primary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LossWindow {
     pub after: WallTime,
@@ -84,7 +84,8 @@ pub struct Report {
     pub operation: Operation,
     pub outcome: Outcome,
     pub message: String,
-    /// With `primary`, the state after the command; 0 and `None` if no node answered.
+    /// `epoch` and `primary` describe the state after the command; 0 and `None` if no node
+    /// answered.
     pub epoch: u64,
     pub primary: Option<String>,
     pub previous_primary: Option<String>,

@@ -18,9 +18,9 @@ pub type Revision = (TimelineId, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Without what changes often: readiness and reader addresses.
+    /// The cluster's nodes, without the fields that change often: readiness and reader addresses.
     pub nodes: Vec<Node>,
-    /// It has streamed since the last failover, and so counts for the RPO limit.
+    /// The cluster has streamed since the last failover, and so counts for the RPO limit.
     pub has_streamed: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Directory {
     pub global_id: Uuid,
     revision: Revision,
     rpo_limit: Option<Duration>,
-    /// Including the primary.
+    /// All clusters, including the primary.
     members: BTreeMap<Uuid, Member>,
     removed: BTreeSet<Uuid>,
 }
@@ -62,7 +62,7 @@ impl Directory {
         self.removed.contains(&cluster)
     }
 
-    /// Whether a cluster on `timeline` takes a directory of this revision instead.
+    /// Whether a cluster on `timeline` should replace this directory with one of revision `other`.
     pub fn is_outdated_by(&self, other: Revision, timeline: TimelineId) -> bool {
         other.0 == timeline && other > self.revision
     }
@@ -73,7 +73,7 @@ impl Directory {
         next
     }
 
-    /// Admits a cluster, or notes its addresses. `None` if nothing changes.
+    /// Admits a cluster or updates its addresses. Returns `None` if nothing changes.
     pub fn observe(&self, summary: &Summary, timeline: TimelineId) -> Result<Option<Directory>> {
         let peer = &summary.announcement;
         let known = self.members.get(&peer.cluster);

@@ -1,4 +1,4 @@
-//! Errors of replication. They also travel between clusters.
+//! Errors of replication. They are also sent between clusters, so their variant order is fixed.
 
 use protocol::storage::ReadError;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,9 @@
 //! The write fence between SQL and the commit path.
 //!
-//! A commit of replicated rows must find the `read-only` row absent in its snapshot, and declares that it depends on the schema
-//! of the replication table. The commit that writes that row changes this schema on every shard. So the adjudicators either
-//! order a commit before it or refuse the commit, whatever its node has heard.
+//! A commit of replicated rows must find the `read-only` row absent in its snapshot, and declares
+//! that it depends on the schema of the replication table. The commit that writes that row changes
+//! this schema on every shard. So the adjudicators either order a commit before that change or
+//! reject it, even if the committing node has not seen the change.
 
 use std::sync::Arc;
 
@@ -39,9 +40,11 @@ impl Gate {
         Gate { commits, storage, attempt_ids, read_only_key: store::read_only_key() }
     }
 
-    /// Adds what other clusters have committed to what this one knows of its own commits.
+    /// Resolves a commit id from this cluster's own outcomes and from the commits that it applied
+    /// as a standby.
     async fn resolve(&self, id: TransactionId) -> Result<TransactionStatus> {
-        // Read first: a promotion in between must not turn a status from before it into a final one.
+        // Read the role first: if the cluster is promoted meanwhile, the status from before the
+        // promotion is not final.
         let before = store::read(&*self.storage, self.storage.watermark())?;
         let own = self.commits.status(id).await;
         let now = self.storage.watermark();
@@ -50,7 +53,8 @@ impl Gate {
         let is_before_seeding = outcomes::created_at(id)
             .is_none_or(|time| time < seeded.source_time.plus_nanos(ID_MARGIN_NANOS));
         Ok(match own {
-            // Earlier ones may have been lost in a failover and overwritten.
+            // A local commit from before the last seeding may have been lost in a failover and
+            // overwritten.
             TransactionStatus::Committed { tau_commit } if tau_commit > seeded.local_time => own,
             _ if outcomes::contains(&*self.storage, seeded.run, &(self.attempt_ids)(id))? => {
                 TransactionStatus::Committed { tau_commit: now }

@@ -15,13 +15,17 @@
 //! 2. A standby commits whole source transactions together with its checkpoint, so each is applied exactly once.
 //! 3. A standby takes over in a switchover only after it has applied the *marker*: the commit that stopped writes for this attempt.
 //! 4. A switching primary resumes only after the standby has durably given up the attempt.
-//! 5. A cluster that hears of a later timeline follows it. A primary that has not handed over to it is fenced.
+//! 5. A cluster that learns of a later timeline follows it. A primary that has not handed over to
+//!    that timeline is fenced.
+//! 6. A cluster relies on a checkpoint of its own timeline only after finding it in its journals;
+//!    see [`archive::history`].
 //!
 //! # A worked example, with a crash
 //!
-//! B requests attempt 7. A commits the marker, and B applies it and commits epoch 2, then loses power before it tells anyone.
-//! A stays read-only, because it cannot know whether B took over. B restarts and announces epoch 2; A finds its own marker at
-//! the fork and streams from B. Had B died before its commit, it would have finished or given up attempt 7 after the restart.
+//! B requests attempt 7. A commits the marker. B applies it, commits epoch 2 and loses power before
+//! announcing that. A stays read-only, because it cannot know whether B took over. B restarts and
+//! announces epoch 2; A finds the fork with its marker in its own journals and streams from B. Had
+//! B crashed before its commit, it would have completed or cancelled attempt 7 after the restart.
 //!
 //! `state`, `timeline`, `directory`, `peers` and `batch` decide without I/O; `model` checks them. Only [`service`] has timers.
 

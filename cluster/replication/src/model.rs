@@ -75,7 +75,7 @@ fn simulate(seed: u64) -> Result<Ending, String> {
         let action = *world
             .actions()
             .choose_weighted(&mut random, |action| world.weight(*action))
-            .expect("some");
+            .expect("some action has a weight");
         if let Some(next) = world.after(action) {
             next.check()?;
             world = next;
@@ -89,7 +89,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn no_interleaving_of_switchovers_has_two_primaries_or_loses_a_write() {
+fn switchovers_never_give_two_primaries_or_lose_a_write() {
     let (states, epoch) =
         explore(2, model_budget()).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");
@@ -97,7 +97,7 @@ fn no_interleaving_of_switchovers_has_two_primaries_or_loses_a_write() {
 }
 
 #[test]
-fn two_standbys_that_request_at_once_do_not_both_take_over() {
+fn concurrent_switchover_requests_promote_only_one_standby() {
     let budget = Budget { writes: 1, requests: model_budget().requests - 1, ..model_budget() };
     let (states, epoch) = explore(3, budget).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{states} states");
@@ -119,7 +119,7 @@ fn random_faults_end_with_one_primary_and_account_for_every_write() {
     );
     assert!(
         runs.len() == 1 || changes >= runs.len() && exports > 0 && diverged > 0 && removed > 0,
-        "the runs are too tame"
+        "the runs cover too few faults"
     );
 }
 
@@ -161,12 +161,12 @@ fn standby_of_a_rolled_back_primary_does_not_cross_a_fork_with_the_lost_write() 
 
 #[test]
 fn rolled_back_primary_does_not_take_its_first_marker_for_its_second() {
-    use Action::{Commit, Copy, Fetch, Hear, Request, RollBack, TakeOver, Write};
+    use Action::{Commit, Copy, Fetch, Receive, Request, RollBack, TakeOver, Write};
     let budget = Budget { writes: 1, requests: 1, replacements: 1, ..Budget::default() };
     let lost = [(0, Copy), (0, Write), (1, Fetch), (1, Commit)];
-    let first_marker = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit)];
+    let first_marker = [(1, Request), (0, Receive(1, 1)), (1, Fetch), (1, Commit)];
     for keeps_clock in [false, true] {
-        let second_marker = [(0, RollBack { keeps_clock }), (0, Hear(1, 0))];
+        let second_marker = [(0, RollBack { keeps_clock }), (0, Receive(1, 0))];
         let steps = [&lost[..], &first_marker, &second_marker, &[(1, TakeOver)]].concat();
         assert_catches(Mutation::UncheckedFork, 2, budget, &steps);
     }
@@ -174,12 +174,12 @@ fn rolled_back_primary_does_not_take_its_first_marker_for_its_second() {
 
 #[test]
 fn timeline_that_is_begun_twice_after_a_rollback_has_two_different_starts() {
-    use Action::{Commit, Copy, FailOver, Fetch, Hear, RollBack, Write};
+    use Action::{Commit, Copy, FailOver, Fetch, Receive, RollBack, Write};
     let budget = Budget { writes: 1, failovers: 3, replacements: 1, ..Budget::default() };
-    let first_start = [(1, Copy), (1, FailOver), (2, Hear(1, 1))];
+    let first_start = [(1, Copy), (1, FailOver), (2, Receive(1, 1))];
     let write = [(0, Write), (1, Fetch), (1, Commit), (3, Fetch), (3, Commit)];
-    let second_start = [(1, FailOver), (3, Hear(1, 1))];
-    let fork_at_second_start = [(3, FailOver), (2, Hear(3, 2))];
+    let second_start = [(1, FailOver), (3, Receive(1, 1))];
+    let fork_at_second_start = [(3, FailOver), (2, Receive(3, 2))];
     for keeps_clock in [false, true] {
         let rollback = [(1, RollBack { keeps_clock })];
         let steps =
@@ -190,9 +190,9 @@ fn timeline_that_is_begun_twice_after_a_rollback_has_two_different_starts() {
 
 #[test]
 fn switching_primary_that_fails_over_after_its_removal_becomes_independent() {
-    use Action::{Commit, FailOver, Fetch, Hear, Remove, Request, TakeOver};
+    use Action::{Commit, FailOver, Fetch, Receive, Remove, Request, TakeOver};
     let budget = Budget { requests: 1, failovers: 1, removals: 1, ..Budget::default() };
-    let switchover = [(1, Request), (0, Hear(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
+    let switchover = [(1, Request), (0, Receive(1, 1)), (1, Fetch), (1, Commit), (1, TakeOver)];
     let steps = [&switchover[..], &[(1, Remove(0)), (0, FailOver)]].concat();
     assert_eq!(play(2, budget, &steps), Ok(()));
 }

@@ -65,7 +65,7 @@ pub fn record(run: u64, commits: &[TransactionId], changes: &mut Changes) -> Res
     })
 }
 
-/// Deletes some rows of earlier runs, and those that are older than outcomes are kept.
+/// Deletes a bounded number of rows from earlier seeding runs or beyond the outcome retention.
 pub fn expire(
     storage: &dyn ReadStorage,
     run: u64,
@@ -77,7 +77,8 @@ pub fn expire(
     old.into_iter().try_for_each(|row| changes.push(row.key, Change::Delete))
 }
 
-/// Whether one of a commit's attempts was applied here. They all carry the same time.
+/// Whether one of a commit's attempts was applied here. The ids of all attempts contain the same
+/// time.
 pub fn contains(storage: &dyn ReadStorage, run: u64, attempts: &[TransactionId]) -> Result<bool> {
     let Some(second) = attempts.first().and_then(|id| created_at(*id)) else { return Ok(false) };
     let rows =

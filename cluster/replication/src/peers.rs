@@ -1,6 +1,8 @@
-//! What a node has heard of the other clusters, and what follows from it: journal retention, the RPO limit and the topology.
+//! The latest summaries of the other clusters, and the values derived from them: journal retention,
+//! the RPO limit and the topology.
 //!
-//! Times are readings of a monotonic clock. Nothing here is durable, so each answer is cautious about a cluster not yet heard.
+//! Times are readings of a monotonic clock. Nothing here is durable, so a cluster without a summary
+//! is assumed to be as far behind as possible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +17,8 @@ use crate::state::Announcement;
 use crate::store::Record;
 use crate::timeline::TimelineId;
 
-/// A cluster that was not heard for this long is shown as disconnected.
-const SILENCE: Duration = Duration::from_secs(4);
+/// A cluster without a summary for this long is shown as disconnected.
+const DISCONNECTED_AFTER: Duration = Duration::from_secs(4);
 
 /// A cluster as one of its nodes describes it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,23 +32,23 @@ pub struct Summary {
     pub supported_version: ClusterVersion,
 }
 
-/// A summary that is passed on, with its age.
+/// A summary forwarded by a third party, with its age.
 pub type Relayed = (Summary, Duration);
 
 #[derive(Default)]
 pub struct Peers {
-    heard: BTreeMap<Uuid, (Summary, Duration)>,
+    summaries: BTreeMap<Uuid, (Summary, Duration)>,
 }
 
 impl Peers {
     pub fn note(&mut self, mut summary: Summary, at: Duration) {
         summary.announcement.history = None;
         let cluster = summary.announcement.cluster;
-        let is_older = self.heard.get(&cluster).is_some_and(|(known, known_at)| {
+        let is_older = self.summaries.get(&cluster).is_some_and(|(known, known_at)| {
             (summary.announcement.timeline, at) < (known.announcement.timeline, *known_at)
         });
         if !is_older {
-            self.heard.insert(cluster, (summary, at));
+            self.summaries.insert(cluster, (summary, at));
         }
     }
 
@@ -55,12 +57,12 @@ impl Peers {
     }
 
     pub fn relay(&self, record: &Record, now: Duration) -> Vec<Relayed> {
-        let heard = record.others().filter_map(|cluster| self.heard.get(&cluster));
-        heard.map(|(summary, at)| (summary.clone(), now.saturating_sub(*at))).collect()
+        let summaries = record.others().filter_map(|cluster| self.summaries.get(&cluster));
+        summaries.map(|(summary, at)| (summary.clone(), now.saturating_sub(*at))).collect()
     }
 
     pub fn get(&self, cluster: Uuid) -> Option<&Summary> {
-        self.heard.get(&cluster).map(|(summary, _)| summary)
+        self.summaries.get(&cluster).map(|(summary, _)| summary)
     }
 
     pub fn timeline(&self, cluster: Uuid) -> TimelineId {
@@ -68,7 +70,7 @@ impl Peers {
     }
 
     pub fn age(&self, cluster: Uuid, now: Duration) -> Duration {
-        self.heard.get(&cluster).map_or(Duration::MAX, |(_, at)| now.saturating_sub(*at))
+        self.summaries.get(&cluster).map_or(Duration::MAX, |(_, at)| now.saturating_sub(*at))
     }
 
     pub fn nodes<'a>(&'a self, record: &'a Record, cluster: Uuid) -> &'a [Node] {
@@ -76,7 +78,8 @@ impl Peers {
         self.get(cluster).map(|summary| &summary.nodes).or(stored).map_or(&[], Vec::as_slice)
     }
 
-    /// What the other clusters may still read of this one's journals; `None` if nothing. Empty positions keep everything.
+    /// The positions after which other clusters may still read this cluster's journals; `None` if
+    /// they read nothing. Empty positions keep everything.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
         if state.role() == ClusterRole::Fenced {
@@ -117,7 +120,7 @@ impl Peers {
             .is_some_and(|best| Duration::from_nanos(now.nanos_since(best)) > limit)
     }
 
-    /// The latest timeline heard of, and all clusters with this one first.
+    /// The latest known timeline, and all clusters with this one first.
     pub fn clusters(
         &self,
         record: &Record,
@@ -128,7 +131,8 @@ impl Peers {
         let latest = timelines.fold(own.announcement.timeline, TimelineId::max);
         let describe = |cluster: Uuid, summary: Option<&Summary>, age: Duration, nodes: &[Node]| {
             let role = match summary.map(|one| (one.announcement.timeline, one.announcement.role)) {
-                // Clients of every release avoid a fenced cluster.
+                // A removed standby is shown as fenced, because clients of every release avoid that
+                // role.
                 _ if record.directory.is_removed(cluster) => ClusterRole::Fenced,
                 Some((timeline, role)) if timeline == latest => role,
                 _ if cluster == latest.primary => ClusterRole::Primary,
@@ -136,7 +140,7 @@ impl Peers {
                 Some((_, role)) => role,
                 None => ClusterRole::Standby,
             };
-            let connected = age < SILENCE;
+            let connected = age < DISCONNECTED_AFTER;
             let silence = if connected { 0.0 } else { age.as_secs_f64() };
             let lag =
                 summary.and_then(|one| one.lag_seconds).filter(|_| role == ClusterRole::Standby);

@@ -41,7 +41,7 @@ pub use self::copies::COPY_ADVICE;
 pub use self::export::{Describer, LostCommits};
 use self::link::Link;
 pub use self::link::describe;
-use self::reports::Colleagues;
+use self::reports::LocalPeers;
 pub use self::sequences::SequenceSkipper;
 pub use self::status::{StandbyStatus, Status};
 use crate::batch::Changes;
@@ -65,7 +65,7 @@ pub struct Config {
     pub retention: Arc<Retention>,
     /// How much journal this node can afford to keep for other clusters now.
     pub journal_budget_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// The data directory is a copy, and `identity` has the cluster id under which it runs.
+    /// The data directory is a copy. `identity` then has the copy's cluster id, not the original's.
     pub is_copy: bool,
     /// The cluster from whose archive the data directory was restored or cloned.
     pub restored_from: Option<Uuid>,
@@ -74,37 +74,38 @@ pub struct Config {
     /// `--seed-from`, with its key file.
     pub seed_archive: Option<(Location, Option<PathBuf>)>,
     pub reader_addr: Option<String>,
-    /// Where lost transactions are written.
+    /// The folder for exports of lost transactions.
     pub export_folder: PathBuf,
 }
 
-/// Up to where the applier has every commit. Later than the checkpoint while the primary is idle.
+/// The time up to which the applier has every commit. It is ahead of the stored checkpoint while
+/// the primary is idle.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Progress {
     timeline: TimelineId,
     complete: Timestamp,
 }
 
-/// What a node remembers between ticks.
+/// A node's in-memory replication state.
 #[derive(Default)]
 struct Memory {
     peers: Peers,
-    colleagues: Colleagues,
-    /// With the time at which it last advanced.
+    local_peers: LocalPeers,
+    /// The applier's progress, and the uptime at which it last advanced.
     progress: Option<(Progress, Duration)>,
     /// Why the primary cannot be followed.
     error: Option<Error>,
-    /// The clusters that have said that this one was removed.
+    /// The clusters that have reported this cluster's removal.
     removal_informants: BTreeSet<Uuid>,
-    /// This node has heard from another cluster since its last report.
-    has_news: bool,
+    /// This node has received a summary or a batch from another cluster since its last report.
+    has_peer_updates: bool,
     /// A timestamp at which the last change of the record, apart from its checkpoint, is visible.
     changed_at: Timestamp,
     /// This node's position about [`RECENT`] ago and a newer one, with the time of the latter.
     recent: (Positions, Positions, Duration),
 }
 
-/// See the module.
+/// The replication service of one node.
 pub struct Replication {
     config: Config,
     store: Store,
@@ -122,7 +123,7 @@ pub struct Replication {
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
     sequence_skipper: OnceLock<SequenceSkipper>,
-    /// The clusters that have gauges.
+    /// The standbys for which gauges have been created.
     shown_standbys: Mutex<BTreeSet<String>>,
 }
 
@@ -131,7 +132,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 impl Replication {
-    /// Begins to protect the journals and to listen to other nodes.
+    /// Starts retaining journals for other clusters, and registers the RPC services.
     pub fn start(config: Config, rpc: &transport::Services) -> Result<Arc<Replication>> {
         let member = &config.member;
         let (journals, storage) = (member.journals().clone(), member.storage().clone());
@@ -180,7 +181,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Lets a node that can commit take part. A primary first asks its standbys whether it still is one.
+    /// Starts replication once the node can commit. A primary first contacts its standbys, in case
+    /// one has replaced it.
     pub async fn activate(self: &Arc<Self>, is_ready: impl Fn() -> bool + Send + Sync + 'static) {
         let is_first = self.is_ready.set(Box::new(is_ready)).is_ok();
         if !is_first || !self.serves_sql() || self.has_inherited_record() {
@@ -214,12 +216,14 @@ impl Replication {
         record.map_or(0, |record| record.state.seeded().run)
     }
 
-    /// Resolves when the cluster has begun to copy its rows again. Whatever the node has cached of them is then invalid.
+    /// Resolves when the cluster has begun to seed again, which invalidates all rows that the node
+    /// has cached.
     pub async fn until_reseeded(&self, run: u64) {
         self.until(|record| record.is_some_and(|record| record.state.seeded().run != run)).await;
     }
 
-    /// As far as this node knows. The [`crate::Gate`] decides.
+    /// The role as this node last read it, which may be stale. Only the [`crate::Gate`] is
+    /// authoritative.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only.load(Ordering::Relaxed)
     }
@@ -246,7 +250,7 @@ impl Replication {
     }
 
     fn uptime(&self) -> Duration {
-        // Relayed times may be older than the process.
+        // The offset leaves room for relayed summaries that are older than this process.
         self.started.elapsed() + Duration::from_secs(86_400 * 365)
     }
 
@@ -257,7 +261,7 @@ impl Replication {
     async fn until(&self, condition: impl Fn(Option<&Record>) -> bool) -> Option<Arc<Record>> {
         let mut receiver = self.record.subscribe();
         let met = receiver.wait_for(|record| condition(record.as_deref())).await;
-        met.expect("self is the sender").clone()
+        met.expect("the service owns the sender").clone()
     }
 
     async fn tick(self: Arc<Self>) {
@@ -270,7 +274,8 @@ impl Replication {
         }
     }
 
-    /// Reads the record from local storage, and updates what depends on it.
+    /// Reads the record from local storage, and updates journal retention, the RPO pause and the
+    /// cached role.
     fn refresh(&self) -> Result<()> {
         let mut memory = self.memory.lock();
         if self.config.identity.role == membership::Role::Witness {
@@ -285,8 +290,8 @@ impl Replication {
         let Some(record) = record else { return Ok(()) };
         self.is_paused
             .store(memory.peers.exceeds_rpo_limit(&record, self.now()), Ordering::Relaxed);
-        let is_news = self.publish(record);
-        if is_news {
+        let has_changed = self.publish(record);
+        if has_changed {
             memory.changed_at = watermark;
             drop(memory);
             self.report();
@@ -294,7 +299,7 @@ impl Replication {
         Ok(())
     }
 
-    /// Returns whether more than the checkpoint has changed.
+    /// Replaces the cached record. Returns whether more than the checkpoint has changed.
     fn publish(&self, record: Record) -> bool {
         let before = self.record();
         if before.as_deref() == Some(&record) {
@@ -303,7 +308,7 @@ impl Replication {
         let outline = |record: &Record| {
             (record.state.clone().with_checkpoint(None), record.directory.revision())
         };
-        let is_news = before.as_deref().map(outline) != Some(outline(&record));
+        let has_changed = before.as_deref().map(outline) != Some(outline(&record));
         let (role, epoch) = (record.state.role(), record.state.timeline().epoch);
         if before.is_some_and(|old| (old.state.role(), old.state.timeline().epoch) != (role, epoch))
         {
@@ -312,10 +317,11 @@ impl Replication {
         self.epoch.store(epoch, Ordering::Relaxed);
         self.is_read_only.store(!record.state.is_writable(), Ordering::Relaxed);
         self.record.send_replace(Some(Arc::new(record)));
-        is_news
+        has_changed
     }
 
-    /// Beyond the budget a standby is left behind, and copies the rows again when it returns.
+    /// The journal positions to retain. A standby that needs more than the budget has to seed again
+    /// when it returns.
     fn needed_journals(&self, memory: &mut Memory, record: &Record) -> Positions {
         let (older, newer, sampled_at) = &mut memory.recent;
         if self.uptime() >= *sampled_at + RECENT {

@@ -1,4 +1,5 @@
-//! What the model and the cluster simulator change in this crate. Both run on one thread; a node changes nothing.
+//! Hooks for the model and the cluster simulator. Both run on one thread, so the hooks are
+//! thread-local; a real node never sets them.
 
 use std::cell::Cell;
 
@@ -7,13 +8,14 @@ use archive::stream::{JournalReader, StreamPosition};
 use protocol::Timestamp;
 use protocol::journal::Position;
 
-/// A rule that a test leaves out, to show that it notices.
+/// A deliberate bug, which shows that the tests detect the loss of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
+    /// A standby takes over without waiting for the marker.
     NoMarker,
-    /// A switching primary does not look at the timeline of an announcement.
+    /// A switching primary ignores the timeline of an announcement.
     NoEpochCheck,
-    /// The marker of an earlier attempt counts.
+    /// A standby takes over at the marker of an earlier attempt.
     AnyMarker,
     /// A checkpoint has the rows of a fork if neither has a write after the other's watermark.
     CrossByTime,
@@ -32,7 +34,8 @@ thread_local! {
     static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
 }
 
-/// From now on this thread does blocking work itself, which keeps a run deterministic, and applies the mutation.
+/// Makes this thread run blocking work inline, which keeps a run deterministic, and enables the
+/// mutation.
 pub fn enter(mutation: Option<Mutation>) {
     IS_SIMULATED.set(true);
     MUTATION.set(mutation);

@@ -36,7 +36,7 @@ enum Role {
     Fenced { own: Box<Timeline>, is_exported: bool },
 }
 
-/// What a cluster tells the others.
+/// A cluster's committed state, as sent to the other clusters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Announcement {
     pub cluster: Uuid,
@@ -49,12 +49,12 @@ pub struct Announcement {
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// What a cluster does to follow the primary.
+/// The next action of a cluster towards following the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It is the primary itself.
+    /// None: the cluster is the primary.
     Lead,
-    /// Write out the commits of its own timeline that follow `since`.
+    /// Export the commits of the cluster's own timeline after `since`.
     Export {
         epoch: u64,
         since: StreamPosition,
@@ -77,7 +77,7 @@ pub enum ForkCheck {
     Trimmed,
 }
 
-/// The file of the last lost transactions.
+/// The last export of lost transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Export {
     pub node: u32,
@@ -85,10 +85,10 @@ pub struct Export {
     pub transactions: u64,
 }
 
-/// When the rows were last copied. Commit ids from before are not known.
+/// The last seeding. Outcomes of commits from before it are not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Seeded {
-    /// Rises when copying begins.
+    /// Rises when seeding begins.
     pub run: u64,
     pub source_time: Timestamp,
     pub local_time: Timestamp,
@@ -97,13 +97,14 @@ pub struct Seeded {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct State {
     cluster: Uuid,
-    /// Each is the parent of the next. Empty until a new standby has heard from the primary.
+    /// Each timeline is the parent of the next. Empty until a new standby has reached the primary.
     history: Vec<Timeline>,
     role: Role,
     attempts: u64,
-    /// Set while the last attempt is requested.
+    /// Set while this standby's last attempt is pending.
     request_deadline: Option<Timestamp>,
-    /// Each standby's last attempt that it has given up, so that a late copy of its request does not stop writes again.
+    /// Each standby's last cancelled attempt, so that a late copy of its request does not stop
+    /// writes again.
     #[serde(default)]
     given_up: BTreeMap<Uuid, u64>,
     seeded: Seeded,
@@ -139,7 +140,7 @@ impl State {
         }
     }
 
-    /// A cluster that gets its first standby.
+    /// The state of a cluster that gets its first standby.
     pub fn first_primary(cluster: Uuid, start: StreamPosition) -> State {
         let id = TimelineId { epoch: 1, is_forced: false, primary: cluster };
         let history = vec![Timeline { id, fork: None, start }];
@@ -365,21 +366,22 @@ impl State {
             .then(|| self.clone().with_checkpoint(Some(to.clone())).cross_forks())
     }
 
-    /// Asks the primary to hand over, or extends the request.
+    /// Requests a switchover, or extends the pending request.
     pub fn request(&self, deadline: Timestamp) -> Option<State> {
         let attempts = self.attempts + u64::from(self.request_deadline.is_none());
         let request_deadline = self.request_deadline.max(Some(deadline));
         (self.role == Role::Standby).then(|| State { attempts, request_deadline, ..self.clone() })
     }
 
-    /// Gives up a request whose deadline has come.
+    /// Cancels a request whose deadline has passed.
     pub fn expire(&self, now: Timestamp) -> Option<State> {
         self.request_deadline
             .filter(|deadline| *deadline <= now)
             .map(|_| State { request_deadline: None, ..self.clone() })
     }
 
-    /// Completes a switchover once its marker is applied. `start` is where this cluster's own journals are.
+    /// Completes a switchover once its marker is applied. `start` is the position of this cluster's
+    /// own journals.
     pub fn take_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = self.checkpoint.as_ref().filter(|own| own.timeline == self.timeline())?;
         let has_marker = fork.marker
@@ -389,7 +391,8 @@ impl State {
         (self.request_deadline.is_some() && has_marker).then(|| self.promote(fork, start, false))
     }
 
-    /// Becomes the primary with the rows that it has. A switching primary does this if its target is lost.
+    /// Promotes the cluster with the rows that it has. A switching primary can do this too, if its
+    /// target is lost.
     pub fn fail_over(&self, start: &StreamPosition) -> Option<State> {
         let fork = match self.role {
             Role::Standby => self.checkpoint.clone()?,
@@ -414,7 +417,8 @@ impl State {
         }
     }
 
-    /// The commits after `since` are exported. If none of them wrote replicated rows, the rows need not be copied.
+    /// Records that the commits after `since` are exported. If none of them wrote replicated rows,
+    /// the cluster need not seed again.
     pub fn exported(
         &self,
         since: &StreamPosition,
@@ -434,7 +438,8 @@ impl State {
         })
     }
 
-    /// An operator gives up whatever this cluster has and the primary lacks.
+    /// Drops the checkpoint or skips the export, so that the cluster seeds again and loses the
+    /// commits that the primary lacks.
     pub fn discard(&self) -> Option<State> {
         let role = match &self.role {
             Role::Fenced { own, .. } => Role::Fenced { own: own.clone(), is_exported: true },
@@ -444,7 +449,7 @@ impl State {
         Some(State { role, request_deadline: None, checkpoint: None, ..self.clone() })
     }
 
-    /// Starts a run of copying, which ends any earlier one.
+    /// Starts a seeding run, which ends any earlier one.
     pub fn begin_seeding(&self) -> Option<State> {
         matches!(self.next_step(), Step::Seed | Step::Stream { .. }).then(|| State {
             role: Role::Seeding,

@@ -43,7 +43,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ATTEMPTS: u32 = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a cluster stores about its global database. One that never had a standby stores nothing.
+/// A cluster's stored replication state. A cluster that never had a standby has no record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     pub state: State,
@@ -51,7 +51,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A new primary also takes over the directory.
+    /// Replaces the state. After a promotion, the directory gets a revision of the new timeline.
     pub fn with_state(&self, state: State) -> Record {
         let is_promoted = state.is_writable() && state.timeline() != self.state.timeline();
         let directory = match is_promoted {
@@ -70,7 +70,8 @@ impl Record {
         self.directory.is_removed(self.state.cluster())
     }
 
-    /// The other clusters. A copy of the directory may not list the primary yet.
+    /// The other clusters, including a primary that this cluster's copy of the directory does not
+    /// list yet.
     pub fn others(&self) -> impl Iterator<Item = Uuid> {
         let (members, primary) = (self.directory.members(), self.state.timeline().primary);
         let unlisted = Some(primary).filter(|id| !id.is_nil() && !members.contains_key(id));
@@ -157,7 +158,7 @@ pub struct Updated {
 
 pub struct Store {
     pub source: Source,
-    /// Not gated.
+    /// The commit path without the [`crate::Gate`].
     pub commits: Arc<dyn Commit>,
     pub clock: Arc<dyn Clock>,
     pub version: ActiveVersion,

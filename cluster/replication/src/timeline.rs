@@ -12,13 +12,14 @@ use protocol::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
-/// The greater one wins. Two of one epoch arise only from failovers on different sides of a partition.
+/// The greater id wins. Two ids of one epoch arise only from failovers on different sides of a
+/// partition.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct TimelineId {
     pub epoch: u64,
-    /// It began with a failover.
+    /// The timeline began with a failover.
     pub is_forced: bool,
     pub primary: Uuid,
 }
@@ -26,7 +27,7 @@ pub struct TimelineId {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timeline {
     pub id: TimelineId,
-    /// Where it left its parent; `None` for the first.
+    /// The point of the parent timeline at which this one began; `None` for the first.
     pub fork: Option<Checkpoint>,
     pub start: StreamPosition,
 }

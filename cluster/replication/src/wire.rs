@@ -1,4 +1,5 @@
-//! The messages between clusters. Requests are JSON, so that they can grow; streams carry postcard.
+//! The messages between clusters. Requests are JSON, so that fields can be added; streams carry
+//! postcard.
 
 use std::time::Duration;
 
@@ -22,12 +23,12 @@ const PIECE_BYTES: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Who asks whom.
+/// The sender and the intended receiver of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Header {
     pub global_id: Uuid,
     pub from: Uuid,
-    /// `None` for whoever is at an address from `--standby-of`.
+    /// `None` for a request to an address from `--standby-of`, whose cluster is unknown.
     pub to: Option<Uuid>,
     pub supported_version: ClusterVersion,
 }
@@ -51,7 +52,7 @@ pub struct Exchanged {
     pub directory: Option<Directory>,
 }
 
-/// What a new standby needs to know before it creates its data directory.
+/// The facts about a global database that a new standby needs before it creates its data directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub global_id: Uuid,
@@ -106,15 +107,15 @@ pub enum Message {
     End,
     Batch(Batch),
     Snapshot(Checkpoint),
-    /// What the standby has in a range.
+    /// The size and hash of the standby's rows in a range.
     Digest {
         range: Range,
         size_bytes: usize,
         hash: u128,
     },
-    /// The primary has the same.
+    /// The primary's rows match the digest.
     Same,
-    /// All that the primary has in a part of the range.
+    /// All rows of the primary in a part of the digest's range.
     Rows {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,
@@ -155,18 +156,18 @@ pub async fn send(sender: &mut StreamSender, message: &Message) -> Result<()> {
 pub struct Inbox {
     receiver: StreamReceiver,
     partial: Vec<u8>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Inbox {
-    pub fn new(receiver: StreamReceiver, patience: Duration) -> Inbox {
-        Inbox { receiver, partial: Vec::new(), patience }
+    pub fn new(receiver: StreamReceiver, timeout: Duration) -> Inbox {
+        Inbox { receiver, partial: Vec::new(), timeout }
     }
 
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Message> {
         loop {
-            let piece = tokio::time::timeout(self.patience, self.receiver.next()).await;
+            let piece = tokio::time::timeout(self.timeout, self.receiver.next()).await;
             let piece = piece.map_err(|_| Error::unavailable("the other cluster is silent"))?;
             let piece = piece.map_err(Error::unavailable)?.unwrap_or_default();
             let (is_last, bytes) = piece.split_first().ok_or_else(unexpected)?;
@@ -183,7 +184,7 @@ impl Inbox {
         }
     }
 
-    /// A message that has already arrived.
+    /// The next message, if it has already arrived.
     pub fn ready(&mut self) -> Option<Result<Message>> {
         self.next().now_or_never()
     }
@@ -194,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standby_needs_version_2_and_a_binary_that_supports_the_primarys_version() {
+    fn version_check_needs_version_2_and_support_for_the_primarys_version() {
         let refusal = |active, supported| {
             let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
             checked.err().map(|error| error.to_string())

@@ -22,7 +22,7 @@ pub struct Topology {
     pub cluster_id: String,
     /// The node that answered.
     pub node_id: u32,
-    /// The answering node's own cluster, and the others as it last heard of them.
+    /// The answering node's own cluster, and its latest information about the others.
     pub clusters: Vec<Cluster>,
     /// The cluster from whose archive the answering node's data directory was restored or cloned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,7 +35,8 @@ pub struct Cluster {
     pub role: ClusterRole,
     /// How far a standby is behind the primary. `None` for the primary, and for a standby that is being seeded.
     pub lag_seconds: Option<f64>,
-    /// Whether the cluster was heard from in the last few seconds. Always true for the answering node's own.
+    /// Whether the cluster was in contact in the last few seconds. Always true for the answering
+    /// node's own.
     pub connected: bool,
     pub nodes: Vec<Node>,
 }

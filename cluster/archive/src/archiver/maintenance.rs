@@ -39,9 +39,9 @@ impl Archiver {
                 self.snapshot(at, |sink| source::scan(&*self.source.rows, at, sink))
             }
             Some(Job::Consolidate(at)) => {
-                self.consolidate(at).or_else(|error| self.route_around(error, at))
+                self.consolidate(at).or_else(|error| self.report_damage(error, at))
             }
-            Some(Job::Merge(layers)) => self.merge_or_route_around(&layers),
+            Some(Job::Merge(layers)) => self.merge_or_report_damage(&layers),
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
@@ -54,13 +54,14 @@ impl Archiver {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Begins a new epoch while no layer is in flight. Unreferenced files of earlier epochs can then never be referenced.
+    /// Deletes orphaned layer files. It first begins a new epoch while no layer is in flight, so
+    /// that no edit can refer to them later.
     fn sweep(&self) -> Result<()> {
         let shipping = self.stream.lock();
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
         drop(shipping);
-        // After damage, the files of earlier archivers may be those of a lost edit.
+        // After damage, keep the files of earlier archivers: a lost edit may refer to them.
         let first = manifest.damaged_until().map_or(0, |_| self.archive.epoch_at_open() + 1);
         let is_orphan = |id: LayerId| {
             (first..manifest.epoch()).contains(&id.epoch) && !manifest.layers().contains_key(&id)
@@ -70,8 +71,9 @@ impl Archiver {
         store.delete(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())
     }
 
-    /// If a job has met damage, asks for a snapshot that does not depend on its input.
-    fn route_around(&self, error: Error, until: Timestamp) -> Result<()> {
+    /// Records damage that a job has found, which schedules a snapshot from storage. Other errors
+    /// are returned.
+    fn report_damage(&self, error: Error, until: Timestamp) -> Result<()> {
         if !error.is_damage() {
             return Err(error);
         }
@@ -109,7 +111,8 @@ impl Archiver {
         self.update(Update::AddLayer(Arc::new(writer.finish()?)))
     }
 
-    /// Keeps the log after `busy_until` compact while a long job runs. Only small merges cut in, so the job still ends.
+    /// Keeps the log after `busy_until` compact while a long job runs. Only small merges interrupt
+    /// the job, so it still finishes.
     fn between_files(&self, busy_until: Timestamp) -> Result<()> {
         self.epoch()?;
         let manifest = self.archive.manifest();
@@ -119,12 +122,12 @@ impl Archiver {
         let barriers = manifest.log_from(busy_until).filter(is_large).chain(manifest.snapshots());
         let after = barriers.map(|layer| layer.to).fold(busy_until, Timestamp::max);
         next_merge(&manifest, &self.tuning, after)
-            .map_or(Ok(()), |layers| self.merge_or_route_around(&layers))
+            .map_or(Ok(()), |layers| self.merge_or_report_damage(&layers))
     }
 
-    fn merge_or_route_around(&self, layers: &[Arc<Layer>]) -> Result<()> {
+    fn merge_or_report_damage(&self, layers: &[Arc<Layer>]) -> Result<()> {
         let range = (layers[0].from, layers[layers.len() - 1].to);
-        self.merge(layers, range).or_else(|error| self.route_around(error, range.1))
+        self.merge(layers, range).or_else(|error| self.report_damage(error, range.1))
     }
 
     fn merge(&self, layers: &[Arc<Layer>], range: (Timestamp, Timestamp)) -> Result<()> {

@@ -10,7 +10,7 @@ use super::reader::{Block, LayerReader};
 use super::{FileIndex, KeyRange, Record};
 use crate::error::Result;
 
-/// All cursors of one merge together.
+/// The read-ahead budget, shared by all cursors of one merge.
 const READ_AHEAD_BYTES: u64 = 16 << 20;
 
 pub struct Cursor {
@@ -63,7 +63,8 @@ impl ReadAhead {
 }
 
 impl Cursor {
-    /// A cursor at the first record of the range, if there is one. It is one of `cursors` that are open together.
+    /// A cursor at the first record of the range, if there is one. `cursors` is the number that
+    /// share the read-ahead budget.
     pub fn open(
         reader: &LayerReader,
         range: &KeyRange,

@@ -40,14 +40,14 @@ impl Merge {
         self.order.first().map(|first| (*first, self.cursors[*first].record()))
     }
 
-    /// Passes the record that [`Merge::peek`] shows. After an error there are no more.
+    /// Advances past the record that [`Merge::peek`] returns. After an error the merge is empty.
     pub fn advance(&mut self) -> Result<()> {
         let first = self.order[0];
         if !self.cursors[first].advance().inspect_err(|_| self.order.clear())? {
             self.order.remove(0);
             return Ok(());
         }
-        // Long runs come from one layer, so one comparison usually settles it.
+        // Consecutive records mostly come from one layer, so one comparison is usually enough.
         let precedes = |other: &usize| self.compare(*other, first).is_lt();
         if self.order.get(1).is_some_and(precedes) {
             let passed = self.order[1..].partition_point(precedes);

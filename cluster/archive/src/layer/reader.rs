@@ -10,7 +10,7 @@ use super::{Extent, FileIndex, KeyRange, Layer, LayerId, Record};
 use crate::envelope::Objects;
 use crate::error::{Error, Result};
 
-/// Of each of a clone's two caches.
+/// The capacity of each of a clone's two caches.
 const CACHE_BYTES: u64 = 48 << 20;
 const SMALL_FILE_BYTES: u64 = 64 << 10;
 
@@ -46,7 +46,7 @@ struct Slot {
     change: Range<usize>,
 }
 
-/// The records of a block that its reader sees.
+/// A decoded block, with the records that are visible to its reader.
 #[derive(Default)]
 pub(super) struct Block {
     bytes: Vec<u8>,
@@ -142,7 +142,8 @@ impl LayerReader {
         fetch: impl FnOnce(Range<u64>) -> Result<Bytes>,
     ) -> Result<Arc<Block>> {
         let extent = &index.blocks[block];
-        // A key's versions may span blocks. Only the block with its last visible version shows it.
+        // A key's versions may span blocks. The key is visible only in the block that has its last
+        // visible version.
         let next = index.blocks.get(block + 1).or(self.layer.files.get(file + 1));
         let is_visible = |extent: &&Extent| self.as_of.is_some_and(|at| extent.first_tau <= at);
         let superseded = next.filter(is_visible).map(|next| &next.first_key[..]);

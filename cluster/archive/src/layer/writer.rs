@@ -18,7 +18,7 @@ pub struct LayerWriter<'a> {
     layer: Layer,
     file: OpenFile,
     block: Vec<u8>,
-    /// Where the block's last key is.
+    /// The byte range of the last key in `block`.
     last_key: Range<usize>,
 }
 
@@ -110,8 +110,9 @@ impl<'a> LayerWriter<'a> {
         self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
-            // The name is unique, so a retry has met its first attempt. That one must have succeeded.
-            // If it has not, no data is lost: nothing refers to the file yet.
+            // The name is unique, so the object should be from an earlier attempt of this request.
+            // Verify that. If it is missing, no data is lost, because no edit refers to the file
+            // yet.
             self.objects.store().read(&name, Some(end - 1..end)).map_err(|error| match error {
                 Error::Missing(_) => {
                     Error::Unavailable(format!("the store refuses to create {name}"))
@@ -136,7 +137,7 @@ impl<'a> LayerWriter<'a> {
 impl Drop for LayerWriter<'_> {
     fn drop(&mut self) {
         if !self.layer.files.is_empty() {
-            // The next sweep deletes what this cannot.
+            // If this fails, the next sweep deletes the files.
             let _ = self.objects.store().delete(self.layer.file_names().collect());
         }
     }

@@ -55,7 +55,7 @@ pub enum Update {
     },
     /// Adds a snapshot, or replaces the log layers that a merged one covers.
     AddLayer(Arc<Layer>),
-    /// Gives up the times before `cutoff`.
+    /// Removes the times before `cutoff` from the window.
     Expire {
         cutoff: Timestamp,
     },
@@ -126,7 +126,7 @@ impl Manifest {
                     self.register(layer)?;
                     self.log.push(layer.id);
                 }
-                self.spans.last_mut().expect("a tip ends a span").1 = tip.watermark;
+                self.spans.last_mut().expect("a manifest with a tip has a span").1 = tip.watermark;
                 self.tip = Some(tip.clone());
             }
             Update::AddLayer(layer) if self.layers.contains_key(&layer.id) => {}
@@ -170,8 +170,11 @@ impl Manifest {
         self.cutoff = self.cutoff.max(cutoff);
         let first = self.windows()[0].0;
         // The window's first instant needs the last snapshot before it.
-        let base =
-            self.snapshots().rfind(|snapshot| snapshot.to <= first).expect("a window has one").to;
+        let base = self
+            .snapshots()
+            .rfind(|snapshot| snapshot.to <= first)
+            .expect("every window begins at or after a snapshot")
+            .to;
         self.spans.retain(|span| span.1 >= base);
         self.snapshots.retain(|id| self.layers[id].to >= base);
         self.log.retain(|id| self.layers[id].from >= base);

@@ -1,8 +1,9 @@
 //! Stores the manifest as numbered edits and checkpoints, using nothing but create-only writes.
 //!
-//! Whoever creates `edits/N` has made the N-th edit. `checkpoints/N` is the manifest after it. The last two checkpoints
-//! and the edits after the older one are kept, so one damaged checkpoint loses nothing. Each edit repeats its
-//! predecessor, so one damaged edit loses nothing unless it is the last.
+//! The writer that creates `edits/N` has made the N-th edit. `checkpoints/N` is the manifest after
+//! it. The last two checkpoints and the edits after the older one are kept, so one damaged
+//! checkpoint loses nothing. Each edit contains a copy of its predecessor, so one damaged edit
+//! loses nothing unless it is the last.
 //!
 //! A deleted number can be created again by a writer that was stalled. Edits are deleted only up to a checkpoint, so
 //! every read and write ends by listing the checkpoints. If there is a new one, it starts over from there.
@@ -22,14 +23,14 @@ use crate::store::{Store, map_concurrently};
 const MIN_EDITS: usize = 32;
 const MAX_EDITS: usize = 1024;
 const FILES_PER_EDIT: usize = 64;
-/// Races that an operation may lose.
+/// How often an operation is retried after losing a race with another writer.
 const ATTEMPTS: usize = 100;
 
 fn contended() -> Error {
     Error::Unavailable("the manifest keeps changing".to_owned())
 }
 
-/// No pin has this name.
+/// An edit without effect: no pin has the empty name.
 fn empty_edit() -> Edit {
     Edit::Unpin { name: String::new() }
 }
@@ -47,7 +48,7 @@ pub struct ManifestLog {
     objects: Arc<Objects>,
     manifest: Arc<Manifest>,
     end: LogEnd,
-    /// For the next edit to repeat. `None` if a checkpoint has it.
+    /// The edit that the next one will contain a copy of. `None` if it is only in a checkpoint.
     last_edit: Option<Edit>,
 }
 
@@ -56,7 +57,7 @@ impl ManifestLog {
         Ok(!numbers(store, CHECKPOINTS)?.is_empty())
     }
 
-    /// Succeeds in spite of damage; see [`Manifest::loss`].
+    /// Reads the manifest. Succeeds even if objects are damaged; see [`Manifest::loss`].
     pub fn load(objects: Arc<Objects>) -> Result<ManifestLog> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {
@@ -96,7 +97,8 @@ impl ManifestLog {
         if newest > self.end.checkpoint {
             return self.reload().map(|()| false);
         }
-        // If only a checkpoint is lost, this manifest is the one to repair it from.
+        // A checkpoint was lost. Unless the whole archive was replaced, keep the manifest in
+        // memory, from which it will be repaired.
         if newest < self.end.checkpoint {
             self.objects.check_identity()?;
         }
@@ -120,7 +122,7 @@ impl ManifestLog {
                     return self.confirm(manifest, number, last_edit).map(drop);
                 }
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // Either a stalled writer's edit, which loading skips, or damage, which it handles.
+                // The edit is a stalled writer's or is damaged. A reload handles both.
                 Err(_) => return self.reload(),
             }
         }
@@ -176,7 +178,7 @@ impl ManifestLog {
         Err(contended())
     }
 
-    /// Gives the last edit a successor, and so a copy.
+    /// Writes an empty edit, which contains a copy of the last one.
     pub fn repeat_last_edit(&mut self) -> Result<()> {
         if self.manifest.keeps_copies() { self.commit(&empty_edit()).map(drop) } else { Ok(()) }
     }
@@ -212,8 +214,8 @@ impl ManifestLog {
         )
     }
 
-    /// Reads the log again, also the objects that loading does not need. It must reach `known`. Returns the first damage,
-    /// and about how many objects there are.
+    /// Reads the log again, including the objects that loading does not need. The log must reach
+    /// `known`. Returns the first damage, and roughly the number of objects.
     pub fn find_damage(objects: &Arc<Objects>, known: LogEnd) -> Result<(Option<Error>, u64)> {
         let store = objects.store();
         for _ in 0..ATTEMPTS {

@@ -26,13 +26,13 @@ fn lasting(manifest: &Manifest) -> impl Iterator<Item = (&String, &Pin)> {
 pub fn list(objects: &Objects) -> Result<Vec<String>> {
     let mut names: Vec<String> =
         objects.store().list(FOLDER)?.into_iter().map(|(name, _)| name).collect();
-    // Such a file is an unfinished upload.
+    // A name with `#` is an unfinished upload.
     names.retain(|name| !name.contains('#'));
     names.sort_unstable();
     Ok(names)
 }
 
-/// Returns whether the pin is one that gets an object.
+/// Writes a pin's object. Returns `false` for a pin that gets none.
 pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) -> Result<bool> {
     let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
         return Ok(false);
@@ -47,7 +47,7 @@ pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) ->
     objects.create(&object_name(name, pin), FIRST_FORMAT, &(single, end.number)).map(|_| true)
 }
 
-/// `manifest` still has the pin.
+/// Deletes a pin's object. `manifest` must be from before the pin was removed.
 pub fn delete(objects: &Objects, manifest: &Manifest, name: &str) -> Result<()> {
     match lasting(manifest).find(|(other, _)| *other == name) {
         Some((_, pin)) => objects.store().delete(vec![object_name(name, pin)]),
@@ -55,7 +55,7 @@ pub fn delete(objects: &Objects, manifest: &Manifest, name: &str) -> Result<()> 
     }
 }
 
-/// Those that are intact.
+/// The manifests in all intact pin objects.
 pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     let mut all = Vec::new();
     for name in list(objects)? {
@@ -64,7 +64,8 @@ pub(super) fn read_all(objects: &Objects) -> Result<Vec<Manifest>> {
     Ok(all)
 }
 
-/// The highest number of an edit that has existed according to the objects of pins that `manifest` lacks, or 0.
+/// The highest edit number recorded in the objects of pins that `manifest` lacks, or 0. That edit
+/// must have existed.
 pub(super) fn last_edit_of_unknown(objects: &Objects, manifest: &Manifest) -> Result<u64> {
     let known: BTreeSet<String> =
         lasting(manifest).map(|(name, pin)| object_name(name, pin)).collect();

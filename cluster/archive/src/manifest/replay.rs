@@ -21,7 +21,7 @@ pub(super) fn name(folder: &str, number: u64) -> String {
     format!("{folder}/{number:020}")
 }
 
-/// Also that of an interrupted upload, whose name has a suffix.
+/// The number in an object's name. Accepts the suffix of an interrupted upload.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     name.split_once('/')?.1.get(..20)?.parse().ok()
 }
@@ -43,7 +43,8 @@ pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
     }
 }
 
-/// Contents with a valid checksum are not damaged, and must not be replaced by a repair.
+/// Contents that have a valid checksum but cannot be decoded are a newer format. They are not
+/// damage, which a repair would overwrite.
 pub(super) fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
     postcard::take_from_bytes(plain).map_err(|error| {
         Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
@@ -62,7 +63,7 @@ pub(super) fn read_edit(objects: &Objects, number: u64) -> Result<(Edit, Option<
     Ok((edit, if rest.is_empty() { None } else { Some(decode(&name, rest)?.0) }))
 }
 
-/// The edits after `base`, by number, and why the others of them could not be read.
+/// The readable edits after `base`, and the errors of the others, both by number.
 fn read_edits(
     objects: &Objects,
     listed: &[u64],
@@ -81,7 +82,8 @@ fn read_edits(
         match read {
             Ok((edit, copy)) => {
                 edits.insert(number, edit);
-                // The copy is what this edit builds on, also if another writer has reused the number of a lost edit.
+                // Prefer the copy: this edit builds on it, even if another writer has reused the
+                // number of a lost edit.
                 edits.extend(copy.filter(|_| number - 1 > base).map(|copy| (number - 1, copy)));
             }
             Err(error) => drop(errors.insert(number, error)),

@@ -1,10 +1,12 @@
-//! What remains of a manifest that has lost an edit. No I/O.
+//! Rebuilds as much as possible of a manifest that has lost an edit. No I/O.
 //!
-//! The later edits cannot be applied as they are, but each still states a fact: a layer holds all commits of its range.
-//! They are needed even for earlier times, whose layers they may have merged. A lost append becomes a gap between spans.
+//! The later edits cannot be applied as they are, but their layers are still valid: each holds all
+//! commits of its range. Even earlier times need them, because they may have replaced earlier
+//! layers by merges. A lost append becomes a gap between spans.
 //!
-//! The lost edit may have recorded a change of the clock, so readers get no time after it. They get named snapshots,
-//! which need no clock. An archiver accepts the loss, and continues with a new snapshot.
+//! The lost edit may have recorded a change of the clock, so no later time can be restored. Named
+//! snapshots can, because they need no clock. An archiver accepts the loss, and continues with a
+//! new snapshot.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ use super::{ClusterShape, Edit, Manifest, Update};
 use crate::error::Error;
 use crate::layer::Layer;
 
-/// What was wrong with the objects that a manifest was read from.
+/// Damage found while reading a manifest.
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
     pub cause: Error,
@@ -26,12 +28,12 @@ pub(super) struct Damage {
 pub(super) struct Loss {
     /// The end of the archive at the last good edit.
     pub complete_until: Timestamp,
-    /// Those that could be read.
+    /// The number of readable edits after the lost one.
     pub later_edits: usize,
 }
 
 impl Manifest {
-    /// Takes what still fits from an edit after a lost one.
+    /// Applies the parts that are still valid of an edit after a lost one.
     pub(super) fn salvage(&mut self, edit: &Edit) {
         match edit {
             Edit::Claim { writer, epoch } => {
@@ -59,7 +61,8 @@ impl Manifest {
             && *from >= self.end()
         {
             self.include_span(*from, *from);
-            // Any tip other than the edit's own lets the edit apply.
+            // An append whose tip equals the current one counts as a repetition, so make the two
+            // differ.
             self.tip = Some(tip.clone());
             self.tip.iter_mut().for_each(|before| before.watermark = *from);
         }
@@ -87,7 +90,7 @@ impl Manifest {
         self.spans.splice(touched, [joined]);
     }
 
-    /// Takes a pin from its own object, which has its true layers.
+    /// Takes a pin from its own object, whose list of layers is authoritative.
     pub(super) fn salvage_pin(&mut self, single: Manifest) {
         let age = |shape: &ClusterShape| (shape.version, shape.home_regions.len());
         if age(&self.shape) < age(&single.shape) {
@@ -110,7 +113,8 @@ impl Manifest {
         self.damage = Some(Damage { cause, loss: Some(loss) });
     }
 
-    /// Makes the salvaged state the true one. Any of its layers may have been deleted after the lost edit.
+    /// Makes the salvaged state final. All its layers count as damaged, because the lost edit may
+    /// have freed any of them.
     pub(super) fn accept_loss(&mut self) {
         self.damage = None;
         self.damaged_until = self.damaged_until.max(Some(self.end()));
@@ -125,7 +129,7 @@ impl Manifest {
         self.damage.as_ref().filter(|damage| damage.loss.is_some()).map(|damage| &damage.cause)
     }
 
-    /// The damage that reading has met, and what lies beyond it.
+    /// Describes the damage found while reading, and the commits that it affects.
     pub(crate) fn describe_damage(&self) -> Option<String> {
         let Damage { cause, loss } = self.damage.as_ref()?;
         let Some(Loss { complete_until, later_edits }) = *loss else {

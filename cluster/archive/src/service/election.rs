@@ -1,7 +1,7 @@
 //! Decides when a node tries to become the archiver. A state machine without I/O.
 //!
 //! The archiver stays as long as it makes progress. After a silence the other candidates try in the order of their ids.
-//! Timing affects only the lag: the manifest's epoch admits one writer whatever the nodes believe.
+//! Timing affects only the lag: the manifest's epoch admits one writer even if several nodes try.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::archiver::OnGap;
 
 const SILENCE: Duration = Duration::from_secs(2);
 const STAGGER: Duration = Duration::from_secs(1);
-/// Later candidates try together.
+/// Candidates beyond this rank all try at the same time.
 const MAX_RANK: usize = 4;
-/// How long a node whose journals are too short leaves to the others.
+/// A node whose journals are trimmed waits this long for another node before it accepts a gap.
 const GAP_DELAY: Duration = Duration::from_secs(15);
 /// An archiver whose request hangs for this long lets another try.
 const STALL: Duration = Duration::from_secs(60);
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn candidates_take_turns_and_a_gap_is_the_last_resort() {
+    fn election_staggers_candidates_and_accepts_a_gap_last() {
         let mut election = Election::new(Duration::ZERO);
         let claims = |election: &Election, now| {
             [2, 3, 4].map(|node| election.should_claim(now, node, &[1, 2, 3], Some(1)))

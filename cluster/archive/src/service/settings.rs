@@ -36,7 +36,7 @@ pub fn backup_is_off() -> Error {
     Error::Invalid("backup is off; turn it on with quorate cluster set --archive URL".to_owned())
 }
 
-/// What an operator asks for. Settings that are not given stay.
+/// A requested change of the settings. Those that are not given keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsChange {
     pub turn_off: bool,
@@ -46,7 +46,8 @@ pub struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// Without what `earlier` asked for too. A new archive keeps the key that is given with it.
+    /// The part of this change that differs from `earlier`. A new location keeps the key that is
+    /// given with it.
     pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
         let location = self.location.clone().filter(|_| self.location != earlier.location);
         SettingsChange {
@@ -98,7 +99,7 @@ fn write_row(name: &str, value: Option<impl Serialize>) -> Write {
     Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
 }
 
-/// A commit without meaning.
+/// A write whose only purpose is to cause a commit.
 pub fn heartbeat() -> Write {
     write_row(HEARTBEAT, Some(()))
 }
@@ -121,7 +122,8 @@ impl Settings {
         self.destination.as_ref().filter(|destination| self.created != Some(destination.id))
     }
 
-    /// An archive is created once. Otherwise a node that does not share a directory would start a second one in it.
+    /// Whether a node may create the archive. It is created only once, or a node that does not
+    /// share the directory would start a second archive.
     pub fn may_create(&self, node: u32) -> bool {
         self.pending()
             .is_some_and(|new| new.set_by == node || matches!(new.location, Location::S3(_)))

@@ -41,7 +41,7 @@ impl Health {
     }
 }
 
-/// Displays as one line.
+/// The `backup` field of the status document. It displays as one line.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {

@@ -12,7 +12,7 @@ use super::{BackupService, blocking, monotonic};
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
-/// Without commits, the window is extended, or found to need no edit yet, when it was this long ago.
+/// Without commits, the archiver checks this often whether the window must be extended.
 const IDLE_NANOS: u64 = 2_500_000_000;
 /// Without commits, one is made this often. It lets the journals be trimmed, and keeps the tip's last commit recent.
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
@@ -109,7 +109,8 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
     let claimed =
         blocking(move || Archiver::claim(archive, source, Tuning::default(), on_gap)).await;
     if matches!(claimed, Err(Error::NotReady(_))) {
-        // Tells a copy from a node that lags, before the copy's journals grow past the tip.
+        // A new commit lets the next attempt distinguish a copy from a node that lags, before the
+        // copy's journals grow past the tip.
         service.commit_heartbeat().await;
     }
     let archiver = Arc::new(claimed?);
@@ -141,7 +142,7 @@ async fn advance(service: &BackupService, archiver: &Arc<Archiver>) -> Result<bo
         (service.config.clock.now().latest, service.config.source.storage.changed_at());
     let is_urgent = {
         let state = service.state.lock();
-        // Only a request that succeeds may end a failure.
+        // After an error, make a request even when idle: only a success clears the error.
         state.wanted > tip || state.error.is_some()
     };
     let checked = archiver.checked_until().max(tip);
@@ -209,7 +210,8 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
             }
             Err(_) => {
                 tokio::time::sleep(backoff).await;
-                // During an outage attempts fail at once. Otherwise they may upload a lot first.
+                // Do not back off during an outage, when attempts fail at once. Other failed
+                // attempts may upload a lot first.
                 if service.state.lock().error.is_none() {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                 }

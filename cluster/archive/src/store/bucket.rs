@@ -20,7 +20,7 @@ use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
 const S3_CONCURRENCY: usize = 16;
-/// About what one request of a listing or a deletion transfers.
+/// The approximate size of one request of a listing or a deletion.
 const BATCH_BYTES: u64 = 512 << 10;
 
 /// Requests have their own runtime, so a caller may block a thread of any other.
@@ -51,7 +51,7 @@ impl Bucket {
         url: &Url,
         requests: Requests,
     ) -> object_store::Result<Bucket> {
-        // Fails if it is installed already.
+        // This fails harmlessly if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         Ok(Bucket {
             client: Arc::new(builder.build()?),
@@ -111,7 +111,8 @@ type Attempt<T> = std::result::Result<T, Failure>;
 async fn put(client: &dyn ObjectStore, path: &Path, bytes: Bytes) -> Attempt<bool> {
     match client.put_opts(path, bytes.into(), PutMode::Create.into()).await {
         Ok(_) => Ok(true),
-        // A failed precondition comes wrapped. A 409 has the same variant, but does not say that the object exists.
+        // `AlreadyExists` wraps either a failed precondition, which proves that the object exists,
+        // or a 409, which does not.
         Err(object_store::Error::AlreadyExists { source, .. }) => {
             let exists = source.is::<object_store::Error>() || client.head(path).await.is_ok();
             if exists { Ok(false) } else { Err(Failure::Conflict) }
@@ -120,7 +121,7 @@ async fn put(client: &dyn ObjectStore, path: &Path, bytes: Bytes) -> Attempt<boo
     }
 }
 
-/// Without a time limit if there are no `requests`.
+/// Reads an object or a range of it. Without `requests` there is no timeout.
 async fn get(
     client: &dyn ObjectStore,
     path: &Path,
@@ -282,7 +283,7 @@ impl Store for Bucket {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_error_document_is_reduced_to_its_code() {
+    fn s3_error_document_is_reduced_to_its_code() {
         let message = "403: <Error><Code>ExpiredToken</Code><Token-0>hush</Token-0></Error>";
         assert_eq!(super::without_body(message), "403: ExpiredToken");
     }

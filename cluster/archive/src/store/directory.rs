@@ -16,7 +16,8 @@ use crate::envelope::{HEADER, HEADER_COPY};
 const FOLDERS: [&str; 5] = ["layers", "edits", "checkpoints", "pins", "clock"];
 const OTHERS: u32 = 0o007;
 
-/// Only root can give a file away, and some file systems have neither owners nor modes.
+/// Best effort: only root can change a file's owner, and some file systems have neither owners nor
+/// modes.
 fn copy_access(file: &File, model: &Metadata, mode: u32) {
     let _ = fchown(file, Some(model.uid()), Some(model.gid()))
         .or_else(|_| fchown(file, None, Some(model.gid())));
@@ -24,7 +25,7 @@ fn copy_access(file: &File, model: &Metadata, mode: u32) {
 }
 
 fn create_folder(root: &Path, folder: &Path, header: &Metadata) -> io::Result<()> {
-    // Whoever may read the header may enter.
+    // Add the execute bit for every class of user that may read the header.
     let mode = (header.mode() & 0o666) | ((header.mode() & 0o444) >> 2);
     match DirBuilder::new().mode(0o700).create(folder) {
         Ok(()) => copy_access(&File::open(folder)?, header, mode),
@@ -48,7 +49,8 @@ pub fn create_first(root: &Path, name: &str, bytes: &[u8]) -> io::Result<bool> {
     create(root, name, bytes, None)
 }
 
-/// Gives a file its name unless that is taken. NFS has only hard links for this, and SMB and FAT only a rename.
+/// Gives a staged file its final name, unless that is taken. NFS supports only hard links for this,
+/// and SMB and FAT only a rename.
 fn publish(
     staged: &Path,
     path: &Path,
@@ -87,7 +89,7 @@ pub fn create(
     drop(file);
     let linked =
         written.and_then(|()| publish(&staged, &path, |from, to| std::fs::hard_link(from, to)));
-    // If it stays, it is deleted like the file of an interrupted upload.
+    // If this fails, the file is deleted later like that of an interrupted upload.
     let _ = std::fs::remove_file(&staged);
     match linked {
         Ok(()) => File::open(folder)?.sync_all().map(|()| true),
@@ -96,7 +98,8 @@ pub fn create(
     }
 }
 
-/// Closes an archive that was created under a wide umask. Access for its group may be intended, and stays.
+/// Removes the access of others from an archive created under a permissive umask. Group access may
+/// be intended, and stays.
 pub fn exclude_others(root: &Path) -> io::Result<()> {
     for path in [HEADER, HEADER_COPY].into_iter().chain(FOLDERS).map(|name| root.join(name)) {
         if let Some(mode) =
@@ -114,7 +117,7 @@ mod tests {
     use crate::Location;
 
     #[test]
-    fn an_archive_in_a_public_directory_is_closed_to_others() {
+    fn directory_archive_is_closed_to_other_users() {
         let root = tempfile::TempDir::new().expect("a directory");
         let set = |name: &str, mode| {
             std::fs::set_permissions(root.path().join(name), Permissions::from_mode(mode))
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn without_hard_links_a_name_is_still_taken_only_once() {
+    fn publish_without_hard_links_never_replaces_a_file() {
         let root = tempfile::TempDir::new().expect("a directory");
         let [staged, path] = ["staged", "object"].map(|name| root.path().join(name));
         let create = |text: &str| {
@@ -148,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_gets_the_owner_and_mode_of_the_header_whoever_creates_it() {
+    fn new_object_gets_the_owner_and_mode_of_the_header() {
         let root = tempfile::TempDir::new().expect("a directory");
         let header = File::create_new(root.path().join("header")).expect("created");
         header.set_permissions(Permissions::from_mode(0o646)).expect("set");

@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_normalized_and_secrets_are_refused_without_being_quoted() {
+    fn url_is_normalized_and_secrets_are_rejected_unquoted() {
         for (text, expected) in [
             ("/nowhere/a/../b/", "/nowhere/b"),
             ("file:///nowhere/a%20b", "/nowhere/a b"),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_credentials_must_be_asked_for() {
+    fn instance_credentials_need_the_url_parameter() {
         let accepts = |builder, url: &str| configure(builder, &url.parse().expect("a URL")).is_ok();
         let key = AmazonS3Builder::new().with_access_key_id("key");
         assert!(!accepts(AmazonS3Builder::new(), "s3://b") && !accepts(key.clone(), "s3://b"));

@@ -9,7 +9,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use crate::error::{Error, Result};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// A profile with one of these stands for another identity than its keys, if it has any.
+/// A profile with one of these settings selects an identity other than that of its access keys.
 const UNSUPPORTED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "credential_process"];
 
 fn read(file: Option<String>) -> Result<String> {
@@ -43,7 +43,8 @@ fn section(text: &str, titles: &[&str]) -> BTreeMap<String, String> {
     found
 }
 
-/// Adds what the profile of `AWS_PROFILE`, or else the default one, says. `variable` reads the environment.
+/// Adds the settings of the profile `AWS_PROFILE`, or else of the default one. `variable` reads the
+/// environment.
 pub fn apply(
     mut builder: AmazonS3Builder,
     variable: impl Fn(&str) -> Option<String>,
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_gives_its_own_keys_or_is_refused() {
+    fn profile_gives_its_own_keys_or_is_rejected() {
         let home = tempfile::TempDir::new().expect("a directory");
         std::fs::create_dir(home.path().join(".aws")).expect("created");
         let keys = "[default]\naws_access_key_id=a\naws_secret_access_key=b\n\

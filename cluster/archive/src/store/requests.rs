@@ -1,7 +1,8 @@
 //! Time limits and retries of S3 requests.
 //!
-//! A download fails when nothing arrives for a while. The progress of an upload cannot be seen, so its limit grows with its
-//! size, at a rate that follows the link. TCP's own timeouts end a connection to a host that is gone or no longer reads.
+//! A download times out when nothing arrives for a while. The progress of an upload is not visible,
+//! so its timeout grows with its size, at a rate that adapts to the link. TCP's own timeouts end a
+//! connection to a host that is down or no longer reads.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::Activity;
 
-/// Bytes a second that an upload is expected to reach, at first and at the least.
+/// The initial and the minimum expected upload rate, in bytes a second.
 const FIRST_RATE: u64 = 128 << 10;
 const MIN_RATE: u64 = 1 << 10;
 /// A smaller upload says nothing about the rate.
@@ -24,7 +25,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 const THROTTLED_ATTEMPTS: u32 = 14;
 const BROKEN_ATTEMPTS: u32 = 4;
 
-/// The link is the same for all archives of a process, and for an archive that is opened again.
+/// The expected upload rate. All archives of a process share the link, so the estimate outlives
+/// each of them.
 pub static UPLOAD_RATE: AtomicU64 = AtomicU64::new(FIRST_RATE);
 
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +41,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// `object_store` keeps the type with the status private.
+    /// Parses the HTTP status from the message, because `object_store` keeps the type with the
+    /// status private.
     fn is_throttled(error: &object_store::Error) -> bool {
         let text = error.to_string();
         let status = text.split_once("status code: ").map_or("", |(_, status)| status);
@@ -57,7 +60,8 @@ pub struct Requests {
     /// How long a request may show no progress.
     silence: Duration,
     rate: &'static AtomicU64,
-    /// A store that has never answered is misconfigured rather than busy, which the operator should hear at once.
+    /// A store that has never answered is probably misconfigured, so its failures are reported
+    /// without retries.
     has_answered: AtomicBool,
     begun: AtomicU64,
     /// The requests in flight, each with its last failure.
@@ -79,7 +83,7 @@ impl Requests {
         }
     }
 
-    /// Waits for a request that transfers so many bytes without showing progress.
+    /// Applies the timeout to a request that transfers `bytes` without visible progress.
     pub async fn limit<T>(
         &self,
         bytes: u64,
@@ -90,7 +94,7 @@ impl Requests {
         tokio::time::timeout(limit, request).await.map_err(|_| Failure::Timeout(limit))
     }
 
-    /// All items of a stream, which may come in batches of so many bytes.
+    /// Collects a stream, with a timeout for each batch of `batch_bytes`.
     pub async fn collect<T>(
         &self,
         batch_bytes: u64,
@@ -103,7 +107,7 @@ impl Requests {
         Ok(items)
     }
 
-    /// A request without a large body.
+    /// Runs a request without a large body, with retries.
     pub async fn repeat<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -111,7 +115,8 @@ impl Requests {
         self.run(false, attempt).await
     }
 
-    /// A snapshot has many files and starts over if one fails, so an upload also outlasts a broken connection.
+    /// Runs an upload with retries. A large one is also retried after a broken connection, because
+    /// one failed file would restart a whole snapshot.
     pub async fn upload<T, F>(&self, bytes: u64, attempt: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -124,7 +129,7 @@ impl Requests {
                 let done = self.limit(bytes, request).await.and_then(|done| done);
                 let millis = runtime::clock::counter_nanos().abs_diff(begun) / 1_000_000;
                 let rate = match &done {
-                    // Half of what was reached leaves room for a second upload.
+                    // Expect half of the measured rate, which leaves room for a concurrent upload.
                     Ok(_) => Some(bytes * 1_000 / millis.max(1) / 2),
                     Err(Failure::Timeout(_)) => Some(self.rate.load(Ordering::Relaxed) / 4),
                     Err(Failure::Conflict | Failure::Store(_)) => None,
@@ -168,7 +173,7 @@ impl Requests {
                 break Err(failure);
             }
             metrics::counter!("quorate_backup_retries_total").increment(1);
-            // One conflict is normal.
+            // One conflict is normal, and is not reported as a failure.
             if attempts > 1 || !matches!(failure, Failure::Conflict) {
                 self.running.lock().insert(id, Some(super::bucket::describe(&failure)));
             }

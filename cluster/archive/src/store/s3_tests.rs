@@ -28,9 +28,9 @@ enum Reply {
 
 struct Server {
     bucket: Bucket,
-    /// For the requests other than HEAD, in order. The rest succeed.
+    /// The replies to requests other than HEAD, in order. Later requests succeed.
     script: Vec<Reply>,
-    /// What the client said of its uploads during each of them.
+    /// The client's activity during each of those requests.
     seen: Mutex<Vec<Activity>>,
 }
 
@@ -97,7 +97,7 @@ impl Server {
 static RATE: AtomicU64 = AtomicU64::new(128 << 10);
 
 #[test]
-fn a_conflict_is_retried_and_only_a_failed_precondition_means_that_the_name_is_taken() {
+fn create_retries_409_and_treats_412_as_name_taken() {
     let server = Server::start(&[200, 409, 200, 412, 403].map(Reply::Status), &RATE);
     let create = || server.bucket.create("layers/1", BODY.into());
     assert_eq!([create(), create(), create()], [Ok(true), Ok(true), Ok(false)]);
@@ -106,7 +106,7 @@ fn a_conflict_is_retried_and_only_a_failed_precondition_means_that_the_name_is_t
 }
 
 #[test]
-fn a_throttled_upload_shows_as_failing_until_it_succeeds() {
+fn throttled_upload_shows_as_failing_until_it_succeeds() {
     let mut script = vec![Reply::Status(200)];
     script.extend([Reply::Status(503); 6]);
     let server = Server::start(&script, &RATE);
@@ -119,7 +119,7 @@ fn a_throttled_upload_shows_as_failing_until_it_succeeds() {
 }
 
 #[test]
-fn a_download_may_be_slow_but_not_silent() {
+fn download_times_out_only_without_progress() {
     let server =
         Server::start(&[Reply::Silence, Reply::Status(200), Reply::Silence, Reply::Trickle], &RATE);
     let read = || server.bucket.read("layers/1", None);
@@ -128,7 +128,7 @@ fn a_download_may_be_slow_but_not_silent() {
 }
 
 #[test]
-fn an_upload_that_times_out_gets_more_time() {
+fn upload_timeout_grows_after_a_timeout() {
     static OWN_RATE: AtomicU64 = AtomicU64::new(128 << 10);
     let server = Server::start(&[Reply::Silence], &OWN_RATE);
     let create = || server.bucket.create("layers/1", vec![0; 64 << 10].into());

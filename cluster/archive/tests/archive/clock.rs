@@ -37,7 +37,7 @@ impl Node {
         node
     }
 
-    /// Timestamps advance by `shown` while `elapsed` pass.
+    /// Advances timestamps by `shown` seconds and the monotonic clock by `elapsed`.
     fn tick(&mut self, shown: u64, elapsed: u64) {
         let shape = ClusterShape { version: self.version, ..ClusterShape::default() };
         self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
@@ -76,7 +76,7 @@ impl Node {
 }
 
 #[test]
-fn a_clock_that_jumps_forward_expires_nothing_also_across_a_restart() {
+fn forward_clock_jump_expires_nothing_across_a_restart() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         for age in [2, 18] {
             let mut node = Node::new(version);
@@ -102,7 +102,7 @@ fn a_clock_that_jumps_forward_expires_nothing_also_across_a_restart() {
 }
 
 #[test]
-fn a_jump_forward_expires_nothing_when_no_restore_is_running() {
+fn forward_clock_jump_expires_nothing_without_a_restore_pin() {
     let mut node = Node::new(ClusterVersion::V3);
     node.run(18, STEP);
     let first = node.first();
@@ -114,7 +114,7 @@ fn a_jump_forward_expires_nothing_when_no_restore_is_running() {
 }
 
 #[test]
-fn a_clock_that_jumps_back_expires_and_hides_nothing() {
+fn backward_clock_jump_neither_expires_nor_hides_data() {
     let mut node = Node::new(ClusterVersion::V3);
     node.run(18, STEP);
     let (first, before) = (node.first(), node.database.now.minus_nanos(STEP * SECOND));

@@ -1,4 +1,4 @@
-//! Each object of a small archive is deleted and then damaged: what can be restored, and how backup repairs it.
+//! Deletes and corrupts each object of a small archive in turn, and checks restores and repairs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::store::TestStore;
 const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::V2, ClusterVersion::V3];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Harm {
+enum Corruption {
     Delete,
     Flip,
 }
 
-fn harm(store: &TestStore, name: &str, harm: Harm) {
+fn corrupt(store: &TestStore, name: &str, how: Corruption) {
     let mut objects = store.objects.lock();
     let mut bytes = objects.remove(name).expect("exists").to_vec();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    objects.extend((harm == Harm::Flip).then(|| (name.to_owned(), bytes.into())));
+    objects.extend((how == Corruption::Flip).then(|| (name.to_owned(), bytes.into())));
 }
 
 fn open(store: &Arc<TestStore>) -> Archive {
@@ -42,7 +42,7 @@ struct Sample {
     random: StdRng,
     store: Arc<TestStore>,
     version: ClusterVersion,
-    /// Times, named snapshots and `latest`, with what they stand for.
+    /// Times, named snapshots and `latest`, with their timestamps.
     targets: Vec<(Target, Timestamp)>,
 }
 
@@ -82,11 +82,15 @@ impl Sample {
     }
 
     /// Version 2 has no copy of the header, without which nothing can be read.
-    fn harms(&self) -> Vec<(String, Harm)> {
+    fn corruptions(&self) -> Vec<(String, Corruption)> {
         let objects = self.store.objects.lock();
         let has_copy = self.version == ClusterVersion::V3;
         let names = objects.keys().filter(|name| has_copy || *name != "archive.json");
-        names.flat_map(|name| [Harm::Delete, Harm::Flip].map(|harm| (name.clone(), harm))).collect()
+        names
+            .flat_map(|name| {
+                [Corruption::Delete, Corruption::Flip].map(|harm| (name.clone(), harm))
+            })
+            .collect()
     }
 
     /// The restored timestamp, whose rows are checked.
@@ -121,7 +125,7 @@ impl Sample {
             let is_nearer = |(other, other_at): &(Target, Timestamp)| {
                 matches!(other, Target::Time(_)) && other_at.0.abs_diff(at.0) + 2_000 < distance
             };
-            // A name whose edit is lost stands for no time.
+            // A snapshot name whose edit is lost has no known time to be near to.
             let has_time =
                 !matches!(target, Target::Name(_)) || archive.manifest().loss().is_none();
             assert!(!has_time || !exact.iter().any(is_nearer), "{case}: {target:?}: {nearest:?}");
@@ -136,19 +140,19 @@ impl Sample {
 }
 
 #[test]
-fn with_any_object_deleted_or_damaged_a_restore_is_exact_or_names_the_nearest_time() {
+fn restore_with_any_object_damaged_is_exact_or_names_the_nearest_time() {
     for sample in VERSIONS.map(Sample::new) {
         let (all, mut refusals) = (sample.targets.len(), 0);
-        for (name, how) in sample.harms() {
+        for (name, how) in sample.corruptions() {
             let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
-            harm(&store, &name, how);
+            corrupt(&store, &name, how);
             let exact = sample.restorable(&store, &case);
             refusals += all - exact.len();
             if name.starts_with("layers") {
                 continue;
             }
             assert!(exact.iter().any(|one| one.0 == Target::Name("early".into())), "{case}");
-            if (&name, how) == (&sample.last_edit(), Harm::Flip) {
+            if (&name, how) == (&sample.last_edit(), Corruption::Flip) {
                 assert_eq!(exact, sample.targets[..all - 1], "{case}");
                 assert!(Summary::of(&open(&store)).warnings()[0].contains("last good edit"));
                 assert!(check_complete(&open(&store)).is_err_and(|error| error.is_damage()));
@@ -177,11 +181,11 @@ fn named_snapshots_restore_without_any_edit_or_checkpoint() {
 }
 
 #[test]
-fn a_named_snapshot_outlives_the_deletion_of_its_edit_and_all_later_ones() {
+fn named_snapshot_survives_deletion_of_its_edit_and_later_ones() {
     let sample = Sample::new(ClusterVersion::V3);
     let (name, at) = (Target::Name("last".to_owned()), sample.database.now);
     open(&sample.store).create_snapshot("last", at).expect("created");
-    (0..2).for_each(|_| harm(&sample.store, &sample.last_edit(), Harm::Delete));
+    (0..2).for_each(|_| corrupt(&sample.store, &sample.last_edit(), Corruption::Delete));
     assert_eq!(sample.restore(&open(&sample.store), &name), Ok(at));
     let archiver = sample.database.claim(sample.store.clone(), OnGap::Refuse).expect("claims");
     Scrubber::default().run(archiver.archive()).expect("checks");
@@ -189,28 +193,29 @@ fn a_named_snapshot_outlives_the_deletion_of_its_edit_and_all_later_ones() {
 }
 
 #[test]
-fn deleted_last_edits_leave_layer_files_that_show_the_loss() {
+fn deleted_last_edits_are_detected_by_orphaned_layer_files() {
     let sample = Sample::new(ClusterVersion::V3);
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));
     while open(&sample.store).resolve(&Target::Latest) == Ok(sample.database.now) {
-        harm(&sample.store, &sample.last_edit(), Harm::Delete);
+        corrupt(&sample.store, &sample.last_edit(), Corruption::Delete);
     }
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(true));
 }
 
 #[test]
-fn a_running_archiver_notices_and_repairs_any_object() {
+fn scrubber_detects_and_repairs_any_object() {
     for mut sample in VERSIONS.map(Sample::new) {
-        for (name, how) in sample.harms() {
+        for (name, how) in sample.corruptions() {
             let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
             let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect("claims");
-            harm(&store, &name, how);
+            corrupt(&store, &name, how);
             let layer_bytes = store.bytes("layers");
             Scrubber::default().run(archiver.archive()).expect(&case);
             assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
-            // These are written again as if for the first time, or are not needed.
+            // Deleting these gives no warning: they are rewritten silently, or are not needed.
             let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
-            let is_spare = how == Harm::Delete && spare.iter().any(|one| name.starts_with(one));
+            let is_spare =
+                how == Corruption::Delete && spare.iter().any(|one| name.starts_with(one));
             assert_eq!(Summary::of(archiver.archive()).warnings().is_empty(), is_spare, "{case}");
             if name.starts_with("layers") {
                 sample.database.work(&mut sample.random, 1, 1);
@@ -228,16 +233,17 @@ fn a_running_archiver_notices_and_repairs_any_object() {
 }
 
 #[test]
-fn a_new_archiver_continues_after_a_lost_edit_and_keeps_what_was_restorable() {
+fn new_archiver_continues_after_a_lost_edit_and_keeps_restorable_times() {
     for mut sample in VERSIONS.map(Sample::new) {
-        let mut harms = sample.harms();
-        harms.retain(|(name, how)| {
-            *how == Harm::Flip && ("edits/00000000000000000034".."edits0").contains(&name.as_str())
+        let mut corruptions = sample.corruptions();
+        corruptions.retain(|(name, how)| {
+            *how == Corruption::Flip
+                && ("edits/00000000000000000034".."edits0").contains(&name.as_str())
         });
-        assert!(harms.len() > 5);
-        for (name, how) in harms {
+        assert!(corruptions.len() > 5);
+        for (name, how) in corruptions {
             let (store, case) = (sample.store.copy(), format!("{} {name}", sample.version));
-            harm(&store, &name, how);
+            corrupt(&store, &name, how);
             let mut before = sample.restorable(&store, &case);
             before.retain(|(target, _)| *target != Target::Latest);
             let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect(&case);
@@ -263,11 +269,11 @@ fn a_new_archiver_continues_after_a_lost_edit_and_keeps_what_was_restorable() {
 }
 
 #[test]
-fn a_temporary_clone_needs_no_pin_while_an_edit_is_lost() {
+fn temporary_clone_needs_no_pin_while_an_edit_is_lost() {
     let sample = Sample::new(ClusterVersion::V3);
     let last_edit =
         sample.store.objects.lock().keys().filter(|name| name.starts_with("edits/")).max().cloned();
-    harm(&sample.store, &last_edit.expect("there are edits"), Harm::Flip);
+    corrupt(&sample.store, &last_edit.expect("there are edits"), Corruption::Flip);
     let (archive, at) = (open(&sample.store), sample.targets[0].1);
     assert!(archive.manifest().loss().is_some());
     let folder = tempfile::tempdir().expect("a temporary directory");

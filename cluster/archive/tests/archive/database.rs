@@ -124,7 +124,7 @@ impl Database {
         Database::on(Arc::new(MemoryEngine::new()), START, State::new())
     }
 
-    /// On an engine that holds `state`.
+    /// A database on an engine that holds `state`.
     pub fn on(engine: Arc<dyn KvEngine>, now: Timestamp, state: State) -> Database {
         let storage = Storage::open(engine, StorageOptions::default()).expect("opens");
         let (journals, pending) = Default::default();
@@ -135,7 +135,7 @@ impl Database {
         database
     }
 
-    /// What a copy of the data directory starts as.
+    /// The database as a copy of its data directory would start.
     pub fn copy(&self) -> Database {
         let (engine, mut copy) = (Arc::new(MemoryEngine::new()), self.storage.copy_out());
         while let Some(chunk) = copy.next_chunk(1 << 20).expect("reads") {
@@ -185,7 +185,7 @@ impl Database {
         )
     }
 
-    /// Commits at `now` without telling the model.
+    /// Commits at `now` without updating the model.
     pub fn commit(&mut self, journal: usize, writes: Vec<DecidedWrite>, additions: Vec<Addition>) {
         let (id, tau_start, tau_commit) =
             (TransactionId(Uuid::new_v4()), self.now.previous(), self.now);

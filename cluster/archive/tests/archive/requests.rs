@@ -1,4 +1,4 @@
-//! When the archiver makes requests, and what it reports of those that fail.
+//! The number and timing of the archiver's requests, and its reports of failed jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;
 
 #[test]
-fn a_failed_job_counts_until_a_job_succeeds() {
+fn job_failure_is_reported_until_a_job_succeeds() {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     database.work(&mut StdRng::seed_from_u64(1), 20, 1);
     let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
@@ -34,7 +34,7 @@ fn tip(archiver: &Archiver) -> Timestamp {
     archiver.archive().manifest().tip().expect("a tip").watermark
 }
 
-/// On a metered store, three seconds after the last commit.
+/// An archive on a metered store, three seconds after the last commit.
 fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     *store.is_metered.lock() = true;
@@ -50,7 +50,7 @@ fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
 }
 
 #[test]
-fn an_idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
+fn idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let (mut clock, mut scrubber) = (ExpiryClock::default(), Scrubber::default());
     let (before, mut scrub_at) = (*store.requests.lock(), Duration::ZERO);
@@ -80,7 +80,7 @@ fn an_idle_day_takes_few_requests_and_the_next_commit_is_archived_at_once() {
 }
 
 #[test]
-fn an_idle_archiver_notices_a_missing_file_and_a_successor() {
+fn idle_archiver_detects_a_missing_file_and_a_successor() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let mut scrubber = Scrubber::default();
     assert_eq!(scrubber.run(archiver.archive()), Ok(Duration::from_secs(60)));
@@ -97,7 +97,7 @@ fn an_idle_archiver_notices_a_missing_file_and_a_successor() {
 }
 
 #[test]
-fn idle_time_is_archived_before_a_change_of_the_clock_and_for_older_nodes() {
+fn idle_time_is_archived_before_a_clock_change_and_at_version_2() {
     for version in [ClusterVersion::V2, ClusterVersion::V3] {
         let (mut database, _, archiver) = settled(version);
         idle(&mut database, 30);

@@ -83,7 +83,9 @@ fn simulate(seed: u64) -> usize {
 fn rolled_back_cluster_is_archived_exactly_or_refused_without_a_write() {
     match std::env::var("SEED") {
         Ok(seed) => _ = simulate(seed.parse().expect("a number")),
-        Err(_) => assert!((0..20).map(simulate).sum::<usize>() >= 20, "the runs are too tame"),
+        Err(_) => {
+            assert!((0..20).map(simulate).sum::<usize>() >= 20, "the runs have too few refusals")
+        }
     }
 }
 

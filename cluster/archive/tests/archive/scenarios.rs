@@ -1,4 +1,5 @@
-//! Single hazards: local state, gaps, idleness, damage, races, and interrupted restores.
+//! One scenario for each hazard: node-local state, gaps, idle time, damage, races and interrupted
+//! restores.
 
 use std::sync::Arc;
 
@@ -61,7 +62,7 @@ fn folder() -> TempDir {
 }
 
 #[test]
-fn a_range_tombstone_deletes_older_rows_from_every_later_image() {
+fn range_tombstone_deletes_older_rows_from_every_later_image() {
     let mut fixture = Fixture::new();
     for rounds in [0, 1, 3, 40] {
         fixture.run(2, 10, 1);
@@ -165,7 +166,7 @@ fn trimmed_journals_leave_a_recorded_gap_and_a_new_snapshot() {
 }
 
 #[test]
-fn an_idle_cluster_extends_its_window_without_growing() {
+fn idle_cluster_extends_its_window_without_growing_the_archive() {
     let mut fixture = Fixture::new();
     let before = fixture.store.bytes("layers");
     fixture.run(500, 0, 3);
@@ -225,7 +226,7 @@ fn no_damaged_or_missing_object_gives_wrong_rows() {
 }
 
 #[test]
-fn the_archiver_heals_damage_with_a_new_snapshot() {
+fn archiver_repairs_damage_with_a_new_snapshot() {
     let mut fixture = Fixture::new();
     fixture.store.objects.lock().retain(|name, _| !name.starts_with("layers"));
     fixture.run(6, 4, 1);
@@ -239,7 +240,7 @@ fn the_archiver_heals_damage_with_a_new_snapshot() {
 }
 
 #[test]
-fn an_archiver_that_stalls_at_any_request_cannot_harm_its_successor() {
+fn stalled_archiver_cannot_corrupt_its_successors_archive() {
     for (requests, rounds) in (0..30).flat_map(|requests| [(requests, 1), (requests, 60)]) {
         let mut fixture = Fixture::new();
         fixture.database.work(&mut fixture.random, 4, 1);
@@ -263,7 +264,7 @@ fn an_archiver_that_stalls_at_any_request_cannot_harm_its_successor() {
 }
 
 #[test]
-fn a_pin_that_races_with_expiry_holds_or_is_refused() {
+fn pin_racing_with_expiry_keeps_its_data_or_is_refused() {
     for requests in 0..2 {
         let mut fixture = Fixture::new();
         let (archive, at, store) = (fixture.open(), fixture.database.now, fixture.store.clone());
@@ -280,7 +281,7 @@ fn a_pin_that_races_with_expiry_holds_or_is_refused() {
 }
 
 #[test]
-fn an_interrupted_restore_keeps_its_pin_and_resumes() {
+fn interrupted_restore_keeps_its_pin_and_resumes() {
     let mut fixture = Fixture::new();
     let large = (0..40)
         .map(|number| (Bytes::from(vec![0, 0, 9, 9, number]), Bytes::from(vec![number; 100_000])));
@@ -313,7 +314,7 @@ fn an_interrupted_restore_keeps_its_pin_and_resumes() {
 }
 
 #[test]
-fn a_read_only_restore_follows_compaction() {
+fn restore_without_write_access_survives_compaction() {
     let mut fixture = Fixture::new();
     let (archive, at, target) = (fixture.open(), fixture.database.now, folder());
     fixture.run(10, 3, 1);
@@ -323,7 +324,7 @@ fn a_read_only_restore_follows_compaction() {
 }
 
 #[test]
-fn verify_notices_a_restore_that_differs_from_the_cluster() {
+fn verify_detects_a_restore_that_differs_from_the_cluster() {
     let fixture = Fixture::new();
     let at = fixture.database.now;
     let digest = Digest::of_storage(&*fixture.database.storage, at).expect("scans");
@@ -334,7 +335,7 @@ fn verify_notices_a_restore_that_differs_from_the_cluster() {
 }
 
 #[test]
-fn a_clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
+fn clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
     let mut fixture = Fixture::new();
     let (archive, at, target) = (fixture.open(), fixture.database.now, folder());
     clone(&archive, "c", at, &engine(&target)).expect("clones");
@@ -361,7 +362,7 @@ fn a_clone_keeps_deletions_through_garbage_collection_restart_and_copy() {
 }
 
 #[test]
-fn a_clone_waits_out_an_outage_of_its_base() {
+fn clone_retries_a_commit_during_an_outage_of_its_base() {
     let fixture = Fixture::new();
     let (archive, at) = (fixture.open(), fixture.database.now);
     archive.pin("c", PinKind::Clone, at).expect("pinned");

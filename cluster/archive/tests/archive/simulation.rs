@@ -19,17 +19,17 @@ use crate::store::{Fault, TestStore};
 const DAYS: u64 = 40;
 const HOUR_SECONDS: u64 = 3_600;
 const MAX_CLONES: usize = 3;
-/// Generous for a day's log and its snapshots, and for what one pin keeps.
+/// Upper bounds for the size of a day's log with its snapshots, and of the layers of one pin.
 const BYTES_PER_DAY: u64 = 6_000;
 const BYTES_PER_PIN: u64 = 14_000;
 
 struct Cluster {
     database: Database,
     store: Arc<TestStore>,
-    /// The last is the newest. The others may not know that they were replaced.
+    /// The last archiver is the newest. The others may not know yet that they are fenced.
     archivers: Vec<Arc<Archiver>>,
     retention: Duration,
-    /// The journals were trimmed past the archive this often.
+    /// How often the journals were trimmed past the archive's tip.
     overflows: usize,
     snapshots: Vec<(String, Timestamp)>,
     /// A clone's base and pin.
@@ -152,7 +152,8 @@ impl Cluster {
         expected.reverse();
         assert_eq!(scan(storage, start, end, Direction::Descending), expected);
         if let Some((base, name)) = &self.base {
-            // The running clone may have cached what was wrongly deleted.
+            // Open the base again, because the running clone may have cached a layer that was
+            // wrongly deleted.
             base.refresh().expect("reads");
             open_clone(base, name, Arc::new(MemoryEngine::new())).expect("the base is complete");
         }

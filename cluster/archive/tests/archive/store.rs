@@ -1,4 +1,5 @@
-//! An object store in memory whose requests fail, land late, or let other work run first.
+//! An in-memory object store whose requests can fail, take effect late, or be preempted by other
+//! work.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +11,12 @@ use archive::{Error, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// What becomes of the request at which a client crashes. Its later requests are lost.
+/// The fate of the request at which a client crashes. Its later requests are lost.
 #[derive(Clone, Copy)]
 pub enum Fault {
     Lost,
     Unacknowledged,
-    /// It lands at [`TestStore::deliver_delayed`].
+    /// The request takes effect at [`TestStore::deliver_delayed`].
     Delayed,
 }
 

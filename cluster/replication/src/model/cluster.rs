@@ -1,4 +1,5 @@
-//! One cluster of the model: its record, its rows and one journal, and the streams that it serves from that.
+//! One cluster of the model: its record, its rows, one journal, and the streams that it serves from
+//! that journal.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -24,7 +25,7 @@ use crate::timeline::{Checkpoint, TimelineId};
 
 const JOURNAL: JournalId = JournalId(0);
 
-/// The rows are the ids of the writes in order, so a write that is applied twice shows.
+/// The ids of the applied writes in order, which reveals a write that is applied twice.
 pub type Rows = Vec<u8>;
 
 #[derive(Clone, Hash)]
@@ -45,16 +46,17 @@ pub struct Cluster {
     pub state: State,
     pub directory: Rc<Directory>,
     pub rows: Rows,
-    /// The row that the gate reads.
+    /// Whether the `read-only` row, which the gate reads, exists.
     pub is_read_only: bool,
     journal: Vec<Arc<JournalEntry>>,
     watermark: Timestamp,
     pub clock: Clock,
     pub announced: Vec<Rc<Announcement>>,
     pub fetched: Option<Fetched>,
-    /// Those that have said that this cluster was removed.
+    /// The clusters that have reported this cluster's removal.
     pub informants: BTreeSet<Uuid>,
-    /// Running hashes of `journal` and `announced`, and the hash of everything. Hashing is most of the search's work.
+    /// Running hashes of `journal` and `announced`, and the hash of the whole cluster. Hashing
+    /// dominates the search's time.
     pub digests: [u64; 3],
 }
 
@@ -122,8 +124,8 @@ impl Cluster {
         cluster
     }
 
-    /// Makes it the first primary of a global database of its own.
-    pub fn found(&mut self, id: Uuid) {
+    /// Makes this cluster the first primary of a new global database.
+    pub fn become_first_primary(&mut self, id: Uuid) {
         self.state = State::first_primary(id, self.position());
         (self.directory, self.is_read_only) = (Rc::new(Directory::new(id)), false);
         self.announced.clear();
@@ -138,7 +140,7 @@ impl Cluster {
         self.directory.is_removed(self.id())
     }
 
-    /// For the report of a violation.
+    /// Describes the cluster in the report of a violation.
     pub fn outline(&self) -> String {
         let timelines = Vec::from_iter(self.state.history().iter().map(|one| one.id));
         let (id, role, directory) = (self.id(), self.state.role(), &self.directory);
@@ -168,7 +170,8 @@ impl Cluster {
     }
 
     pub fn commit(&mut self, state: State, rows: &[u8]) {
-        // Nobody reads a standby's other commits, whose number would only multiply the states.
+        // A standby's commits without rows are left out of the journal: no stream reads them, and
+        // they would multiply the states.
         let leads = |state: &State| state.timeline().primary == state.cluster();
         if leads(&self.state) || leads(&state) || !rows.is_empty() {
             self.append(&state, rows);
@@ -223,7 +226,8 @@ impl Cluster {
         self.journal.push(Arc::new(JournalEntry::Transactions(vec![commit])));
     }
 
-    /// The checkpoint only steers journal retention, which the model leaves out.
+    /// Publishes the current state. The checkpoint is left out, because it only controls journal
+    /// retention, which is not modelled.
     pub fn announce(&mut self) {
         let announcement =
             Announcement { checkpoint: None, ..self.state.announce(TimelineId::default()) };
@@ -270,8 +274,8 @@ impl Cluster {
         }
     }
 
-    /// The stream up to the first commit that changes the rows or the marker, or to its end. With `to_end`, also one that
-    /// only advances the position.
+    /// Reads the stream up to the first commit that changes the rows or the marker, or else to its
+    /// end. A batch that only advances the position is returned only with `to_end`.
     pub fn send(
         &self,
         from: &Checkpoint,

@@ -1,4 +1,5 @@
-//! What operators do to the clusters of the model: they remove standbys, and copy, roll back and wipe data directories.
+//! Operator actions in the model: removing standbys, and copying, rolling back and wiping data
+//! directories.
 
 use protocol::ClusterVersion;
 use uuid::Uuid;
@@ -43,13 +44,13 @@ impl World {
     }
 
     /// Whether a cluster accepts the messages of another.
-    pub(super) fn listens(own: &Cluster, sender: &Cluster) -> bool {
+    pub(super) fn accepts_messages(own: &Cluster, sender: &Cluster) -> bool {
         own.directory.global_id == sender.directory.global_id
             && !own.is_removed()
             && !own.directory.is_removed(sender.id())
     }
 
-    /// A standby that knows of its removal has been promoted.
+    /// Gives a removed standby a global id of its own after its promotion.
     pub(super) fn leave(own: &mut Cluster) {
         let directory = Directory::new(independent_id(own)).for_new_primary(own.state.timeline());
         own.store(own.record().with_directory(directory));
@@ -71,9 +72,9 @@ impl World {
         let is_refused = asked.directory.is_removed(own.id());
         if is_refused && !is_replaced_primary(&asked, &request.announcement) {
             let mut informants = own.informants.clone();
-            let is_news = informants.insert(other.id());
+            let is_new_informant = informants.insert(other.id());
             let next = after_removal(&asker, other.id(), &informants, independent_id(own));
-            return (is_news || next.is_some()).then(|| {
+            return (is_new_informant || next.is_some()).then(|| {
                 self.with(at, |own| {
                     own.informants = informants;
                     next.into_iter().for_each(|next| own.store(next));
@@ -81,8 +82,8 @@ impl World {
             });
         }
         let check = other.check_fork(&request.announcement);
-        let heard = if is_refused { None } else { receive(&asked, &request, check).ok()? };
-        let mut answered = heard.unwrap_or_else(|| asked.clone());
+        let received = if is_refused { None } else { receive(&asked, &request, check).ok()? };
+        let mut answered = received.unwrap_or_else(|| asked.clone());
         if answered.state.is_writable() {
             // A primary lists itself too.
             let listed = answered.directory.observe(&summary(&answered), answered.state.timeline());
@@ -90,8 +91,8 @@ impl World {
         }
         let mut next = asker.clone();
         let reply = summary(&answered);
-        if let Ok(heard) = receive(&asker, &reply, own.check_fork(&reply.announcement)) {
-            next = heard.unwrap_or(next);
+        if let Ok(received) = receive(&asker, &reply, own.check_fork(&reply.announcement)) {
+            next = received.unwrap_or(next);
             let revision = answered.directory.revision();
             if !is_refused && next.directory.is_outdated_by(revision, next.state.timeline()) {
                 next = next.with_directory(answered.directory.clone());
@@ -141,7 +142,7 @@ impl World {
         let id = Uuid::from_u128(100 + u128::from(self.replaced));
         let mut empty = Cluster::new(id, own.directory.global_id, own.clock.step);
         if !as_standby {
-            empty.found(id);
+            empty.become_first_primary(id);
         }
         self.replace(at, empty)
     }

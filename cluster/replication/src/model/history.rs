@@ -1,11 +1,12 @@
-//! The history check alone, on what the switchover model leaves out: several journals, nodes that lag, and an archive as the
-//! consumer. The source is rolled back and wiped at random, while its clock may go back.
+//! A simulation of the history check with the features that the switchover model lacks: several
+//! journals, nodes that lag, and an archive as the consumer. The source is rolled back and wiped at
+//! random, and its clock may go back.
 //!
 //! | property | holds |
 //! | --- | --- |
-//! | a consumer that is let continue has exactly the source's commits up to its watermark | always |
+//! | a consumer that may continue has exactly the source's commits up to its watermark | always |
 //! | standbys whose checkpoints claim the same rows have the same writes | always |
-//! | a consumer is never told that it has diverged, also by a node that lags | while the source has not been replaced |
+//! | no node, even one that lags, reports a divergence | while the source has not been replaced |
 //!
 //! At cluster version 3 a rollback may also be *torn*: it shortens one journal and keeps the later commits of the others.
 
@@ -103,7 +104,7 @@ fn is_write(commit: &DecidedTransaction) -> bool {
 }
 
 struct Consumer {
-    /// Otherwise an archive, which stores the stream's own position.
+    /// `false` for an archive, which stores the stream's own position.
     is_standby: bool,
     at: Checkpoint,
     writes: Vec<TransactionId>,

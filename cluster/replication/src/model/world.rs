@@ -16,7 +16,7 @@ use crate::timeline::{Checkpoint, TimelineId};
 /// The step of the clocks if they may go back. It exceeds the sum of what rollbacks add.
 const COARSE_STEP: u64 = 64;
 
-/// What operators and clients may still do.
+/// How many more actions of each kind operators and clients may take.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub struct Budget {
     pub writes: u8,
@@ -24,7 +24,7 @@ pub struct Budget {
     pub failovers: u8,
     pub reseeds: u8,
     pub removals: u8,
-    /// Of a data directory, by an older copy or an empty one. At most five.
+    /// Replacements of a data directory by an older copy or an empty one. At most five.
     pub replacements: u8,
 }
 
@@ -33,14 +33,15 @@ pub enum Action {
     Write,
     Request,
     Expire,
-    /// The announcement of a cluster at this index of all that it has made.
-    Hear(usize, usize),
-    /// Receives the next commit that matters, or a snapshot, into memory.
+    /// Receives an announcement, given by its sender and its index among the sender's
+    /// announcements.
+    Receive(usize, usize),
+    /// Receives the next write or marker, or a snapshot, into memory.
     Fetch,
-    /// Commits what was fetched, or exports.
+    /// Commits the fetched batch or snapshot, or exports the lost writes.
     Commit,
     TakeOver,
-    /// Loses what was fetched.
+    /// Loses the fetched batch or snapshot.
     Crash,
     FailOver,
     /// The primary's journals are trimmed, or an operator gives up the cluster's rows.
@@ -75,13 +76,13 @@ pub struct World {
     pub(super) has_removal: bool,
     pub(super) replaced: u8,
     acknowledged: Rows,
-    /// For each write, the last one that its primary had.
+    /// For each write, the write before it on its primary.
     parents: Vec<Option<u8>>,
     exported: Rows,
     timelines: Vec<TimelineId>,
 }
 
-/// What a run has come to.
+/// Counters at the end of a run.
 pub struct Ending {
     pub epoch: u64,
     pub exported: usize,
@@ -95,12 +96,12 @@ pub fn spend(left: &mut u8) -> Option<()> {
 }
 
 impl World {
-    /// A primary, and standbys that it has seeded and that have its first write.
+    /// A primary, and seeded standbys that have applied its first write.
     pub fn new(count: usize, budget: Budget) -> World {
         let id = |index: usize| Uuid::from_u128(index as u128 + 1);
         let step = if budget.replacements > 0 { COARSE_STEP } else { 1 };
         let mut clusters = Vec::from_iter((0..count).map(|at| Cluster::new(id(at), id(0), step)));
-        clusters[0].found(id(0));
+        clusters[0].become_first_primary(id(0));
         let has_faults = budget.removals > 0 || budget.replacements > 0;
         let mut world = World {
             timelines: vec![clusters[0].state.timeline()],
@@ -120,7 +121,7 @@ impl World {
         world
     }
 
-    /// Only each cluster's last announcement can still arrive.
+    /// Drops all announcements in the network except each cluster's last.
     pub(super) fn end_connections(&mut self) {
         for cluster in &mut self.clusters {
             let announced = &mut Rc::make_mut(cluster).announced;
@@ -134,12 +135,12 @@ impl World {
 
     pub fn actions(&self) -> Vec<(usize, Action)> {
         use Action::{
-            Commit, Crash, Expire, FailOver, Fetch, Hear, Request, Reseed, TakeOver, Write,
+            Commit, Crash, Expire, FailOver, Fetch, Receive, Request, Reseed, TakeOver, Write,
         };
         let of = |at: usize| {
             let others = self.clusters.iter().enumerate().filter(move |(from, _)| *from != at);
             let heard = others.flat_map(|(from, one)| {
-                (0..one.announced.len()).map(move |index| Hear(from, index))
+                (0..one.announced.len()).map(move |index| Receive(from, index))
             });
             [Write, Request, Expire, Fetch, Commit, TakeOver, Crash, FailOver, Reseed]
                 .into_iter()
@@ -153,15 +154,15 @@ impl World {
     pub fn weight(&self, (_, action): (usize, Action)) -> u32 {
         match action {
             Action::Fetch | Action::Commit => 100,
-            Action::Hear(from, index) if index + 1 == self.clusters[from].announced.len() => 40,
+            Action::Receive(from, index) if index + 1 == self.clusters[from].announced.len() => 40,
             Action::TakeOver => 60,
             Action::Idle => 30,
             Action::Write | Action::Contact(_) => 20,
             Action::Request | Action::Crash | Action::Copy => 10,
             Action::Expire => 4,
-            Action::Hear(..) | Action::RollBack { .. } => 2,
+            Action::Receive(..) | Action::RollBack { .. } => 2,
             Action::FailOver | Action::Reseed | Action::Remove(_) => 1,
-            // The last replacement, so that most runs have a source to roll back.
+            // Only as the last replacement, so that most runs have a source to roll back.
             Action::Wipe { .. } => u32::from(self.budget.replacements == 1),
         }
     }
@@ -173,7 +174,7 @@ impl World {
         let next = match action {
             Action::Write if own.is_read_only => return None,
             Action::Write => spend(&mut budget.writes).map(|()| state.clone()),
-            // The command first asks the primary.
+            // The command does not repeat a pending request, and fails on a removed standby.
             Action::Request if state.request_deadline().is_some() || own.is_removed() => {
                 return None;
             }
@@ -181,8 +182,10 @@ impl World {
                 spend(&mut budget.requests).and_then(|()| state.request(Timestamp(1)))
             }
             Action::Expire => state.expire(Timestamp::MAX),
-            Action::Hear(from, _) if !Self::listens(own, &self.clusters[from]) => return None,
-            Action::Hear(from, index) => {
+            Action::Receive(from, _) if !Self::accepts_messages(own, &self.clusters[from]) => {
+                return None;
+            }
+            Action::Receive(from, index) => {
                 let peer = &self.clusters[from].announced[index];
                 state.receive(peer, own.check_fork(peer))
             }
@@ -228,11 +231,12 @@ impl World {
         world
     }
 
-    /// The primary of a timeline, if it answers this cluster. Otherwise that reports an error.
+    /// The primary of a timeline, if it accepts this cluster's requests. If not, the real standby
+    /// reports an error.
     fn source_of(&self, own: &Cluster, timeline: TimelineId) -> Option<(usize, &Cluster)> {
         let at = self.clusters.iter().position(|one| one.id() == timeline.primary)?;
         let source = &*self.clusters[at];
-        (source.id() != own.id() && !own.is_removed() && Self::listens(source, own))
+        (source.id() != own.id() && !own.is_removed() && Self::accepts_messages(source, own))
             .then_some((at, source))
     }
 
@@ -252,7 +256,7 @@ impl World {
                     Some(Verdict::Diverged) if !own.state.has_diverged() => {
                         Some(self.with(at, |own| own.commit(own.state.diverged(), &[])))
                     }
-                    // It waits only so long for a former primary.
+                    // The wait for a former primary times out, and the standby seeds again.
                     _ if until.is_some() => self.seed(at),
                     _ => None,
                 }
@@ -265,7 +269,7 @@ impl World {
     fn seed(&self, at: usize) -> Option<World> {
         let own = &self.clusters[at];
         let (source, primary) = self.source_of(own, own.state.timeline())?;
-        // It contacts the primary first, and so knows its timeline.
+        // The real standby contacts the primary before seeding, and so knows its timeline.
         let leads = primary.state.is_writable() && primary.state.timeline() == own.state.timeline();
         let seeding = own.state.begin_seeding().filter(|_| leads)?;
         let mut position = primary.position();
@@ -381,7 +385,7 @@ impl World {
 
     fn run_without_faults(&mut self) {
         let is_fair = |world: &World, (_, action): &(usize, Action)| match *action {
-            Action::Hear(from, index) => index + 1 == world.clusters[from].announced.len(),
+            Action::Receive(from, index) => index + 1 == world.clusters[from].announced.len(),
             Action::Contact(_) => true,
             other => {
                 matches!(other, Action::Fetch | Action::Commit | Action::TakeOver | Action::Expire)
@@ -396,7 +400,7 @@ impl World {
         }
     }
 
-    /// Ends all faults.
+    /// Runs without faults until nothing changes, and checks the final state.
     pub fn settle(mut self) -> Result<Ending, String> {
         self.run_without_faults();
         self.check()?;

@@ -15,8 +15,8 @@ use crate::store::Record;
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Message, Subscription};
 
-/// The primary sends a heartbeat many times within this.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The primary sends many heartbeats within this time.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// While nothing is written, the checkpoint is stored this often, so that the primary can trim its journals.
 const IDLE_CHECKPOINT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,26 +27,28 @@ const FORMER_PRIMARY_WAIT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
-    /// Consecutive answers that the journals are trimmed. Each attempt begins with another node.
+    /// Consecutive `Trimmed` errors. Each attempt begins with another node of the primary.
     trimmed: usize,
 }
 
 impl Replication {
     pub(super) async fn follow(self: Arc<Self>) {
         let mut failures = Failures::default();
-        for turn in 0.. {
+        for round in 0.. {
             let is_following = |record: &Record| {
                 record.state.next_step() != Step::Lead && !record.state.history().is_empty()
             };
-            let record =
-                self.until(|record| record.is_some_and(is_following)).await.expect("awaited");
+            let record = self
+                .until(|record| record.is_some_and(is_following))
+                .await
+                .expect("the condition requires a record");
             if !self.is_coordinator() {
                 tokio::time::sleep(TICK).await;
                 continue;
             }
             let timeline = record.state.timeline();
             let result = tokio::select! {
-                result = self.take_step(&record, turn, &mut failures) => result,
+                result = self.take_step(&record, round, &mut failures) => result,
                 _ = self.until(|now| now.is_none_or(|now| now.state.timeline() != timeline)) => Ok(()),
             };
             let is_leading = self.record().is_some_and(|now| now.state.next_step() == Step::Lead);
@@ -63,20 +65,21 @@ impl Replication {
     async fn take_step(
         self: &Arc<Self>,
         record: &Record,
-        turn: usize,
+        round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
         let (from, until) = match record.state.next_step() {
             Step::Lead => return Ok(()),
             Step::Export { epoch, since } => return self.export(epoch, since).await,
-            Step::Seed => return self.seed(record, turn).await,
+            Step::Seed => return self.seed(record, round).await,
             Step::Stream { from, until } => (from, until),
         };
         let nodes = self.addresses(from.timeline.primary).len();
-        let Err(error) = self.apply_stream(from, until, turn, failures).await else {
+        let Err(error) = self.apply_stream(from, until, round, failures).await else {
             return Ok(());
         };
-        // Trimming takes away the primary's evidence, and a new seed would discard the commits that only this standby has.
+        // Keep a recorded divergence: a primary with trimmed journals can no longer detect it, and
+        // a new seed would discard the commits that only this standby has.
         let error = match error {
             Error::Trimmed | Error::Unavailable(_) if record.state.has_diverged() => {
                 Error::Diverged
@@ -95,7 +98,7 @@ impl Replication {
         if failures.trimmed >= nodes.max(1) || until.is_some() && failing_for >= FORMER_PRIMARY_WAIT
         {
             tracing::warn!(%error, "this standby cannot continue from its checkpoint");
-            return self.seed(record, turn).await;
+            return self.seed(record, round).await;
         }
         Err(error)
     }
@@ -104,16 +107,17 @@ impl Replication {
         &self,
         mut stored: Checkpoint,
         until: Option<Timestamp>,
-        turn: usize,
+        round: usize,
         failures: &mut Failures,
     ) -> Result<()> {
-        // The node that applied the marker may have died before it took over.
+        // The node that applied the marker may have crashed before it took over.
         self.take_over_if_marked().await?;
         let source = stored.timeline.primary;
         let subscription =
             Subscription::Commits { header: self.header(source), from: stored.clone(), until };
         let (config, addresses) = (&self.config.transport, self.addresses(source));
-        let mut stream = link::subscribe(config, &addresses, turn, &subscription, PATIENCE).await?;
+        let mut stream =
+            link::subscribe(config, &addresses, round, &subscription, RECEIVE_TIMEOUT).await?;
         let (mut stored_at, mut expired_at) = (Instant::now(), Instant::now());
         loop {
             let current = self.record().filter(|_| self.is_coordinator());
@@ -165,7 +169,8 @@ impl Replication {
         }
     }
 
-    /// Returns whether the checkpoint is now `to`. It is not if it has crossed a fork, or somebody else has moved it.
+    /// Returns whether the checkpoint is now `to`. It is not if it has crossed a fork, or another
+    /// node has moved it.
     async fn commit_batch(
         &self,
         changes: &Changes,
@@ -201,7 +206,7 @@ impl Replication {
             Progress { timeline: at.timeline, complete: at.position.watermark },
             self.uptime(),
         );
-        (memory.error, memory.has_news) = (None, true);
+        (memory.error, memory.has_peer_updates) = (None, true);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Passes cancel requests between clusters.
 //!
-//! A proxy that balances connections over several clusters cannot read an encrypted cancel request, and sends it to any of
-//! them. Process ids repeat between clusters, so all of them get it. Its secret key matches in one.
+//! A proxy that balances connections over several clusters cannot read an encrypted cancel request,
+//! and sends it to any of them. Process ids repeat between clusters, so the request is forwarded to
+//! all. Its secret key matches in only one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::wire::{Header, Request};
 
 /// A client waits at most this long for another cluster.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// A cluster that was not heard for this long is skipped.
+/// A cluster without a summary for this long is skipped.
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// Delivers a process id and a cancel key to the right node of this cluster.

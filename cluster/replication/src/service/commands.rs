@@ -1,6 +1,7 @@
 //! Switchover, failover and the other operator commands. They check, commit a transition and wait for its effects.
 //!
-//! All progress is in the record, so a command that is interrupted completes or is given up without it, and can be repeated.
+//! All progress is stored in the record. An interrupted operation therefore completes or is
+//! cancelled without its command, and the command can be repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +21,14 @@ use crate::store::Record;
 use crate::wire::check_versions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// For other clusters and nodes that may be down.
+/// The timeout for contacting other clusters and nodes, which may be down.
 const CONTACT_LIMIT: Duration = Duration::from_millis(1_500);
 /// Before a switchover stops writes, it waits up to [`CATCH_UP_LIMIT`] for the lag to fall below this.
 const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.
 const STALL: Duration = Duration::from_secs(2);
-/// Below this, heartbeats alone would pause commits.
+/// With a lower RPO limit, the interval between heartbeats alone would pause commits.
 const MIN_RPO_LIMIT: Duration = Duration::from_secs(1);
 
 type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
@@ -41,7 +42,7 @@ struct Run<'a> {
 }
 
 impl Replication {
-    /// The caller must not drop the future because its client has gone.
+    /// Runs a command. The caller must keep polling the future even if its client disconnects.
     pub async fn execute(&self, command: &Command, progress: OnProgress<'_>) -> Report {
         let run =
             Run { service: self, command, progress, deadline: Instant::now() + command.timeout() };
@@ -118,7 +119,8 @@ impl Run<'_> {
         }
     }
 
-    /// The record of a cluster that is not the primary. One that believes it is asks the others first.
+    /// The record, unless this cluster is the primary. A primary first contacts the other clusters,
+    /// in case one has replaced it.
     async fn unless_primary(&self) -> Option<Arc<Record>> {
         if self.service.record()?.state.next_step() == Step::Lead {
             self.service.contact_all(CONTACT_LIMIT).await;
@@ -204,7 +206,7 @@ impl Run<'_> {
             .until(|record| record.is_none_or(|record| record.state.request_deadline().is_none()));
         tokio::select! {
             _ = timeout_at(self.deadline, ended) => {}
-            () = self.press(primary) => {}
+            () = self.announce_request(primary) => {}
         }
         let record = match service.record().filter(|record| record.state.is_writable()) {
             Some(record) => Record::clone(&record),
@@ -213,7 +215,7 @@ impl Run<'_> {
         if !record.state.is_writable() {
             return Ok(self.report(Outcome::TimedOut, self.release(primary, &record).await));
         }
-        service.until_colleagues_agree(CONTACT_LIMIT).await;
+        service.until_nodes_see_role(CONTACT_LIMIT).await;
         let gap = requested_at.elapsed().as_secs_f64();
         let epoch = record.state.timeline().epoch;
         (self.progress)(format!("applied the marker and took epoch {epoch}; reversing the stream"));
@@ -225,7 +227,7 @@ impl Run<'_> {
     }
 
     /// Announces the request sooner than the coordinator would. Never returns.
-    async fn press(&self, primary: Uuid) {
+    async fn announce_request(&self, primary: Uuid) {
         let is_switching = |summary: Summary| summary.announcement.role == ClusterRole::Switching;
         while !self.service.contact(primary, false).await.is_ok_and(is_switching) {
             sleep(POLL_INTERVAL).await;
@@ -234,7 +236,7 @@ impl Run<'_> {
         std::future::pending().await
     }
 
-    /// Tells the primary that the attempt is given up, and says where that leaves things.
+    /// Tells the primary that the attempt is cancelled, and returns the message for the report.
     async fn release(&self, primary: Uuid, record: &Record) -> &'static str {
         if record.state.request_deadline().is_some() {
             return "timed out; another switchover command for this cluster is still running";
@@ -286,7 +288,7 @@ impl Run<'_> {
             (outcome, epoch) = (Outcome::Done, timeline.id.epoch);
             (self.progress)(format!("took epoch {epoch}; fencing the old primary"));
             tokio::join!(
-                service.until_colleagues_agree(CONTACT_LIMIT),
+                service.until_nodes_see_role(CONTACT_LIMIT),
                 service.contact_all(CONTACT_LIMIT / 3)
             );
         }
@@ -386,7 +388,8 @@ impl Run<'_> {
             }
             ClusterRole::Standby | ClusterRole::Fenced => {}
         }
-        // Without a primary to copy from, discarding would only rule out a failover.
+        // Require a reachable primary: without one, discarding the checkpoint would only make a
+        // failover impossible.
         let primary = record.state.timeline().primary;
         self.retry(|| service.contact(primary, false)).await?;
         if self.command.dry_run {
@@ -403,7 +406,8 @@ impl Run<'_> {
     }
 }
 
-/// What an operator should know about the choice of this cluster.
+/// Notes for the report of a failover: a better candidate, a reachable primary, or this cluster's
+/// removal.
 fn failover_notes(
     record: &Record,
     replies: &[(Uuid, Result<Summary>)],

@@ -1,7 +1,8 @@
 //! Replication in a copied data directory, which runs under another cluster id than the one in its record.
 //!
-//! Such an *inherited* record stays stored, because the directory may yet be declared the original. The node only sees it
-//! without the other clusters, changes nothing in it, and neither contacts nor answers them.
+//! Such an *inherited* record stays stored, because `node confirm-move` may still declare the
+//! directory the original. The node hides the other clusters in the record, never changes it, and
+//! neither contacts nor answers those clusters.
 
 use std::sync::atomic::Ordering;
 
@@ -23,7 +24,7 @@ impl Replication {
         self.has_inherited_record.load(Ordering::Relaxed)
     }
 
-    /// The stored record as this node is to see it.
+    /// The stored record, without the other clusters if it is inherited.
     pub(super) fn own_view(&self, stored: Record) -> Record {
         let cluster = self.cluster_id();
         let is_inherited = stored.state.cluster() != cluster;

@@ -12,8 +12,9 @@ fn writable_epoch(record: Option<&Record>) -> Option<u64> {
 }
 
 impl Replication {
-    /// A task that calls `react` on a blocking thread after each demotion from now on. A node that sees the cluster as the
-    /// primary of two epochs in a row has missed one, and reacts too.
+    /// A task that calls `react` on a blocking thread after each later demotion. If the node sees
+    /// the cluster as the primary of two different epochs in a row, it has missed a demotion, and
+    /// calls `react` too.
     pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
     where
         F: Fn() + Send + Sync + 'static,

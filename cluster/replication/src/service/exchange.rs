@@ -1,7 +1,8 @@
 //! The exchange of announcements between clusters, which drives every change of role.
 //!
-//! A standby contacts its primary, which passes on what it has heard of the others. Any cluster that has been silent for a while
-//! is contacted directly; that is how a replaced primary learns of it.
+//! A standby contacts its primary, which forwards the summaries of the other clusters. A cluster
+//! without a recent summary is contacted directly; that is how a replaced primary learns of its
+//! successor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +25,10 @@ use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire::{self, Description, Exchanged, Header, Request};
 
-/// A cluster is contacted directly after this silence.
+/// A cluster is contacted directly if its last summary is older than this.
 const SILENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// One exchange in so many asks for the other clusters too.
+/// Every n-th exchange also asks for the summaries of the other clusters.
 const RELAY_EVERY: u32 = 3;
 
 pub(super) struct PeerService(pub Arc<Replication>);
@@ -69,12 +70,14 @@ pub fn receive(
     peer: &Summary,
     check: Option<ForkCheck>,
 ) -> Result<Option<Record>> {
-    // A removed standby may have been promoted, and followed by a cluster that had not heard of the removal.
+    // A removed standby may have been promoted, and followed by a cluster that did not know of the
+    // removal.
     let cluster = peer.announcement.cluster;
     if record.directory.is_removed(cluster) && cluster != record.state.timeline().primary {
         return Err(Error::Removed);
     }
-    // A cluster is admitted before it can stop writes, but a later timeline is followed whoever announces it.
+    // A cluster must be admitted before it can stop writes, but a later timeline is followed from
+    // any sender.
     if record.state.is_writable()
         && peer.announcement.timeline <= record.state.timeline()
         && let Some(directory) = record.directory.observe(peer, record.state.timeline())?
@@ -86,8 +89,8 @@ pub fn receive(
     Ok(record.state.receive(&peer.announcement, check).map(|state| record.with_state(state)))
 }
 
-/// Whether a peer still acts as the primary of an earlier timeline. It must hear of the present one even if it was removed,
-/// or it would go on accepting writes.
+/// Whether a peer still acts as the primary of an earlier timeline. Even a removed peer must then
+/// be sent the present timeline, or it would go on accepting writes.
 pub fn is_replaced_primary(record: &Record, peer: &Announcement) -> bool {
     let earlier = record.state.history().iter().rev().skip(1);
     matches!(peer.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -102,7 +105,8 @@ impl Replication {
                 "node {node} serves no SQL; use the address of one that does"
             )));
         }
-        // A record stored under a copy's cluster id would be foreign to it once its move is confirmed.
+        // A copy must not store a record under its temporary cluster id: after `node confirm-move`,
+        // the id would not match.
         if self.config.is_copy || self.has_inherited_record() {
             return Err(Error::refused(super::COPY_ADVICE));
         }
@@ -223,7 +227,7 @@ impl Replication {
             self.maintain(&record).await?;
         }
         let known = peer.announcement.timeline;
-        let record = self.hear(peer).await?;
+        let record = self.receive_summary(peer).await?;
         let is_newer = record.directory.revision() > revision;
         let others = wants_others.then(|| self.memory.lock().peers.relay(&record, self.uptime()));
         Ok(Exchanged {
@@ -233,17 +237,18 @@ impl Replication {
         })
     }
 
-    /// Takes a summary that came directly from its cluster. Returns the record afterwards.
-    async fn hear(&self, peer: Summary) -> Result<Arc<Record>> {
+    /// Processes a summary that came directly from its cluster. Returns the record afterwards.
+    async fn receive_summary(&self, peer: Summary) -> Result<Arc<Record>> {
         let current = || self.record().ok_or_else(|| Error::unavailable("the node is starting"));
         let before = current()?;
         let fork = before.state.switchover_fork(&peer.announcement);
         let is_transition = receive(&before, &peer, None)?.is_some() || fork.is_some();
-        // First, so that whoever sees the transition knows the sender's addresses.
+        // Store the summary first, so that a task that sees the transition also finds the sender's
+        // addresses.
         {
             let mut memory = self.memory.lock();
             memory.peers.note(peer.clone(), self.uptime());
-            memory.has_news = true;
+            memory.has_peer_updates = true;
         }
         if is_transition {
             let check = match fork {
@@ -275,7 +280,7 @@ impl Replication {
         self.links.lock().entry(cluster).or_default().clone()
     }
 
-    /// Exchanges summaries with a cluster, and returns its own.
+    /// Exchanges summaries with a cluster, and returns that cluster's.
     pub(super) async fn contact(&self, cluster: Uuid, wants_others: bool) -> Result<Summary> {
         let record = self.record().ok_or_else(|| Error::unavailable("the node is starting"))?;
         if record.is_removed() {
@@ -296,8 +301,9 @@ impl Replication {
         }
         let Exchanged { summary, others, directory } = reply?;
         self.memory.lock().peers.note_relayed(others, self.uptime());
-        // A cluster that this one has removed must not be taken for the reverse.
-        let record = self.hear(summary.clone()).await.map_err(Error::unavailable)?;
+        // `Error::Removed` from here means that the peer was removed. Callers would take it for
+        // this cluster's removal.
+        let record = self.receive_summary(summary.clone()).await.map_err(Error::unavailable)?;
         let replace = |record: &Record, directory: &Directory| {
             let is_outdated = !record.is_removed()
                 && record.directory.global_id == directory.global_id
@@ -367,7 +373,8 @@ impl Replication {
         }
     }
 
-    /// Gives up a switchover whose command has gone away, and keeps a primary's own addresses in the directory.
+    /// Cancels a switchover request whose deadline has passed, and keeps a primary's own addresses
+    /// in the directory.
     async fn maintain(&self, record: &Record) -> Result<()> {
         if record.state.expire(self.now()).is_some() {
             self.transition(|state, _| state.expire(self.now())).await?;

@@ -15,15 +15,17 @@ use crate::batch::{BATCH_BYTES, changes_of};
 use crate::error::{Error, Result};
 use crate::state::Export;
 
-/// Describes the commits after a fork. It is shown all of them twice, in order.
+/// Renders the commits after a fork as JSON and SQL. It receives all of them twice, in commit
+/// order.
 pub trait LostCommits {
     /// The first pass.
     fn survey(&mut self, commit: &DecidedTransaction) -> std::result::Result<(), String>;
 
-    /// What the script starts with.
+    /// The first lines of the SQL script.
     fn script_header(&self) -> &str;
 
-    /// Writes the lines and the statements of a commit, and returns whether it counts as a transaction. Internal work does not.
+    /// The second pass. Writes a commit's JSON lines and statements, and returns `false` for an
+    /// internal commit, which is not counted.
     fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -103,7 +105,7 @@ fn write_files(
     path: &Path,
 ) -> Result<Written> {
     let failed = |error: std::io::Error| Error::Unavailable(format!("{}: {error}", path.display()));
-    let folder = path.parent().expect("joined");
+    let folder = path.parent().expect("the file is in the export folder");
     std::fs::create_dir_all(folder).map_err(failed)?;
     let mut lost = describer(since.watermark, folder).map_err(Error::Unavailable)?;
     for_each_lost(source, &since, watermark, |commit| lost.survey(commit))?;

@@ -18,7 +18,8 @@ const STAGGER: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(super) struct Link {
     connection: Mutex<Option<RemoteLink>>,
-    /// Rises with each failure, so that a node that answers but cannot serve is not tried first again.
+    /// The index of the address to try first. It rises with each failure, to move past a node that
+    /// answers but cannot serve.
     first: AtomicUsize,
     /// Held by the coordinator's periodic exchange.
     pub periodic: tokio::sync::Mutex<()>,
@@ -81,11 +82,11 @@ pub(super) async fn subscribe(
     addresses: &[String],
     first: usize,
     subscription: &Subscription,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Subscribed> {
     let connection = connect(config, addresses, first).await?;
     let stream = connection.open(wire::to_json(subscription)).map_err(Error::unavailable)?;
-    let inbox = Inbox::new(stream.receiver, patience);
+    let inbox = Inbox::new(stream.receiver, timeout);
     Ok(Subscribed { sender: stream.sender, inbox, _connection: connection })
 }
 

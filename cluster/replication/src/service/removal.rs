@@ -1,8 +1,9 @@
 //! How a standby learns that it was removed, and what it then stores.
 //!
-//! The primary tells it, and every cluster that knows refuses its requests. The standby then lists itself as removed in its
-//! own directory. From there on it talks to no other cluster, and a failover gives it a new global id. If it was promoted
-//! before it heard, it takes the new global id once every other cluster has refused it.
+//! The primary notifies the standby, and every cluster that knows of the removal refuses the
+//! standby's requests. The standby then lists itself as removed in its own directory. From there on
+//! it contacts no other cluster, and a failover gives it a new global id. If it was promoted before
+//! it learned of the removal, it takes the new global id once every other cluster has refused it.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +19,8 @@ use crate::state::Step;
 use crate::store::Record;
 use crate::wire::{Header, Request};
 
-/// What a cluster stores when `informant` says that it was removed. The nil id stands for `--standby-of`.
-/// `informants` are all that have said so.
+/// The record to store when `informant` reports this cluster's removal. The nil id stands for
+/// `--standby-of`. `informants` are all clusters that have reported it.
 pub fn after_removal(
     record: &Record,
     informant: Uuid,
@@ -30,8 +31,9 @@ pub fn after_removal(
     let timeline = state.timeline();
     if state.next_step() == Step::Lead {
         let fork = state.history().last()?.fork.as_ref()?;
-        // Any other cluster may follow this one already. It then fences the old primary, and this one has to stay.
-        // A switching primary that has failed over is its own old primary.
+        // Leave only if all other clusters have refused this one. One that has not may already
+        // follow it, and then fences the old primary. A switching primary that has failed over is
+        // its own old primary.
         let old_primary = fork.timeline.primary;
         let was_removed_first = timeline.is_forced
             && (informants.contains(&old_primary) || old_primary == state.cluster())
@@ -39,7 +41,7 @@ pub fn after_removal(
         let own = Directory::new(new_global_id).for_new_primary(timeline);
         return was_removed_first.then(|| record.with_directory(own));
     }
-    // A former primary may not know that it was replaced.
+    // Ignore a former primary, which may not know that it was replaced.
     let may_be_replaced = informant != timeline.primary
         && state.history().iter().any(|one| one.id.primary == informant || informant.is_nil());
     (!may_be_replaced && !record.is_removed() && !is_mutated(Mutation::ForgetRemoval))
@@ -117,31 +119,31 @@ mod tests {
         record.with_state(record.state.fail_over(&Default::default()).expect("a standby"))
     }
 
-    fn told_by(record: &Record, informant: Uuid) -> Option<Record> {
+    fn removed_by(record: &Record, informant: Uuid) -> Option<Record> {
         after_removal(record, informant, &BTreeSet::from([informant]), NEW)
     }
 
     #[test]
-    fn a_standby_stores_its_removal_once_and_does_not_believe_a_replaced_primary() {
+    fn removal_is_stored_once_and_ignored_from_a_replaced_primary() {
         let record = standby(Uuid::from_u128(2));
         for informant in [PRIMARY, OTHER] {
-            let removed = told_by(&record, informant).expect("it is stored");
+            let removed = removed_by(&record, informant).expect("it is stored");
             assert!(removed.is_removed() && removed.directory.global_id == GLOBAL);
-            assert_eq!(told_by(&removed, informant), None);
+            assert_eq!(removed_by(&removed, informant), None);
         }
         let news = promoted(&standby(OTHER)).state.announce(TimelineId::default());
         let record =
             record.with_state(record.state.receive(&news, None).expect("a later timeline"));
-        assert_eq!(told_by(&record, PRIMARY), None);
-        assert_eq!(told_by(&record, Uuid::nil()), None);
-        assert!(told_by(&record, OTHER).is_some_and(|next| next.is_removed()));
+        assert_eq!(removed_by(&record, PRIMARY), None);
+        assert_eq!(removed_by(&record, Uuid::nil()), None);
+        assert!(removed_by(&record, OTHER).is_some_and(|next| next.is_removed()));
     }
 
     #[test]
-    fn a_standby_that_was_promoted_before_it_heard_takes_a_new_global_id() {
+    fn standby_promoted_after_its_removal_takes_a_new_global_id() {
         let record = promoted(&standby(Uuid::from_u128(2)));
-        assert_eq!(told_by(&record, OTHER), None);
-        let next = told_by(&record, PRIMARY).expect("it leaves");
+        assert_eq!(removed_by(&record, OTHER), None);
+        let next = removed_by(&record, PRIMARY).expect("it leaves");
         assert_eq!((next.directory.global_id, next.others().count()), (NEW, 0));
         assert!(next.state.is_writable() && !next.is_removed());
     }

@@ -1,4 +1,5 @@
-//! Reports between the nodes of one cluster: who coordinates, who is ready, and what each has heard of other clusters.
+//! Reports between the nodes of one cluster. They elect the coordinator, and spread readiness and
+//! the summaries of other clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,43 +21,46 @@ use crate::timeline::TimelineId;
 use crate::wire;
 
 pub const REPORT_SERVICE: u16 = 23;
-/// A node without news reports this often.
+/// A node reports at least this often.
 const IDLE_INTERVAL: Duration = Duration::from_millis(900);
-/// After this silence another node coordinates.
-const SILENCE: Duration = Duration::from_secs(3);
+/// A node without a report for this long counts as down, and another node coordinates.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a node says of itself.
+/// The state of the reporting node.
 #[derive(Clone, Serialize, Deserialize)]
 struct Presence {
     is_ready: bool,
     can_coordinate: bool,
     reader_addr: Option<String>,
-    /// Its copy of the record.
+    /// The timeline and role in the node's cached record.
     seen: Option<(TimelineId, ClusterRole)>,
 }
 
-/// Sent as JSON, so that it can grow. Binaries without the service ignore it.
+/// Sent as JSON, so that fields can be added. Binaries without the service ignore it.
 #[derive(Serialize, Deserialize)]
 struct Report {
     presence: Presence,
     changed_at: Timestamp,
     peers: Vec<Relayed>,
-    /// Only from the coordinator.
+    /// The applier's progress and error. Only the coordinator sends them.
     applier: Option<(Option<Progress>, Option<Error>)>,
-    /// Only to a witness, which stores none.
+    /// Sent only to a witness, which does not store the record.
     record: Option<Record>,
 }
 
 #[derive(Default)]
-pub(super) struct Colleagues {
-    heard: BTreeMap<u32, (Presence, Duration)>,
+pub(super) struct LocalPeers {
+    reports: BTreeMap<u32, (Presence, Duration)>,
     reported_at: Duration,
 }
 
-impl Colleagues {
+impl LocalPeers {
     fn recent(&self, node: u32, now: Duration) -> Option<&Presence> {
-        self.heard.get(&node).filter(|(_, at)| now < *at + SILENCE).map(|(presence, _)| presence)
+        self.reports
+            .get(&node)
+            .filter(|(_, at)| now < *at + NODE_TIMEOUT)
+            .map(|(presence, _)| presence)
     }
 }
 
@@ -84,23 +88,23 @@ impl Replication {
         }
     }
 
-    /// The coordinator is the node with the lowest id that can be one.
+    /// The coordinator is the node with the lowest id that serves SQL, is active and has a quorum.
     pub(super) fn is_coordinator(&self) -> bool {
         if !self.presence().can_coordinate {
             return false;
         }
         let (membership, now) = (self.config.member.membership(), self.uptime());
         let memory = self.memory.lock();
-        !memory.colleagues.heard.range(..membership.node_id()).any(|(node, _)| {
-            memory.colleagues.recent(*node, now).is_some_and(|presence| presence.can_coordinate)
+        !memory.local_peers.reports.range(..membership.node_id()).any(|(node, _)| {
+            memory.local_peers.recent(*node, now).is_some_and(|presence| presence.can_coordinate)
                 && membership.is_reachable(*node)
         })
     }
 
     pub(super) fn report_if_due(&self) {
         let memory = self.memory.lock();
-        let is_due =
-            memory.has_news || self.uptime() >= memory.colleagues.reported_at + IDLE_INTERVAL;
+        let is_due = memory.has_peer_updates
+            || self.uptime() >= memory.local_peers.reported_at + IDLE_INTERVAL;
         drop(memory);
         if is_due {
             self.report();
@@ -115,10 +119,12 @@ impl Replication {
         }
         let (presence, is_coordinator) = (self.presence(), self.is_coordinator());
         let mut memory = self.memory.lock();
-        memory.colleagues.reported_at = now;
-        let has_news = std::mem::take(&mut memory.has_news);
-        let peers =
-            record.as_ref().filter(|_| has_news).map(|record| memory.peers.relay(record, now));
+        memory.local_peers.reported_at = now;
+        let has_peer_updates = std::mem::take(&mut memory.has_peer_updates);
+        let peers = record
+            .as_ref()
+            .filter(|_| has_peer_updates)
+            .map(|record| memory.peers.relay(record, now));
         let progress = memory.progress.map(|(progress, _)| progress);
         let mut report = Report {
             presence,
@@ -146,7 +152,7 @@ impl Replication {
         let mut memory = self.memory.lock();
         let is_different = report.presence.seen
             != self.record().map(|own| (own.state.timeline(), own.state.role()));
-        memory.colleagues.heard.insert(node, (report.presence, now));
+        memory.local_peers.reports.insert(node, (report.presence, now));
         memory.peers.note_relayed(report.peers, now);
         if let Some((progress, error)) = report.applier {
             memory.error = error;
@@ -160,7 +166,7 @@ impl Replication {
                 self.publish(record);
             }
         } else if may_be_behind {
-            // Without readers the watermark stands still.
+            // The watermark advances only when a reader waits for it.
             let service = self.clone();
             runtime::spawn(async move {
                 service.store.reach(report.changed_at).await.and_then(|()| service.refresh())
@@ -169,12 +175,12 @@ impl Replication {
     }
 
     /// Waits until the other nodes that are up have seen this node's timeline and role, or `limit` has passed.
-    pub(super) async fn until_colleagues_agree(&self, limit: Duration) {
+    pub(super) async fn until_nodes_see_role(&self, limit: Duration) {
         let agree = || {
             let (own, now, memory) = (self.presence().seen, self.uptime(), self.memory.lock());
-            memory.colleagues.heard.keys().all(|node| {
+            memory.local_peers.reports.keys().all(|node| {
                 memory
-                    .colleagues
+                    .local_peers
                     .recent(*node, now)
                     .is_none_or(|other| !other.can_coordinate || other.seen == own)
                     || !self.config.member.membership().is_reachable(*node)
@@ -194,12 +200,13 @@ impl Replication {
         let memory = self.memory.lock();
         let describe = |record: membership::NodeRecord| {
             let is_own = record.node == membership.node_id();
-            let heard = memory.colleagues.heard.get(&record.node);
-            let presence = if is_own { Some(&own) } else { heard.map(|(presence, _)| presence) };
-            // A binary from before standbys never reports.
+            let report = memory.local_peers.reports.get(&record.node);
+            let presence = if is_own { Some(&own) } else { report.map(|(presence, _)| presence) };
+            // A node of release 0.1.0 sends no reports, so having none does not mean that the node
+            // is down.
             let is_up = record.state == NodeState::Member
                 && membership.is_reachable(record.node)
-                && heard.is_none_or(|(_, at)| now < *at + SILENCE);
+                && report.is_none_or(|(_, at)| now < *at + NODE_TIMEOUT);
             Node {
                 id: record.node,
                 region: record.locality.region,

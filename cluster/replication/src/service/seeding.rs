@@ -1,8 +1,10 @@
-//! Makes a standby's rows equal to a snapshot of the primary, whatever they were. It serves a new standby, one that was left
-//! behind or has diverged, and a former primary.
+//! Seeding: makes a standby's rows equal to a snapshot of the primary, whatever they were before.
+//! It is used for a new standby, one that fell too far behind or has diverged, and a former
+//! primary.
 //!
-//! The standby sends a digest of each page of its rows, and the primary answers with the rows of the pages that differ. So an
-//! interrupted run costs little the next time. The changes are ordinary commits, and reach every node of the standby.
+//! The standby sends a digest of each page of its rows, and the primary answers with the rows of
+//! the pages that differ. Repeating an interrupted run therefore transfers little. The changes are
+//! ordinary commits, and reach every node of the standby.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +29,9 @@ use crate::store::{self, Record};
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Range, Subscription};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the other nodes get to stop serving SQL before the first row changes.
-const NOTICE: Duration = Duration::from_secs(5);
+const SQL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Rows = Vec<(Bytes, Bytes)>;
 
@@ -100,7 +102,7 @@ impl Replication {
         Pages { storage: self.store.source.rows.clone(), tau, left: Some(range) }
     }
 
-    /// The primary's side.
+    /// The primary's side of seeding.
     pub(super) async fn send_rows(
         &self,
         sender: &mut StreamSender,
@@ -141,8 +143,8 @@ impl Replication {
         }
     }
 
-    /// The standby's side. Its rows stay as they are until the primary has answered.
-    pub(super) async fn seed(&self, seen: &Record, turn: usize) -> Result<()> {
+    /// The standby's side of seeding. Its rows stay as they are until the primary has answered.
+    pub(super) async fn seed(&self, seen: &Record, round: usize) -> Result<()> {
         let (primary, reason) = (seen.state.timeline().primary, seen.state.next_step());
         self.contact(primary, false).await?;
         if self.config.seed_archive.is_some() && self.is_empty().await? {
@@ -153,7 +155,8 @@ impl Replication {
         }
         let subscription = Subscription::Rows { header: self.header(primary) };
         let (config, addresses) = (&self.config.transport, self.addresses(primary));
-        let mut stream = link::subscribe(config, &addresses, turn, &subscription, PATIENCE).await?;
+        let mut stream =
+            link::subscribe(config, &addresses, round, &subscription, RECEIVE_TIMEOUT).await?;
         let Message::Snapshot(snapshot) = stream.inbox.next().await? else {
             return Err(wire::unexpected());
         };
@@ -170,7 +173,8 @@ impl Replication {
         Ok(pages.next(0).await?.is_none_or(|(_, rows)| rows.is_empty()))
     }
 
-    /// Fails if the state has moved on from the step that called for seeding.
+    /// Starts a seeding run and returns its number. Fails if the state's next step is no longer
+    /// `reason`.
     async fn begin_seeding(&self, reason: &Step) -> Result<u64> {
         let begin = |record: Option<&Record>, _: &_| {
             let record = record.filter(|record| record.state.next_step() == *reason);
@@ -180,7 +184,7 @@ impl Replication {
         self.refresh()?;
         let record = updated.commit.and(updated.record).ok_or_else(superseded)?;
         self.set_error(None);
-        self.until_colleagues_agree(NOTICE).await;
+        self.until_nodes_see_role(SQL_STOP_TIMEOUT).await;
         Ok(record.state.seeded().run)
     }
 
@@ -220,7 +224,7 @@ impl Replication {
                 Message::End => return self.write_seed(run, &mut changes).await,
                 _ => return Err(wire::unexpected()),
             };
-            // The range lies within one of this cluster's pages.
+            // The range lies within one of this cluster's pages, so its rows fit in memory.
             let own = self.pages(range, tau).next(usize::MAX).await?;
             let mut own: BTreeMap<Bytes, Bytes> =
                 own.into_iter().flat_map(|(_, rows)| rows).collect();

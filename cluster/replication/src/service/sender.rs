@@ -19,18 +19,18 @@ use crate::state::ForkCheck;
 use crate::timeline::Checkpoint;
 use crate::wire::{self, Inbox, Message, Subscription};
 
-/// Between two reads of the journals while there are commits, and otherwise.
+/// The pause between two reads of the journals, while there are commits and while there are none.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after a commit the stream counts as busy.
 const BUSY_FOR: Duration = Duration::from_millis(300);
-/// For the standby's next message, and for it to read the last one.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for the standby's next message, and for it to close the stream after the last one.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Replication {
     pub(super) async fn serve_stream(self: Arc<Self>, body: Bytes, stream: Stream) {
         let Stream { mut sender, receiver } = stream;
-        let mut inbox = Inbox::new(receiver, PATIENCE);
+        let mut inbox = Inbox::new(receiver, RECEIVE_TIMEOUT);
         let serve = async {
             self.check_active()?;
             let subscription: Subscription = wire::from_json(&body)?;
@@ -50,7 +50,8 @@ impl Replication {
         };
         let last = serve.await.map_or_else(Message::Failed, |()| Message::End);
         if wire::send(&mut sender, &last).await.is_ok() {
-            // Ending the stream could overtake the message, so the standby ends it.
+            // Closing the stream could overtake the last message, so wait for the standby to close
+            // it.
             while inbox.next().await.is_ok() {}
         }
     }
@@ -163,7 +164,7 @@ impl Replication {
                 let is_busy = Instant::now() < busy_until;
                 let pause = tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
                 let mut record = self.record.subscribe();
-                // A marker does not wait.
+                // A change of the record ends the pause, so that a marker is sent at once.
                 tokio::select! {
                     () = pause => {}
                     _ = record.changed() => {}

@@ -7,7 +7,7 @@ use super::Replication;
 use crate::batch::{Change, Changes};
 use crate::error::{Error, Result};
 
-/// The writes that discard so many values of every sequence, as of a timestamp.
+/// Returns the writes that advance every sequence by a number of values, as of a timestamp.
 pub type SequenceSkipper =
     Box<dyn Fn(Timestamp, u32) -> std::result::Result<Vec<Write>, String> + Send + Sync>;
 

@@ -1,4 +1,5 @@
-//! What a node shows of its global database: the topology document, status and metrics. None of it needs a quorum.
+//! A node's view of its global database: the topology document, status and metrics. None of them
+//! needs a quorum.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub struct Status {
     pub epoch: u64,
     pub role: ClusterRole,
     pub primary: Option<String>,
-    /// Of this cluster, if it is a standby.
+    /// This cluster's lag, if it is a standby.
     pub lag_seconds: Option<f64>,
     pub rpo_limit_seconds: Option<f64>,
     pub commits_paused: bool,
@@ -32,7 +33,8 @@ pub struct Status {
     pub is_copy: bool,
     /// Why the primary is not being followed.
     pub error: Option<String>,
-    /// Of the last failover that this cluster was the primary before. The file is on `lost_transactions_node`.
+    /// The number of transactions that this cluster lost in its last failover. Their file is on
+    /// `lost_transactions_node`.
     pub lost_transactions: Option<u64>,
     pub lost_transactions_file: Option<PathBuf>,
     pub lost_transactions_node: Option<u32>,
@@ -73,7 +75,7 @@ impl std::fmt::Display for Status {
 }
 
 impl Replication {
-    /// Up to where a standby has every commit of its checkpoint's timeline.
+    /// The time up to which a standby has every commit of its checkpoint's timeline.
     pub(super) fn complete(&self, state: &State) -> Option<Timestamp> {
         let stored = state.checkpoint()?;
         let progress = self
@@ -136,7 +138,8 @@ impl Replication {
         });
         let error = match record.is_removed() {
             true => Some(Error::Removed),
-            // A removal is shown only once it is stored, so that whoever sees it can rely on it.
+            // A removal is shown only once it is stored, so that a failover after seeing it gives a
+            // new global id.
             false => self.memory.lock().error.clone().filter(|error| *error != Error::Removed),
         };
         let error = error.filter(|_| !record.state.is_writable());
@@ -166,7 +169,7 @@ impl Replication {
             metrics::gauge!("quorate_replication_role", "role" => role.name())
                 .set(f64::from(role == status.role));
         }
-        // A standby that has diverged has no lag, and must not look current.
+        // A diverged standby has no measurable lag, and must not look up to date.
         let no_lag = if status.role == ClusterRole::Standby && status.error.is_some() {
             f64::INFINITY
         } else {
@@ -178,7 +181,7 @@ impl Replication {
         let mut shown = self.shown_standbys.lock();
         shown.extend(status.standbys.iter().map(|standby| standby.cluster_id.clone()));
         for cluster in shown.iter() {
-            // A gauge cannot be removed, so that of a cluster that is no longer a standby has no value.
+            // A gauge cannot be removed, so a cluster that is no longer a standby gets NaN.
             let standby = status.standbys.iter().find(|standby| standby.cluster_id == *cluster);
             metrics::gauge!("quorate_replication_standby_lag_seconds", "cluster" => cluster.clone())
                 .set(standby.and_then(|standby| standby.lag_seconds).unwrap_or(f64::NAN));

@@ -49,7 +49,7 @@ fn statement(kind: usize, step: u64, random: &mut StdRng) -> String {
     }
 }
 
-/// Errors are expected: whatever has committed is compared.
+/// Runs one client's workload. Errors are ignored, because the test compares only committed states.
 async fn run_client(nodes: Vec<Config>, kind: usize, seed: u64, commits: Arc<[AtomicU64; KINDS]>) {
     let (mut random, mut step) = (StdRng::seed_from_u64(seed), 0);
     for node in nodes.iter().cycle().skip(kind) {
@@ -235,12 +235,12 @@ async fn on_mixed_roles(store: Store) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_on_a_directory() {
+async fn restores_match_history_on_three_nodes_and_a_directory() {
     on_three_nodes(Store::directory()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn witness_home_regions_and_storage_nodes_on_a_directory() {
+async fn restores_match_history_on_mixed_roles_and_a_directory() {
     on_mixed_roles(Store::directory()).await;
 }
 
@@ -248,12 +248,12 @@ mod needs_setup {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn three_nodes_on_s3() {
+    async fn restores_match_history_on_three_nodes_and_s3() {
         on_three_nodes(Store::s3()).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn witness_home_regions_and_storage_nodes_on_s3() {
+    async fn restores_match_history_on_mixed_roles_and_s3() {
         on_mixed_roles(Store::s3()).await;
     }
 }

@@ -9,7 +9,7 @@ use crate::{archived, refused, sql, start_refused, succeeded};
 const CONTENT: &str = "select count(*), sum(n), max(id) from t";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clone_is_a_cluster_of_its_own() {
+async fn clone_is_an_independent_cluster() {
     let (mut store, second_store) = (Store::directory(), Store::directory());
     let source = Server::start(store.options());
     let schema = "create table t (id int primary key, v text unique, n bigint not null with (merge = delta));

@@ -64,7 +64,7 @@ async fn settings_and_snapshots_are_managed_on_a_running_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_encrypted_archive_needs_its_key_and_keeps_passwords() {
+async fn encrypted_archive_needs_its_key_and_keeps_passwords() {
     const KEY: &str = "0123456789abcdef-the-key-0123456789abcdef";
     const ROW: &str = "qZ7xWv9KpL2m";
     let (store, keys) = (Store::directory(), tempfile::tempdir().expect("a directory"));

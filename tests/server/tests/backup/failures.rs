@@ -12,7 +12,7 @@ use crate::store::{SECRET, Store, options, quorate};
 use crate::{LIMIT, archived, refused, sql, start_refused, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_restore_says_why_never_starts_and_can_be_resumed() {
+async fn failed_restore_reports_its_cause_blocks_start_and_resumes() {
     let store = Store::directory();
     let mut target = Server::prepare(options());
     refused(store.run(&target, &["restore"]), 2, "there is no archive");
@@ -56,7 +56,7 @@ async fn a_failed_restore_says_why_never_starts_and_can_be_resumed() {
 }
 
 #[test]
-fn credentials_are_neither_fetched_unasked_nor_printed() {
+fn s3_credentials_are_neither_fetched_by_default_nor_printed() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     listener.set_nonblocking(true).expect("set");
     let own = format!("http://{}", listener.local_addr().expect("bound"));
@@ -75,7 +75,7 @@ fn credentials_are_neither_fetched_unasked_nor_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_never_answers_stops_neither_start_commits_nor_shutdown() {
+async fn unresponsive_store_blocks_neither_start_commits_nor_shutdown() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("s3://b/p?endpoint=http://{}", silent.local_addr().expect("bound"));
     let mut node = Server::start(options().with(&["--archive", &url]));
@@ -125,12 +125,12 @@ async fn fill_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_do_not_see_the_directory_keep_the_journal_and_start_no_second_archive() {
+async fn nodes_without_the_directory_retain_journals_and_create_no_archive() {
     let (mut store, other) = (Store::directory(), Store::directory());
     let mut nodes =
         forming::nodes_of(vec![store.options(), store.options(), other.options()], None);
     assert!(nodes[2].log().contains("ignoring --archive"));
-    // The directory goes away with its machine.
+    // Simulate an archive directory that is on the killed node's machine.
     nodes[0].kill();
     store.kill();
     status_when(&nodes[1], |status| {
@@ -149,7 +149,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn a_full_store_holds_the_journal_up_to_its_limit_and_then_leaves_a_gap() {
+    fn full_store_retains_the_journal_up_to_its_limit_then_leaves_a_gap() {
         tests::setup::as_root(fill_the_store);
     }
 }

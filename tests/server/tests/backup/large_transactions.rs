@@ -9,7 +9,7 @@ use crate::{archived, sql};
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_to_the_middle_of_a_large_commit_is_atomic() {
+async fn restore_to_the_middle_of_a_large_commit_is_atomic() {
     let store = Store::directory();
     let source = Server::start(store.options().with(&["--transaction-memory", "48KiB"]));
     let load = "create table t (id int primary key, round int, pad text);
@@ -33,7 +33,8 @@ async fn a_restore_to_the_middle_of_a_large_commit_is_atomic() {
     let (_, (last_old, first_new)) =
         tokio::join!(rows(&writer, "update t set round = 1"), watching);
     archived(&source).await;
-    // One instant has staged blocks only, or just the decision; the other has unresolved ones.
+    // At the first time, only staged blocks or the decision exist. At the second, the commit is
+    // visible but its blocks are unresolved.
     for (time, expected) in
         [(last_old, &["1000|0", "1000|1000"][..]), (Some(first_new), &["1000|1000"])]
     {

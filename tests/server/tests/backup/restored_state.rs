@@ -1,4 +1,4 @@
-//! What a restored cluster inherits from its source, and what it must not.
+//! The state that a restored cluster inherits from its source, and the state that it drops.
 
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
@@ -9,7 +9,7 @@ use crate::store::{Store, options, quorate};
 use crate::{LIMIT, archived, sql, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_nodes_and_settings_are_dropped_and_counters_and_outcomes_kept() {
+async fn restore_drops_locks_nodes_and_settings_and_keeps_counters_and_outcomes() {
     let store = Store::directory();
     let source = Server::start(store.options());
     let second = forming::join(&source, vec![options()]).remove(0);
@@ -67,7 +67,7 @@ async fn locks_nodes_and_settings_are_dropped_and_counters_and_outcomes_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn running_jobs_are_finished_and_an_uncommitted_load_stays_invisible() {
+async fn restore_resumes_jobs_and_omits_an_uncommitted_load() {
     let store = Store::directory();
     let source = Server::start(store.options());
     sql(&source, "create table t as select g as a from generate_series(1, 3000) g").await;
@@ -104,7 +104,7 @@ async fn running_jobs_are_finished_and_an_uncommitted_load_stays_invisible() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_data_directory_is_backed_up_before_its_upgrade_is_finalized() {
+async fn backup_works_before_an_upgrade_is_finalized() {
     let store = Store::directory();
     let source = golden::open("format-4-objects", options());
     succeeded(store.run(&source, &["cluster", "set"]));

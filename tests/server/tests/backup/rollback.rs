@@ -7,7 +7,7 @@ use crate::store::{Store, options, quorate};
 use crate::{archived, sql, status_when, succeeded};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_rollback_that_lost_no_commit_a_backup_is_complete_or_refused() {
+async fn backup_after_a_rollback_without_lost_commits_is_complete_or_refused() {
     let store = Store::directory();
     let mut source = Server::start(store.options());
     sql(&source, "create table t (id int primary key)").await;

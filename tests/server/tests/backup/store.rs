@@ -1,4 +1,5 @@
-//! A test's own archive: a directory, or a bucket of a SeaweedFS server on loopback. Both can be taken away.
+//! A test's own archive: a directory, or a bucket of a SeaweedFS server on loopback. Both can be
+//! made unavailable.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -27,7 +28,7 @@ pub fn quorate(server: &Server, arguments: &[&str]) -> Finished {
     run_with(&server.data_directory(), arguments, &ENVIRONMENT)
 }
 
-/// For a node that can reach the store.
+/// Options for a node that has the store's credentials.
 pub fn options() -> Options {
     let environment = ENVIRONMENT.map(|(name, value)| (name.into(), value.into())).to_vec();
     Options { environment, ..Options::default() }
@@ -36,7 +37,7 @@ pub fn options() -> Options {
 struct Seaweed {
     command: Command,
     process: Child,
-    /// It has no option for where these go.
+    /// Socket files to delete. SeaweedFS has no option to put them in the test's folder.
     sockets: Vec<String>,
 }
 
@@ -154,7 +155,7 @@ impl Store {
         files
     }
 
-    /// For a node that backs up to this store.
+    /// Options for a node that backs up to this store.
     pub fn options(&self) -> Options {
         options().with(&["--archive", &self.url])
     }

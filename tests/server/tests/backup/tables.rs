@@ -55,7 +55,7 @@ async fn types_of(node: &Server, table: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_returns_after_it_was_altered_truncated_renamed_or_dropped() {
+async fn table_restore_works_after_alter_truncate_rename_and_drop() {
     let store = Store::directory();
     let node = Server::start(store.options());
     let schema = r#"
@@ -99,7 +99,7 @@ async fn a_table_returns_after_it_was_altered_truncated_renamed_or_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_type_is_kept_only_if_it_reads_the_past_values_as_before() {
+async fn table_restore_keeps_only_compatible_user_types() {
     let store = Store::directory();
     let node = Server::start(store.options());
     let schema = "
@@ -124,7 +124,7 @@ async fn a_type_is_kept_only_if_it_reads_the_past_values_as_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_copy_of_a_protected_table_has_all_rows_and_shows_them_to_no_other_role() {
+async fn table_restore_copies_all_protected_rows_and_grants_no_access() {
     let (store, keys) = (Store::directory(), TempDir::new().expect("a directory"));
     let key = keys.path().join("key").display().to_string();
     std::fs::write(&key, "0123456789abcdef-the-key-0123456789abcdef").expect("written");
@@ -149,7 +149,7 @@ async fn the_copy_of_a_protected_table_has_all_rows_and_shows_them_to_no_other_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_beyond_the_transaction_limit_goes_from_another_archive_to_three_nodes() {
+async fn table_restore_from_another_archive_exceeds_the_transaction_limit() {
     const CONTENT: &str = "select count(*), sum(id), max(v) from";
     let store = Store::directory();
     let source = Server::start(store.options());
@@ -168,10 +168,11 @@ async fn a_table_beyond_the_transaction_limit_goes_from_another_archive_to_three
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupt_during_the_copy_leaves_nothing() {
+async fn interrupted_table_restore_leaves_nothing() {
     let (store, scratch) = (Store::directory(), TempDir::new().expect("a directory"));
     let node = Server::start(forming::stall_tolerant(store.options()));
-    // The domain's check holds the copy at its last row, and only in the running cluster.
+    // The domain's check blocks the copy at its last row, but only in the running cluster, where
+    // the function is replaced.
     let schema = "
         create function pause(int) returns bool language sql as 'select true';
         create domain slow as int check (pause(value));

@@ -22,14 +22,14 @@ use self::directory::Saved;
 use super::{Provision, RECOVERY, World};
 use crate::plan::Mutant;
 
-/// Between two checks of all rows.
+/// The time between two checks of all rows.
 const STEP: u64 = 100 * MILLI;
 /// How long all clusters must look settled. A standby shows no error until it has tried to reach its primary.
 const SETTLED_FOR: u64 = SECOND;
 
 #[derive(Default)]
 struct Site {
-    /// The process for which `service` was started.
+    /// The incarnation of the machine's process for which `service` was started.
     life: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
@@ -226,7 +226,7 @@ impl Run<'_> {
         (0..self.sites.len()).find(|at| self.world.cluster_id(*at) == id)
     }
 
-    /// Whether it is a standby with all rows of its primary.
+    /// Whether the cluster is a standby with all rows of its primary.
     fn follows(&self, at: usize) -> bool {
         let status =
             self.status(at).filter(|one| one.role == ClusterRole::Standby && one.error.is_none());
@@ -234,7 +234,7 @@ impl Run<'_> {
         source.is_some_and(|source| self.chain(source) == self.chain(at))
     }
 
-    /// Every cluster is asked to, and its gate decides.
+    /// Attempts a write on every cluster. The gate of a cluster that is not the primary rejects it.
     fn write(&self) {
         for at in (0..self.sites.len()).filter(|at| self.service(*at).is_some()) {
             let id = self.last_write.fetch_add(1, Ordering::SeqCst) + 1;
@@ -264,7 +264,7 @@ fn has_diverged(status: &Status) -> bool {
     status.error == Some(Error::Diverged.to_string())
 }
 
-/// The export needs SQL, so a fenced cluster waits for the operator here.
+/// The simulator cannot export, which needs SQL, so a fenced cluster needs `rejoin` like a diverged one.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

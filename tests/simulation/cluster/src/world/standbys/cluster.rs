@@ -1,4 +1,4 @@
-//! What a node runs in a simulation of standbys: replication, and writes that make its history visible.
+//! The tasks of a node in a simulation of standbys: replication, and writes that make its history visible.
 //!
 //! Each write adds a row that names the previous write, and sets the head row. A state that some primary had is therefore one
 //! chain from the head, without any other row.
@@ -31,7 +31,7 @@ const READY_POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, PartialEq, Eq)]
 pub enum Chain {
     Seeding,
-    /// With its last write.
+    /// One unbroken chain, with the id of its last write.
     Whole(u64),
     Broken(String),
 }
@@ -44,7 +44,7 @@ fn number(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(*bytes.last_chunk().expect("eight bytes"))
 }
 
-/// Starts the service as the server does, and stores it in `started` once it takes part.
+/// Starts the service as the server does, and stores it in `started` once it is active.
 pub async fn replicate(
     node: Arc<Node>,
     identity: Identity,
@@ -110,7 +110,7 @@ pub async fn write(node: Arc<Node>, id: u64) {
 
 pub fn read_chain(storage: &Storage) -> Chain {
     let tau = storage.watermark();
-    if storage.get(&archive::seeding_key(), tau).expect("the present is kept").is_some() {
+    if storage.get(&archive::seeding_key(), tau).expect("the watermark is readable").is_some() {
         return Chain::Seeding;
     }
     let request = ScanRequest {
@@ -121,7 +121,8 @@ pub fn read_chain(storage: &Storage) -> Chain {
         filter: None,
         limit: None,
     };
-    let (mut cursor, mut rows) = (storage.scan(request).expect("the present is kept"), Vec::new());
+    let (mut cursor, mut rows) =
+        (storage.scan(request).expect("the watermark is readable"), Vec::new());
     while cursor.next_batch(&mut rows, 256).expect("memory is readable") {}
     let rows: BTreeMap<u64, u64> =
         rows.iter().map(|row| (number(&row.key), number(&row.value))).collect();

@@ -23,7 +23,7 @@ pub struct Saved {
     engines: BTreeMap<Folder, SimulatedEngine>,
 }
 
-/// What is durable of each engine.
+/// Copies the durable state of each engine.
 fn copy_engines(engines: &BTreeMap<Folder, SimulatedEngine>) -> BTreeMap<Folder, SimulatedEngine> {
     engines.iter().map(|(folder, engine)| (*folder, engine.after_crash(0))).collect()
 }
@@ -53,10 +53,16 @@ fn write_files(saved: &[(PathBuf, Vec<u8>)]) -> std::io::Result<SimulatedFiles> 
 
 impl World {
     pub(super) fn cluster_id(&self, index: usize) -> Uuid {
-        self.machines[index].directory.lock().identity.as_ref().expect("it has one").cluster_id
+        self.machines[index]
+            .directory
+            .lock()
+            .identity
+            .as_ref()
+            .expect("the machine has an identity")
+            .cluster_id
     }
 
-    /// The node may be running.
+    /// Takes a snapshot of the disk, even while the node is running.
     pub(super) fn copy_directory(&self, index: usize) -> Saved {
         let machine = &self.machines[index];
         self.trace.line(format_args!("node {}'s directory is copied", machine.node));
