@@ -1,354 +1,389 @@
-//! ALTER TABLE: one action after the other, each on the catalog as the last left it. What is taken away goes first, whatever the
-//! order in which the actions were written.
+//! ALTER TABLE. The actions run one at a time, each on the catalog that the previous one left. They
+//! run in PostgreSQL's passes, with drops first, and not in the order written.
 
-use catalog::{ConstraintKind, IndexKey, Relation, RelationKind};
+use catalog::{Catalog, ConstraintKind, IndexKey, Relation, RelationKind};
 use syntax::ast::{
     AlterColumnAction, AlterTable, AlterTableAction, ColumnSelector, DropBehavior, ObjectType,
+    OptionItem,
 };
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::Work;
+use crate::context::{DdlContext, Rows};
 use crate::dependents::Object;
-use crate::names::{Found, undefined_relation, written};
-use crate::rename::{type_word, wrong_kind};
-use crate::run::{Run, error, home_region, unsupported};
-use crate::sequence::option_text;
-use crate::storage_parameters;
-use crate::table::columns::refuse_system_column;
-use crate::table::constraints::undefined_column;
-use crate::table::typed::require_untyped;
+use crate::display::{self, dotted_name};
+use crate::errors::{
+    error, undefined_column, undefined_constraint, undefined_relation, unsupported,
+    unsupported_action,
+};
+use crate::inheritance::{self, recursion};
+use crate::lookup::{self, RelationOrIndex};
+use crate::option_values::option_text;
+use crate::partition::attach;
+use crate::table::{self, columns, constraints, retype, rewrite, typed};
+use crate::{
+    Work, alter_column, alter_index, composite_type, drop, policy, privileges, sequence, set_owner,
+    storage_parameters, table_ids, trigger, walk,
+};
 
-impl Run<'_> {
-    pub fn alter_table(&mut self, alter: &AlterTable) -> SqlResult<()> {
-        self.tag(&format!("ALTER {}", type_word(alter.object_type).to_uppercase()));
-        if alter.object_type == ObjectType::Type {
-            self.alter_attributes(alter)?;
-            return self.alter_typed_tables(alter);
-        }
-        let name = &alter.relation.name;
-        let relation = match self.find(name) {
-            Ok(Some(Found::Relation(relation))) => relation,
-            Ok(Some(Found::Index(table, index)))
-                if matches!(alter.object_type, ObjectType::Index | ObjectType::Table) =>
-            {
-                let mut actions = alter.actions.iter();
-                return actions.try_for_each(|action| self.alter_index(table.oid, index, action));
-            }
-            Ok(Some(Found::Index(..))) => {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a {}", name.name(), type_word(alter.object_type)),
-                ));
-            }
-            Ok(None) | Err(_) if alter.if_exists => {
-                self.notice(
-                    sqlstate::SUCCESSFUL_COMPLETION,
-                    format!("relation \"{}\" does not exist, skipping", written(name)),
-                );
-                return Ok(());
-            }
-            Ok(None) => return Err(undefined_relation(name)),
-            Err(failure) => return Err(failure),
-        };
-        // ALTER TABLE is taken for any kind; the others only for their own.
-        if alter.object_type != ObjectType::Table {
-            wrong_kind(alter.object_type, &relation)?;
-        }
-        self.require_relation_owner(&relation)?;
-        self.done.locks.named.push(relation.oid);
-        let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
-        let converted: Vec<String> = alter.actions.iter().flat_map(using_columns).collect();
-        actions.sort_by_key(|action| match action {
-            // USING reads the old row, so such a column is dropped after the type changes.
-            AlterTableAction::DropColumn { name, .. } if converted.contains(name) => (1, 1),
-            _ => (turn(action), 0),
-        });
-        for action in &actions {
-            require_untyped(&relation, action)?;
-            self.alter_hierarchy(relation.oid, action, alter.relation.only)?;
-        }
-        actions.iter().try_for_each(|action| self.recheck_foreign_keys(relation.oid, action))
+pub(crate) fn alter_table(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> SqlResult<()> {
+    ddl.effects_mut()
+        .set_tag(&format!("ALTER {}", display::object_type_name(alter.object_type).to_uppercase()));
+    if alter.object_type == ObjectType::Type {
+        composite_type::alter_attributes(ddl, alter)?;
+        return typed::alter_typed_tables(ddl, alter);
     }
-
-    pub fn alter_action(&mut self, oid: Oid, action: &AlterTableAction) -> SqlResult<()> {
-        let mut table = (*self.known_relation(oid)?).clone();
-        if let Some(what) = table_action(action).filter(|_| table.kind != RelationKind::Table) {
+    let name = &alter.relation.name;
+    let relation = match lookup::find_relation_or_index(ddl.scope(), name) {
+        Ok(Some(RelationOrIndex::Relation(relation))) => relation,
+        Ok(Some(RelationOrIndex::Index(table, index)))
+            if matches!(alter.object_type, ObjectType::Index | ObjectType::Table) =>
+        {
+            let mut actions = alter.actions.iter();
+            return actions
+                .try_for_each(|action| alter_index::alter_index(ddl, table.oid, index, action));
+        }
+        Ok(Some(RelationOrIndex::Index(..))) => {
             return Err(error(
                 sqlstate::WRONG_OBJECT_TYPE,
-                format!("ALTER action {what} cannot be performed on relation \"{}\"", table.name),
-            )
-            .detail(format!(
-                "This operation is not supported for {}s.",
-                crate::names::kind_word(table.kind)
-            )));
+                format!(
+                    "\"{}\" is not a {}",
+                    name.name(),
+                    display::object_type_name(alter.object_type)
+                ),
+            ));
         }
-        match action {
-            AlterTableAction::AddColumn { column, if_not_exists } => {
-                self.add_column(table, column, *if_not_exists)
-            }
-            AlterTableAction::DropColumn { name, if_exists, behavior } => {
-                self.drop_column(&table, name, *if_exists, *behavior)
-            }
-            AlterTableAction::AlterColumn { column, action } => {
-                let ColumnSelector::Name(name) = column else {
-                    return Err(unsupported("the column must be specified by name"));
-                };
-                self.alter_column(table, &name.name, action)
-            }
-            AlterTableAction::AddConstraint(constraint) => {
-                self.changes_definition(oid, true);
-                require_key_columns(&table, &constraint.kind)?;
-                self.add_constraint(&mut table, constraint, false)?;
-                // A key made of the table itself may already be in the catalog's version.
-                self.put_relation(table);
-                Ok(())
-            }
-            AlterTableAction::DropConstraint { name, if_exists, behavior } => {
-                self.drop_constraint(&table, name, *if_exists, *behavior)
-            }
-            AlterTableAction::AlterConstraint { name, deferrable, initially_deferred } => {
-                let relation = table.name.clone();
-                let Some(constraint) =
-                    table.constraints.iter_mut().find(|known| known.name == *name)
-                else {
-                    return Err(undefined_constraint(name, &relation));
-                };
-                if !matches!(constraint.kind, ConstraintKind::ForeignKey(_)) {
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!(
-                            "constraint \"{name}\" of relation \"{relation}\" is not a foreign key \
-                             constraint"
-                        ),
-                    ));
-                }
-                constraint.deferrable = *deferrable;
-                constraint.initially_deferred = *initially_deferred;
-                self.put_relation(table);
-                Ok(())
-            }
-            AlterTableAction::ValidateConstraint(name) => self.validate_constraint(table, name),
-            AlterTableAction::SetOptions(options) => {
-                let is_view = table.view.is_some() && table.kind == RelationKind::View;
-                for (name, value) in storage_parameters::checked(options, is_view)? {
-                    table.options.retain(|(known, _)| *known != name);
-                    table.options.push((name, value));
-                }
-                self.set_options(table)
-            }
-            AlterTableAction::ResetOptions(options) => {
-                let names: Vec<String> =
-                    option_text(options).into_iter().map(|(name, _)| name).collect();
-                table.options.retain(|(known, _)| !names.contains(known));
-                if let Some(view) = &mut table.view
-                    && names.iter().any(|name| name == "check_option")
-                {
-                    view.check_option = None;
-                }
-                self.set_options(table)
-            }
-            AlterTableAction::OwnerTo(role) => {
-                let owner = self.role_named(role)?;
-                self.set_relation_owner(oid, owner)
-            }
-            AlterTableAction::ClusterOn(name) => {
-                let Some(index) = table.indexes.iter().find(|index| index.name == *name) else {
-                    return Err(error(
-                        sqlstate::UNDEFINED_OBJECT,
-                        format!("index \"{name}\" for table \"{}\" does not exist", table.name),
-                    ));
-                };
-                let index = index.oid;
-                self.alter(oid, |table| table.marks.clustered_on = index)
-            }
-            AlterTableAction::SetWithoutCluster => {
-                self.alter(oid, |table| table.marks.clustered_on = 0)
-            }
-            AlterTableAction::SetLogged(logged) => {
-                self.require_alike(&table, *logged)?;
-                let mut all = self.owned_sequences(oid).into_iter().chain([oid]);
-                all.try_for_each(|oid| self.alter(oid, |one| one.marks.unlogged = !logged))
-            }
-            AlterTableAction::SetWithoutOids => Ok(()),
-            AlterTableAction::NotOfType => self.alter(oid, |table| table.of_type = 0),
-            AlterTableAction::SetAccessMethod(method) => {
-                crate::table::require_heap(method.as_deref())
-            }
-            AlterTableAction::RowSecurity(mode) => self.set_row_security(&table, *mode),
-            AlterTableAction::ReplicaIdentity(identity) => {
-                let identity = replica_identity(&table, identity)?;
-                self.alter(oid, |table| table.marks.replica_identity = identity)
-            }
-            AlterTableAction::SetTablespace(name) if name == "pg_default" => Ok(()),
-            AlterTableAction::SetTablespace(name) => Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("tablespace \"{name}\" does not exist"),
-            )),
-            AlterTableAction::Trigger { mode, target } => self.set_firing(oid, *mode, target),
-            AlterTableAction::Rule { name, .. } => Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("rule \"{name}\" for relation \"{}\" does not exist", table.name),
-            )),
-            AlterTableAction::Inherit { parent, remove: false } => self.add_parent(table, parent),
-            AlterTableAction::Inherit { parent, remove: true } => self.remove_parent(table, parent),
-            AlterTableAction::OfType(name) => self.set_table_type(&table, name),
-            AlterTableAction::AttachPartition { partition, bound } => {
-                self.attach_partition(&table, partition, bound.as_ref())
-            }
-            AlterTableAction::DetachPartition { partition, finalize, .. } => {
-                self.detach_partition(&table, partition, *finalize)
-            }
-            AlterTableAction::AddAttribute { .. }
-            | AlterTableAction::DropAttribute { .. }
-            | AlterTableAction::AlterAttribute { .. } => {
-                Err(unsupported("only composite types have attributes"))
-            }
-        }
-    }
-
-    /// What is logged may refer to what is logged only.
-    fn require_alike(&self, table: &Relation, logged: bool) -> SqlResult<()> {
-        if table.is_temporary() {
-            let message = format!(
-                "cannot change logged status of table \"{}\" because it is temporary",
-                table.name
+        Ok(None) | Err(_) if alter.if_exists => {
+            ddl.effects_mut().notice(
+                sqlstate::SUCCESSFUL_COMPLETION,
+                format!("relation \"{}\" does not exist, skipping", dotted_name(name)),
             );
-            return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
+            return Ok(());
         }
-        let parents = table.constraints.iter().filter_map(|constraint| match &constraint.kind {
-            ConstraintKind::ForeignKey(key) => Some(key.parent),
-            _ => None,
-        });
-        let others: Vec<Oid> = if logged { parents.collect() } else { table.referenced_by.clone() };
-        for other in others.into_iter().filter(|other| *other != table.oid) {
-            let other = self.known_relation(other)?;
-            if other.marks.unlogged == logged {
-                let (to, from) =
-                    if logged { ("logged", "unlogged") } else { ("unlogged", "logged") };
-                let message = format!(
-                    "could not change table \"{}\" to {to} because it references {from} table \"{}\"",
-                    table.name, other.name
-                );
-                return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
-            }
-        }
-        Ok(())
+        Ok(None) => return Err(undefined_relation(name)),
+        Err(failure) => return Err(failure),
+    };
+    // ALTER TABLE accepts any kind of relation; ALTER VIEW and the other forms only their own kind.
+    if alter.object_type != ObjectType::Table {
+        lookup::require_relation_kind(alter.object_type, &relation)?;
     }
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    ddl.effects_mut().record_named_table(relation.oid);
+    let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
+    let converted: Vec<String> = alter.actions.iter().flat_map(using_columns).collect();
+    actions.sort_by_key(|action| match action {
+        // USING reads the old row, so such a column is dropped after the type changes.
+        AlterTableAction::DropColumn { name, .. } if converted.contains(name) => (1, 1),
+        _ => (pass_number(action), 0),
+    });
+    for action in &actions {
+        typed::require_untyped(&relation, action)?;
+        recursion::alter_hierarchy(ddl, relation.oid, action, alter.relation.only)?;
+    }
+    actions.iter().try_for_each(|action| retype::recheck_foreign_keys(ddl, relation.oid, action))
+}
 
-    fn set_options(&mut self, mut relation: Relation) -> SqlResult<()> {
-        if let Some(view) = &mut relation.view {
-            let is_on = |wanted: &str| {
-                relation.options.iter().any(|(name, value)| {
-                    name == wanted
-                        && matches!(value.to_lowercase().as_str(), "true" | "on" | "1" | "yes")
-                })
+pub(crate) fn apply_action(
+    ddl: &mut DdlContext<'_>,
+    oid: Oid,
+    action: &AlterTableAction,
+) -> SqlResult<()> {
+    let mut table = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
+    if let Some(what) = table_only_action_name(action).filter(|_| table.kind != RelationKind::Table)
+    {
+        return Err(unsupported_action(what, &table));
+    }
+    match action {
+        AlterTableAction::AddColumn { column, if_not_exists } => {
+            alter_column::add_column(ddl, table, column, *if_not_exists)
+        }
+        AlterTableAction::DropColumn { name, if_exists, behavior } => {
+            drop_column(ddl, &table, name, *if_exists, *behavior)
+        }
+        AlterTableAction::AlterColumn { column, action } => {
+            let ColumnSelector::Name(name) = column else {
+                return Err(unsupported("the column must be specified by name"));
             };
-            view.security_barrier = is_on("security_barrier");
-            view.security_invoker = is_on("security_invoker");
-            if let Some((_, value)) =
-                relation.options.iter().find(|(name, _)| name == "check_option")
-            {
-                view.check_option = Some(value.to_lowercase());
-            }
+            alter_column::alter_column(ddl, table, &name.name, action)
         }
-        let old = self.known_relation(relation.oid)?;
-        // All keys change: another shard looks after them from then on.
-        if catalog::is_stored(relation.kind) && home_region(&old) != home_region(&relation) {
-            let columns = vec![None; relation.columns.len()];
-            self.rewrite(&mut relation, (*old).clone(), columns)?;
+        AlterTableAction::AddConstraint(constraint) => {
+            ddl.effects_mut().record_schema_change(oid, Rows::Affected);
+            require_key_columns(&table, &constraint.kind)?;
+            constraints::add_constraint(ddl, &mut table, constraint, false)?;
+            ddl.put_relation(table);
+            Ok(())
         }
-        self.put_relation(relation);
-        Ok(())
-    }
-
-    fn drop_column(
-        &mut self,
-        table: &Relation,
-        name: &str,
-        if_exists: bool,
-        behavior: DropBehavior,
-    ) -> SqlResult<()> {
-        let Some(column) = table.column(name) else {
-            refuse_system_column(name, "drop")?;
-            let failure = undefined_column(name, &table.name);
-            if !if_exists {
-                return Err(failure);
-            }
-            let message = format!("{}, skipping", failure.message());
-            self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-            return Ok(());
-        };
-        self.drop_all(vec![Object::Column(table.oid, column.number)], behavior)
-    }
-
-    fn drop_constraint(
-        &mut self,
-        table: &Relation,
-        name: &str,
-        if_exists: bool,
-        behavior: DropBehavior,
-    ) -> SqlResult<()> {
-        let Some(constraint) = table.constraints.iter().find(|known| known.name == name) else {
-            let failure = undefined_constraint(name, &table.name);
-            if !if_exists {
-                return Err(failure);
-            }
-            let message = format!("{}, skipping", failure.message());
-            self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-            return Ok(());
-        };
-        self.drop_all(vec![Object::Constraint(table.oid, constraint.oid)], behavior)
-    }
-
-    fn validate_constraint(&mut self, mut table: Relation, name: &str) -> SqlResult<()> {
-        let relation = table.name.clone();
-        let Some(constraint) = table.constraints.iter_mut().find(|known| known.name == name) else {
-            return Err(undefined_constraint(name, &relation));
-        };
-        let (table_oid, constraint_oid) = (table.oid, constraint.oid);
-        let work = match &constraint.kind {
-            ConstraintKind::Check { .. } => {
-                Work::ValidateCheck { table: table_oid, constraint: constraint_oid }
-            }
-            ConstraintKind::ForeignKey(_) => {
-                Work::ValidateForeignKey { table: table_oid, constraint: constraint_oid }
-            }
-            _ => {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!(
-                        "constraint \"{name}\" of relation \"{relation}\" is not a foreign key or \
-                         check constraint"
-                    ),
-                ));
-            }
-        };
-        if constraint.validated {
-            return Ok(());
+        AlterTableAction::DropConstraint { name, if_exists, behavior } => {
+            drop_constraint(ddl, &table, name, *if_exists, *behavior)
         }
-        constraint.validated = true;
-        let parent = match &constraint.kind {
-            ConstraintKind::ForeignKey(key) => Some(key.parent),
-            _ => None,
-        };
-        // Writers obey a constraint once it is committed, so rows that are valid in one snapshot stay valid.
-        let committed = self.context.catalog().committed().relation(table_oid);
-        let is_enforced = committed
-            .is_some_and(|table| table.constraints.iter().any(|one| one.oid == constraint_oid));
-        for scanned in parent.into_iter().chain([table_oid]) {
-            match is_enforced {
-                true => self.uses_definition(scanned),
-                false => self.changes_definition(scanned, true),
-            }
+        AlterTableAction::AlterConstraint { name, deferrable, initially_deferred } => {
+            alter_constraint(ddl, table, name, *deferrable, *initially_deferred)
         }
-        self.work(work);
-        self.put_relation(table);
-        Ok(())
+        AlterTableAction::ValidateConstraint(name) => validate_constraint(ddl, table, name),
+        AlterTableAction::SetOptions(options) => set_parameters(ddl, table, options),
+        AlterTableAction::ResetOptions(options) => reset_parameters(ddl, table, options),
+        AlterTableAction::OwnerTo(role) => {
+            let owner = lookup::resolve_role(ddl.scope(), role)?;
+            set_owner::set_relation_owner(ddl, oid, owner)
+        }
+        AlterTableAction::ClusterOn(name) => cluster_on(ddl, &table, name),
+        AlterTableAction::SetWithoutCluster => {
+            ddl.update_relation(oid, |table| table.marks.clustered_on = 0)
+        }
+        AlterTableAction::SetLogged(logged) => {
+            require_compatible_logging(ddl.catalog(), &table, *logged)?;
+            let mut all = sequence::owned_sequences(ddl.catalog(), oid).into_iter().chain([oid]);
+            all.try_for_each(|oid| ddl.update_relation(oid, |one| one.marks.unlogged = !logged))
+        }
+        AlterTableAction::SetWithoutOids => Ok(()),
+        AlterTableAction::NotOfType => ddl.update_relation(oid, |table| table.of_type = 0),
+        AlterTableAction::SetAccessMethod(method) => table::require_heap(method.as_deref()),
+        AlterTableAction::RowSecurity(mode) => policy::set_row_security(ddl, &table, *mode),
+        AlterTableAction::ReplicaIdentity(identity) => {
+            let identity = resolve_replica_identity(&table, identity)?;
+            ddl.update_relation(oid, |table| table.marks.replica_identity = identity)
+        }
+        AlterTableAction::SetTablespace(name) if name == "pg_default" => Ok(()),
+        AlterTableAction::SetTablespace(name) => {
+            Err(error(sqlstate::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist")))
+        }
+        AlterTableAction::Trigger { mode, target } => {
+            trigger::set_firing_mode(ddl, oid, *mode, target)
+        }
+        AlterTableAction::Rule { name, .. } => Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("rule \"{name}\" for relation \"{}\" does not exist", table.name),
+        )),
+        AlterTableAction::Inherit { parent, remove: false } => {
+            inheritance::add_parent(ddl, table, parent)
+        }
+        AlterTableAction::Inherit { parent, remove: true } => {
+            inheritance::remove_parent(ddl, table, parent)
+        }
+        AlterTableAction::OfType(name) => typed::set_table_type(ddl, &table, name),
+        AlterTableAction::AttachPartition { partition, bound } => {
+            attach::attach_partition(ddl, &table, partition, bound.as_ref())
+        }
+        AlterTableAction::DetachPartition { partition, finalize, .. } => {
+            attach::detach_partition(ddl, &table, partition, *finalize)
+        }
+        AlterTableAction::AddAttribute { .. }
+        | AlterTableAction::DropAttribute { .. }
+        | AlterTableAction::AlterAttribute { .. } => {
+            Err(unsupported("only composite types have attributes"))
+        }
     }
 }
 
+/// Rejects SET LOGGED or SET UNLOGGED if a logged table would reference an unlogged one.
+fn require_compatible_logging(catalog: &Catalog, table: &Relation, logged: bool) -> SqlResult<()> {
+    if table.is_temporary() {
+        let message = format!(
+            "cannot change logged status of table \"{}\" because it is temporary",
+            table.name
+        );
+        return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
+    let parents = table.constraints.iter().filter_map(|constraint| match &constraint.kind {
+        ConstraintKind::ForeignKey(key) => Some(key.parent),
+        _ => None,
+    });
+    let others: Vec<Oid> = if logged { parents.collect() } else { table.referenced_by.clone() };
+    for other in others.into_iter().filter(|other| *other != table.oid) {
+        let other = lookup::relation_by_oid(catalog, other)?;
+        if other.marks.unlogged == logged {
+            let (to, from) = if logged { ("logged", "unlogged") } else { ("unlogged", "logged") };
+            let message = format!(
+                "could not change table \"{}\" to {to} because it references {from} table \"{}\"",
+                table.name, other.name
+            );
+            return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
+    }
+    Ok(())
+}
+
+fn set_parameters(
+    ddl: &mut DdlContext<'_>,
+    mut table: Relation,
+    options: &[OptionItem],
+) -> SqlResult<()> {
+    let is_view = table.view.is_some() && table.kind == RelationKind::View;
+    for (name, value) in storage_parameters::validate(options, is_view)? {
+        table.options.retain(|(known, _)| *known != name);
+        table.options.push((name, value));
+    }
+    put_with_parameters(ddl, table)
+}
+
+fn reset_parameters(
+    ddl: &mut DdlContext<'_>,
+    mut table: Relation,
+    options: &[OptionItem],
+) -> SqlResult<()> {
+    let names: Vec<String> = option_text(options).into_iter().map(|(name, _)| name).collect();
+    table.options.retain(|(known, _)| !names.contains(known));
+    if let Some(view) = &mut table.view
+        && names.iter().any(|name| name == "check_option")
+    {
+        view.check_option = None;
+    }
+    put_with_parameters(ddl, table)
+}
+
+/// Writes a relation whose `WITH (…)` parameters have changed, and applies those that have an
+/// effect.
+fn put_with_parameters(ddl: &mut DdlContext<'_>, mut relation: Relation) -> SqlResult<()> {
+    if let Some(view) = &mut relation.view {
+        let is_on = |wanted: &str| {
+            relation.options.iter().any(|(name, value)| {
+                name == wanted
+                    && matches!(value.to_lowercase().as_str(), "true" | "on" | "1" | "yes")
+            })
+        };
+        view.security_barrier = is_on("security_barrier");
+        view.security_invoker = is_on("security_invoker");
+        if let Some((_, value)) = relation.options.iter().find(|(name, _)| name == "check_option") {
+            view.check_option = Some(value.to_lowercase());
+        }
+    }
+    let old = lookup::relation_by_oid(ddl.catalog(), relation.oid)?;
+    // A new home region needs a new table id, which changes every key and moves the rows to another
+    // shard.
+    if catalog::is_stored(relation.kind)
+        && table_ids::home_region(&old) != table_ids::home_region(&relation)
+    {
+        let columns = vec![None; relation.columns.len()];
+        rewrite::rewrite_table(ddl, &mut relation, (*old).clone(), columns)?;
+    }
+    ddl.put_relation(relation);
+    Ok(())
+}
+
+fn cluster_on(ddl: &mut DdlContext<'_>, table: &Relation, name: &str) -> SqlResult<()> {
+    let Some(index) = table.indexes.iter().find(|index| index.name == name) else {
+        return Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("index \"{name}\" for table \"{}\" does not exist", table.name),
+        ));
+    };
+    let index = index.oid;
+    ddl.update_relation(table.oid, |table| table.marks.clustered_on = index)
+}
+
+fn drop_column(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    name: &str,
+    if_exists: bool,
+    behavior: DropBehavior,
+) -> SqlResult<()> {
+    let Some(column) = table.column(name) else {
+        columns::reject_system_column(name, "drop")?;
+        let failure = undefined_column(name, &table.name);
+        if !if_exists {
+            return Err(failure);
+        }
+        let message = format!("{}, skipping", failure.message());
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        return Ok(());
+    };
+    drop::drop_with_dependents(ddl, vec![Object::Column(table.oid, column.number)], behavior)
+}
+
+fn drop_constraint(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    name: &str,
+    if_exists: bool,
+    behavior: DropBehavior,
+) -> SqlResult<()> {
+    let Some(constraint) = table.constraints.iter().find(|known| known.name == name) else {
+        let failure = undefined_constraint(name, &table.name);
+        if !if_exists {
+            return Err(failure);
+        }
+        let message = format!("{}, skipping", failure.message());
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        return Ok(());
+    };
+    drop::drop_with_dependents(ddl, vec![Object::Constraint(table.oid, constraint.oid)], behavior)
+}
+
+fn alter_constraint(
+    ddl: &mut DdlContext<'_>,
+    mut table: Relation,
+    name: &str,
+    deferrable: bool,
+    initially_deferred: bool,
+) -> SqlResult<()> {
+    let relation = table.name.clone();
+    let Some(constraint) = table.constraints.iter_mut().find(|known| known.name == name) else {
+        return Err(undefined_constraint(name, &relation));
+    };
+    if !matches!(constraint.kind, ConstraintKind::ForeignKey(_)) {
+        return Err(error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!(
+                "constraint \"{name}\" of relation \"{relation}\" is not a foreign key \
+                             constraint"
+            ),
+        ));
+    }
+    constraint.deferrable = deferrable;
+    constraint.initially_deferred = initially_deferred;
+    ddl.put_relation(table);
+    Ok(())
+}
+
+fn validate_constraint(ddl: &mut DdlContext<'_>, mut table: Relation, name: &str) -> SqlResult<()> {
+    let relation = table.name.clone();
+    let Some(constraint) = table.constraints.iter_mut().find(|known| known.name == name) else {
+        return Err(undefined_constraint(name, &relation));
+    };
+    let (table_oid, constraint_oid) = (table.oid, constraint.oid);
+    let work = match &constraint.kind {
+        ConstraintKind::Check { .. } => {
+            Work::ValidateCheck { table: table_oid, constraint: constraint_oid }
+        }
+        ConstraintKind::ForeignKey(_) => {
+            Work::ValidateForeignKey { table: table_oid, constraint: constraint_oid }
+        }
+        _ => {
+            return Err(error(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!(
+                    "constraint \"{name}\" of relation \"{relation}\" is not a foreign key or \
+                     check constraint"
+                ),
+            ));
+        }
+    };
+    if constraint.validated {
+        return Ok(());
+    }
+    constraint.validated = true;
+    let parent = match &constraint.kind {
+        ConstraintKind::ForeignKey(key) => Some(key.parent),
+        _ => None,
+    };
+    // Writers obey a constraint once it is committed, so rows that are valid in one snapshot stay
+    // valid.
+    let committed = ddl.environment().catalog().committed().relation(table_oid);
+    let is_enforced = committed
+        .is_some_and(|table| table.constraints.iter().any(|one| one.oid == constraint_oid));
+    for scanned in parent.into_iter().chain([table_oid]) {
+        match is_enforced {
+            true => ddl.effects_mut().record_schema_use(scanned),
+            false => ddl.effects_mut().record_schema_change(scanned, Rows::Affected),
+        }
+    }
+    ddl.effects_mut().schedule(work);
+    ddl.put_relation(table);
+    Ok(())
+}
+
 /// The name of an action that only tables allow.
-fn table_action(action: &AlterTableAction) -> Option<&'static str> {
+fn table_only_action_name(action: &AlterTableAction) -> Option<&'static str> {
     Some(match action {
         AlterTableAction::AddColumn { .. } => "ADD COLUMN",
         AlterTableAction::DropColumn { .. } => "DROP COLUMN",
@@ -369,13 +404,14 @@ fn using_columns(action: &AlterTableAction) -> Vec<String> {
         AlterTableAction::AlterColumn {
             action: AlterColumnAction::SetType { using: Some(using), .. },
             ..
-        } => crate::walk::columns_of(using).into_iter().collect(),
+        } => walk::columns_of(using).into_iter().collect(),
         _ => Vec::new(),
     }
 }
 
-/// PostgreSQL's order: what goes, new types, new columns, what is said of columns, keys, the rest.
-fn turn(action: &AlterTableAction) -> u8 {
+/// The pass in which an action runs, as in PostgreSQL: drops, type changes, new columns, column
+/// attributes, keys, then the rest.
+fn pass_number(action: &AlterTableAction) -> u8 {
     match action {
         AlterTableAction::DropColumn { .. } | AlterTableAction::DropConstraint { .. } => 0,
         AlterTableAction::AlterColumn { action, .. } => match action {
@@ -398,7 +434,8 @@ fn turn(action: &AlterTableAction) -> u8 {
     }
 }
 
-/// A primary key makes its columns NOT NULL first, and complains in those words.
+/// Fails if a key names a missing column. For a primary key, PostgreSQL reports the error of its
+/// implicit SET NOT NULL.
 fn require_key_columns(table: &Relation, kind: &syntax::ast::ConstraintKind) -> SqlResult<()> {
     let (key, is_primary) = match kind {
         syntax::ast::ConstraintKind::PrimaryKey(key) => (key, true),
@@ -415,15 +452,9 @@ fn require_key_columns(table: &Relation, kind: &syntax::ast::ConstraintKind) -> 
     }
 }
 
-pub(crate) fn undefined_constraint(name: &str, table: &str) -> types::SqlError {
-    error(
-        sqlstate::UNDEFINED_OBJECT,
-        format!("constraint \"{name}\" of relation \"{table}\" does not exist"),
-    )
-}
-
-/// An index identifies rows if it is unique, over columns that are never NULL, and has all rows.
-fn replica_identity(
+/// Resolves REPLICA IDENTITY. An index qualifies if it is unique, immediate, not partial, and
+/// covers only NOT NULL columns.
+fn resolve_replica_identity(
     table: &Relation,
     wanted: &syntax::ast::ReplicaIdentity,
 ) -> SqlResult<catalog::ReplicaIdentity> {

@@ -6,65 +6,64 @@ use protocol::ClusterVersion;
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector};
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::inheritance::wrong_type;
-use crate::run::{Run, error, unsupported};
-use crate::sequence::option_text;
-use crate::table::constraints::undefined_column;
+use crate::context::DdlContext;
+use crate::errors::{error, undefined_column, unsupported, wrong_type};
+use crate::option_values::option_text;
+use crate::partition::indexes;
+use crate::{alter, alter_column, lookup, privileges};
 
-impl Run<'_> {
-    pub fn alter_index(
-        &mut self,
-        table: Oid,
-        index: Oid,
-        action: &AlterTableAction,
-    ) -> SqlResult<()> {
-        let mut table = (*self.known_relation(table)?).clone();
-        self.require_relation_owner(&table)?;
-        let place = table.indexes.iter().position(|known| known.oid == index);
-        let place = place.expect("the index was found in this table");
-        let index = table.indexes[place].clone();
-        let name = &index.name;
-        match action {
-            AlterTableAction::AttachPartition { partition, bound: None } => {
-                return self.attach_index(&table, &index, partition);
-            }
-            AlterTableAction::AttachPartition { .. } => {
-                let message = format!("\"{name}\" is not a partitioned table");
-                return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
-            }
-            AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options) => {
-                let (given, stored) = (option_text(options), &mut table.indexes[place].options);
-                stored.retain(|(known, _)| given.iter().all(|(name, _)| name != known));
-                if matches!(action, AlterTableAction::SetOptions(_)) {
-                    stored.extend(given);
-                }
-            }
-            AlterTableAction::AlterColumn {
-                column,
-                action: AlterColumnAction::SetStatistics(target),
-            } => {
-                self.context.require_version(ClusterVersion::V2, "ALTER INDEX SET STATISTICS")?;
-                let number = expression_column(&table, &index, column)?;
-                let target = self.statistics_target_of(*target)?;
-                table.index_statistics.retain(|known| (known.0, known.1) != (index.oid, number));
-                table.index_statistics.extend(target.map(|target| (index.oid, number, target)));
-            }
-            AlterTableAction::SetTablespace(_) => return self.alter_action(table.oid, action),
-            AlterTableAction::OwnerTo(role) => {
-                if self.role_named(role)? != table.owner {
-                    let message = format!("cannot change owner of index \"{name}\"");
-                    self.warning(sqlstate::WRONG_OBJECT_TYPE, message);
-                }
-            }
-            _ => {
-                return wrong_type(format!(
-                    "this ALTER action cannot be performed on index \"{name}\""
-                ));
+pub(crate) fn alter_index(
+    ddl: &mut DdlContext<'_>,
+    table: Oid,
+    index: Oid,
+    action: &AlterTableAction,
+) -> SqlResult<()> {
+    let mut table = (*lookup::relation_by_oid(ddl.catalog(), table)?).clone();
+    privileges::require_relation_owner(ddl.scope(), &table)?;
+    let position = table.indexes.iter().position(|known| known.oid == index);
+    let position = position.expect("the index was found in this table");
+    let index = table.indexes[position].clone();
+    let name = &index.name;
+    match action {
+        AlterTableAction::AttachPartition { partition, bound: None } => {
+            return indexes::attach_index(ddl, &table, &index, partition);
+        }
+        AlterTableAction::AttachPartition { .. } => {
+            let message = format!("\"{name}\" is not a partitioned table");
+            return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
+        }
+        AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options) => {
+            let (given, stored) = (option_text(options), &mut table.indexes[position].options);
+            stored.retain(|(known, _)| given.iter().all(|(name, _)| name != known));
+            if matches!(action, AlterTableAction::SetOptions(_)) {
+                stored.extend(given);
             }
         }
-        self.put_relation(table);
-        Ok(())
+        AlterTableAction::AlterColumn {
+            column,
+            action: AlterColumnAction::SetStatistics(target),
+        } => {
+            ddl.environment().require_version(ClusterVersion::V2, "ALTER INDEX SET STATISTICS")?;
+            let number = expression_column(&table, &index, column)?;
+            let target = alter_column::check_statistics_target(ddl.effects_mut(), *target)?;
+            table.index_statistics.retain(|known| (known.0, known.1) != (index.oid, number));
+            table.index_statistics.extend(target.map(|target| (index.oid, number, target)));
+        }
+        AlterTableAction::SetTablespace(_) => return alter::apply_action(ddl, table.oid, action),
+        AlterTableAction::OwnerTo(role) => {
+            if lookup::resolve_role(ddl.scope(), role)? != table.owner {
+                let message = format!("cannot change owner of index \"{name}\"");
+                ddl.effects_mut().warning(sqlstate::WRONG_OBJECT_TYPE, message);
+            }
+        }
+        _ => {
+            return wrong_type(format!(
+                "this ALTER action cannot be performed on index \"{name}\""
+            ));
+        }
     }
+    ddl.put_relation(table);
+    Ok(())
 }
 
 /// The number of an index column that is an expression.

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use catalog::collations::{Collation, undefined};
-use catalog::{Descriptor, IndexColumn};
-use functions::collations;
+use catalog::{Catalog, Descriptor, IndexColumn};
+use functions::{TypeCatalog, collations};
 use protocol::ClusterVersion;
-use syntax::ast::{CreateDefinition, DropObjects, ObjectName, ObjectReference, OptionItem};
-use types::{Oid, SqlResult, sqlstate};
+use syntax::ast::{CreateDefinition, ObjectName, ObjectReference, OptionItem};
+use types::{Oid, SqlResult, oid, sqlstate};
 
-use crate::attributes::{flag_of, name_of, text_of};
-use crate::comment::name_in;
+use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
-use crate::names::written;
-use crate::privileges::must_be_owner;
-use crate::run::{Run, error, unsupported, without_place};
+use crate::display::{self, dotted_name};
+use crate::errors::{error, must_be_owner, unsupported, without_position};
+use crate::lookup::{self, referenced_name};
+use crate::option_values::{parse_boolean, parse_name, parse_text};
+use crate::{index_method, privileges, set_schema};
 
 /// The fields `locale` and `libc` of a [`Collation`].
 type Locale = (Option<String>, Option<(String, String)>);
@@ -38,20 +39,20 @@ fn options_by_name(options: &[OptionItem]) -> SqlResult<BTreeMap<&str, &OptionIt
     Ok(given)
 }
 
-fn locale_of(given: &BTreeMap<&str, &OptionItem>) -> SqlResult<Locale> {
+fn parse_locale(given: &BTreeMap<&str, &OptionItem>) -> SqlResult<Locale> {
     let invalid = |message: String| error(sqlstate::INVALID_OBJECT_DEFINITION, message);
     let required = |name: &str| match given.get(name).or(given.get("locale")) {
-        Some(option) => text_of(option),
+        Some(option) => parse_text(option),
         None => Err(invalid(format!("parameter \"{name}\" must be specified"))),
     };
-    if !given.get("deterministic").map_or(Ok(true), |option| flag_of(option))? {
+    if !given.get("deterministic").map_or(Ok(true), |option| parse_boolean(option))? {
         return Err(unsupported("nondeterministic collations are not supported")
             .hint("Use citext, or a unique index on lower(column)."));
     }
     if given.contains_key("rules") {
         return Err(unsupported("collation rules are not supported"));
     }
-    let provider = given.get("provider").map(|option| text_of(option)).transpose()?;
+    let provider = given.get("provider").map(|option| parse_text(option)).transpose()?;
     match provider.as_deref().unwrap_or("libc").to_lowercase().as_str() {
         "icu" => Ok((Some(collations::language_tag(&required("locale")?)?), None)),
         "libc" => {
@@ -64,114 +65,149 @@ fn locale_of(given: &BTreeMap<&str, &OptionItem>) -> SqlResult<Locale> {
     }
 }
 
-impl Run<'_> {
-    pub fn find_collation(&self, name: &ObjectName) -> SqlResult<Oid> {
-        let (schema, last) = self.split(name)?;
-        self.check_schema_usage(schema)?;
-        let found = self.catalog.find_collation(&self.path(), schema, last);
-        found.ok_or_else(|| undefined(&written(name)).at(name.location))
-    }
+fn find_collation(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Oid> {
+    let (schema, last) = lookup::split_name(scope.environment(), name)?;
+    privileges::check_schema_usage(scope, schema)?;
+    let found = scope.catalog().find_collation(&scope.search_path(), schema, last);
+    found.ok_or_else(|| undefined(&dotted_name(name)).at(name.location))
+}
 
-    /// Whether a collation, by its stored name, orders otherwise than by bytes.
-    pub fn orders_by_language(&self, stored: Option<&str>) -> bool {
-        stored
-            .and_then(collations::by_name)
-            .and_then(|oid| self.catalog.collation_locale(oid))
-            .is_some()
-    }
+/// Whether a collation, given by its stored name, uses a locale's order instead of byte order.
+pub(crate) fn is_linguistic(catalog: &Catalog, stored: Option<&str>) -> bool {
+    stored.and_then(collations::by_name).and_then(|oid| catalog.collation_locale(oid)).is_some()
+}
 
-    pub fn create_collation(&mut self, create: &CreateDefinition) -> SqlResult<()> {
-        self.tag("CREATE COLLATION");
-        self.context.require_version(ClusterVersion::V2, "CREATE COLLATION")?;
-        let (schema, name) = (self.creation_schema(&create.name)?, create.name.name().to_owned());
-        let given = options_by_name(&create.options)?;
-        let from = given.get("from").map(|option| name_of(option)).transpose()?;
-        let (locale, libc) = match create.from.as_ref().or(from.as_ref()) {
-            Some(from) => self.copied_locale(from)?,
-            None => locale_of(&given)?,
-        };
-        if create.if_not_exists && self.catalog.collation_by_name(schema, &name).is_some() {
-            let message = format!("collation \"{name}\" already exists, skipping");
-            self.notice(sqlstate::DUPLICATE_OBJECT, message);
-            return Ok(());
+pub(crate) fn create_collation(
+    ddl: &mut DdlContext<'_>,
+    create: &CreateDefinition,
+) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE COLLATION");
+    ddl.environment().require_version(ClusterVersion::V2, "CREATE COLLATION")?;
+    let (schema, name) =
+        (lookup::creation_schema(ddl.scope(), &create.name)?, create.name.name().to_owned());
+    let given = options_by_name(&create.options)?;
+    let from = given.get("from").map(|option| parse_name(option)).transpose()?;
+    let (locale, libc) = match create.from.as_ref().or(from.as_ref()) {
+        Some(from) => copied_locale(ddl.scope(), from)?,
+        None => parse_locale(&given)?,
+    };
+    if create.if_not_exists && ddl.catalog().collation_by_name(schema, &name).is_some() {
+        let message = format!("collation \"{name}\" already exists, skipping");
+        ddl.effects_mut().notice(sqlstate::DUPLICATE_OBJECT, message);
+        return Ok(());
+    }
+    let (oid, owner) = (ddl.allocate_oid()?, ddl.role());
+    put_collation(ddl, Collation { oid, name, schema, owner, locale, libc, comment: None })
+}
+
+fn copied_locale(scope: &Scope<'_>, from: &ObjectName) -> SqlResult<Locale> {
+    let oid = find_collation(scope, from).map_err(without_position)?;
+    if oid == collations::DEFAULT {
+        let message = "collation \"default\" cannot be copied";
+        return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
+    }
+    let locale = scope.catalog().collation_locale(oid).map(str::to_owned);
+    let libc = scope.catalog().collation(oid).and_then(|own| own.libc.clone());
+    let libc = libc.or(locale.is_none().then(|| ("C".to_owned(), "C".to_owned())));
+    Ok((locale, libc))
+}
+
+fn put_collation(ddl: &mut DdlContext<'_>, collation: Collation) -> SqlResult<()> {
+    let other = ddl.catalog().collation_by_name(collation.schema, &collation.name);
+    if other.is_some_and(|other| other.oid != collation.oid) {
+        let message = format!("collation \"{}\" already exists", collation.name);
+        return Err(error(sqlstate::DUPLICATE_OBJECT, message));
+    }
+    ddl.put(Descriptor::Collation(collation));
+    Ok(())
+}
+
+fn find_owned_collation(scope: &Scope<'_>, object: &ObjectReference) -> SqlResult<Collation> {
+    let name = referenced_name(object)?;
+    let found = scope.catalog().collation(find_collation(scope, &name).map_err(without_position)?);
+    let owned = found
+        .filter(|found| privileges::has_rights_of(scope, found.owner))
+        .map(|found| (**found).clone());
+    owned.ok_or_else(|| must_be_owner("collation", &dotted_name(&name)))
+}
+
+/// Applies `change` for RENAME, OWNER TO, SET SCHEMA or COMMENT, after checking privileges.
+pub(crate) fn alter_collation(
+    ddl: &mut DdlContext<'_>,
+    object: &ObjectReference,
+    change: impl FnOnce(&mut Collation),
+) -> SqlResult<()> {
+    let old = find_owned_collation(ddl.scope(), object)?;
+    let mut new = old.clone();
+    change(&mut new);
+    if (new.owner, new.schema) != (old.owner, old.schema) {
+        privileges::require_can_set_role(ddl.scope(), new.owner)?;
+        privileges::require_create(
+            ddl.scope(),
+            &*lookup::resolve_schema(
+                ddl.catalog(),
+                &display::schema_name(ddl.catalog(), new.schema),
+            )?,
+        )?;
+        set_schema::require_same_persistence(old.schema, new.schema)?;
+    }
+    put_collation(ddl, new)
+}
+
+pub(crate) fn resolve_drop_target(
+    scope: &Scope<'_>,
+    object: &ObjectReference,
+) -> SqlResult<Option<Object>> {
+    Ok(Some(Object::Collation(find_owned_collation(scope, object)?.oid)))
+}
+
+/// The columns, indexes and types that are declared with the collation.
+pub(crate) fn collation_dependents(catalog: &Catalog, oid: Oid) -> Vec<(Object, bool)> {
+    let stored = collations::stored_name(oid);
+    let uses = |key: &IndexColumn| key.collation == stored;
+    let mut found = index_method::indexes_where(catalog, |index| index.columns.iter().any(uses));
+    for table in catalog.relations() {
+        for column in table.live_columns().filter(|column| column.collation == stored) {
+            found.push(match table.view {
+                Some(_) => Object::Relation(table.oid),
+                None => Object::Column(table.oid, column.number),
+            });
         }
-        let (oid, owner) = (self.allocate()?, self.role());
-        self.put_collation(Collation { oid, name, schema, owner, locale, libc, comment: None })
+        let mut keys = table.partitioning.iter().flat_map(|partitioning| &partitioning.keys);
+        found.extend(keys.any(uses).then_some(Object::Relation(table.oid)));
     }
+    for user_type in catalog.user_types() {
+        let uses = user_type.collations.iter().any(|(_, name)| Some(name) == stored.as_ref());
+        found.extend(uses.then_some(Object::Type(user_type.oid)));
+    }
+    found.into_iter().map(|object| (object, false)).collect()
+}
 
-    fn copied_locale(&self, from: &ObjectName) -> SqlResult<Locale> {
-        let oid = self.find_collation(from).map_err(without_place)?;
-        if oid == collations::DEFAULT {
-            let message = "collation \"default\" cannot be copied";
-            return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
-        }
-        let locale = self.catalog.collation_locale(oid).map(str::to_owned);
-        let libc = self.catalog.collation(oid).and_then(|own| own.libc.clone());
-        let libc = libc.or(locale.is_none().then(|| ("C".to_owned(), "C".to_owned())));
-        Ok((locale, libc))
+/// The stored name of a collation; `None` is the default.
+pub(crate) fn resolve_for_type(
+    scope: &Scope<'_>,
+    collation: Option<&ObjectName>,
+    type_oid: Oid,
+) -> SqlResult<Option<String>> {
+    let Some(collation) = collation else {
+        return Ok(None);
+    };
+    let base = functions::type_catalog::base_type(scope.catalog(), type_oid);
+    let element = functions::type_catalog::element_type(scope.catalog(), base);
+    let base = if element == 0 { base } else { element };
+    let is_string = scope.catalog().facts(base).is_some_and(|facts| facts.category == 'S');
+    if !is_string {
+        return Err(error(
+            sqlstate::DATATYPE_MISMATCH,
+            format!("collations are not supported by type {}", display::type_name(scope, type_oid)),
+        )
+        .at(collation.location));
     }
-
-    fn put_collation(&mut self, collation: Collation) -> SqlResult<()> {
-        let other = self.catalog.collation_by_name(collation.schema, &collation.name);
-        if other.is_some_and(|other| other.oid != collation.oid) {
-            let message = format!("collation \"{}\" already exists", collation.name);
-            return Err(error(sqlstate::DUPLICATE_OBJECT, message));
-        }
-        self.put(Descriptor::Collation(collation));
-        Ok(())
+    let found = find_collation(scope, collation)?;
+    if base == oid::CITEXT && scope.catalog().collation_locale(found).is_some() {
+        return Err(
+            unsupported("ICU collations are not supported by type citext").at(collation.location)
+        );
     }
-
-    fn owned_collation(&self, object: &ObjectReference) -> SqlResult<Collation> {
-        let name = name_in(object)?;
-        let found = self.catalog.collation(self.find_collation(&name).map_err(without_place)?);
-        let owned = found.filter(|found| self.owns(found.owner)).map(|found| (**found).clone());
-        owned.ok_or_else(|| must_be_owner("collation", &written(&name)))
-    }
-
-    /// RENAME, OWNER TO, SET SCHEMA and COMMENT.
-    pub fn alter_collation(
-        &mut self,
-        object: &ObjectReference,
-        change: impl FnOnce(&mut Collation),
-    ) -> SqlResult<()> {
-        let old = self.owned_collation(object)?;
-        let mut new = old.clone();
-        change(&mut new);
-        if (new.owner, new.schema) != (old.owner, old.schema) {
-            self.require_may_give_to(new.owner)?;
-            self.require_create(&*self.schema_named(&self.schema_name(new.schema))?)?;
-            crate::rename::require_same_life(old.schema, new.schema)?;
-        }
-        self.put_collation(new)
-    }
-
-    pub fn collation_target(
-        &mut self,
-        _: &DropObjects,
-        object: &ObjectReference,
-    ) -> SqlResult<Option<Object>> {
-        Ok(Some(Object::Collation(self.owned_collation(object)?.oid)))
-    }
-
-    /// The columns, indexes and types that are declared with the collation.
-    pub fn on_collation(&self, oid: Oid) -> Vec<(Object, bool)> {
-        let stored = collations::stored_name(oid);
-        let uses = |key: &IndexColumn| key.collation == stored;
-        let mut found = self.indexes_where(|index| index.columns.iter().any(uses));
-        for table in self.catalog.relations() {
-            for column in table.live_columns().filter(|column| column.collation == stored) {
-                found.push(match table.view {
-                    Some(_) => Object::Relation(table.oid),
-                    None => Object::Column(table.oid, column.number),
-                });
-            }
-            let mut keys = table.partitioning.iter().flat_map(|partitioning| &partitioning.keys);
-            found.extend(keys.any(uses).then_some(Object::Relation(table.oid)));
-        }
-        for user_type in self.catalog.user_types() {
-            let uses = user_type.collations.iter().any(|(_, name)| Some(name) == stored.as_ref());
-            found.extend(uses.then_some(Object::Type(user_type.oid)));
-        }
-        found.into_iter().map(|object| (object, false)).collect()
-    }
+    Ok(functions::collations::stored_name(found))
 }

@@ -5,18 +5,20 @@ use catalog::{Column, Relation};
 use syntax::ast::OptionItem;
 use types::{SqlResult, oid, sqlstate};
 
-use crate::run::{Run, error};
-use crate::sequence::option_text;
-use crate::storage_parameters::Domain;
+use crate::context::DdlContext;
+use crate::errors::error;
+use crate::option_values::option_text;
+use crate::storage_parameters::ValidValues;
+use crate::table::rewrite;
 
-/// PostgreSQL's, which are kept and shown; the planner does not ask for them.
-const KEPT: [&str; 2] = ["n_distinct", "n_distinct_inherited"];
+/// PostgreSQL's column options. They are stored and displayed, but the planner ignores them.
+const POSTGRES_OPTIONS: [&str; 2] = ["n_distinct", "n_distinct_inherited"];
 
-/// Sets options of one column.
-pub fn set(column: &mut Column, options: &[OptionItem]) -> SqlResult<()> {
+/// Validates and sets options of one column.
+pub(crate) fn set(column: &mut Column, options: &[OptionItem]) -> SqlResult<()> {
     for (name, value) in option_text(options) {
         match name.as_str() {
-            "merge" if value == MERGE.1 => require_counter(column)?,
+            "merge" if value == MERGE.1 => require_delta_type(column)?,
             "merge" => {
                 return Err(error(
                     sqlstate::INVALID_PARAMETER_VALUE,
@@ -24,8 +26,8 @@ pub fn set(column: &mut Column, options: &[OptionItem]) -> SqlResult<()> {
                 )
                 .detail("Valid values are \"delta\"."));
             }
-            kept if KEPT.contains(&kept) => {
-                Domain::Real(-1.0, f64::MAX).check(&name, &value)?;
+            kept if POSTGRES_OPTIONS.contains(&kept) => {
+                ValidValues::Real(-1.0, f64::MAX).check(&name, &value)?;
             }
             _ => {
                 return Err(error(
@@ -40,14 +42,14 @@ pub fn set(column: &mut Column, options: &[OptionItem]) -> SqlResult<()> {
     Ok(())
 }
 
-/// Takes options of one column back.
-pub fn reset(column: &mut Column, options: &[OptionItem]) {
+pub(crate) fn reset(column: &mut Column, options: &[OptionItem]) {
     let names: Vec<String> = option_text(options).into_iter().map(|(name, _)| name).collect();
     column.options.retain(|(known, _)| !names.contains(known));
 }
 
-/// Deltas are added to eight bytes in place, far from the ends of the type.
-pub fn require_counter(column: &Column) -> SqlResult<()> {
+/// A `merge = delta` column must be `bigint`: deltas are added in place to an eight-byte value,
+/// which is unlikely to overflow.
+pub(crate) fn require_delta_type(column: &Column) -> SqlResult<()> {
     if column.type_oid == oid::INT8 {
         return Ok(());
     }
@@ -57,14 +59,17 @@ pub fn require_counter(column: &Column) -> SqlResult<()> {
     ))
 }
 
-impl Run<'_> {
-    /// Rows that were written before a counter was added do not have it, and a sum has no place in them.
-    pub fn store_counters(&mut self, table: &mut Relation, old: Relation) -> SqlResult<()> {
-        let is_absent = |column: &Column| column.merges_deltas() && column.missing.is_some();
-        if table.columns.iter().any(is_absent) {
-            let columns = vec![None; table.columns.len()];
-            self.rewrite(table, old, columns)?;
-        }
-        Ok(())
+/// Rewrites the table if older rows do not store a delta column, because a delta can be applied
+/// only to a stored value.
+pub(crate) fn materialize_delta_columns(
+    ddl: &mut DdlContext<'_>,
+    table: &mut Relation,
+    old: Relation,
+) -> SqlResult<()> {
+    let is_absent = |column: &Column| column.merges_deltas() && column.missing.is_some();
+    if table.columns.iter().any(is_absent) {
+        let columns = vec![None; table.columns.len()];
+        rewrite::rewrite_table(ddl, table, old, columns)?;
     }
+    Ok(())
 }

@@ -5,240 +5,248 @@ use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
 use syntax::ast::{Comment, ObjectName, ObjectReference, ObjectType};
 use types::{SqlResult, sqlstate};
 
-use crate::names::{Found, undefined_relation, written};
-use crate::privileges::must_be_owner;
-use crate::rename::wrong_kind;
-use crate::run::{Run, error, unsupported};
-use crate::table::constraints::undefined_column;
-use crate::type_names::undefined_type;
+use crate::context::DdlContext;
+use crate::display::dotted_name;
+use crate::errors::{
+    error, must_be_owner, undefined_column, undefined_relation, undefined_type, unsupported,
+};
+use crate::lookup::{self, RelationOrIndex, referenced_name};
+use crate::role::membership;
+use crate::table::typed;
+use crate::{cast, collation, operator, policy, privileges, routine_alter, statistics, user_type};
 
-/// The name in a reference.
-pub(crate) fn name_in(object: &ObjectReference) -> SqlResult<ObjectName> {
-    match object {
-        ObjectReference::Name(name) => Ok(name.clone()),
-        ObjectReference::Type(name) => {
-            Ok(ObjectName { parts: name.names.clone(), location: name.location })
+pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("COMMENT");
+    let text = comment.text.clone().filter(|text| !text.is_empty());
+    if let ObjectReference::OnDomain { name, domain } = &comment.object {
+        let domain = ObjectName { parts: domain.names.clone(), location: domain.location };
+        return user_type::comment_type_part(ddl, &domain, name, text);
+    }
+    match comment.object_type {
+        ObjectType::Table
+        | ObjectType::View
+        | ObjectType::MaterializedView
+        | ObjectType::Sequence
+        | ObjectType::Index => {
+            let name = referenced_name(&comment.object)?;
+            let Some(found) = lookup::find_relation_or_index(ddl.scope(), &name)? else {
+                return Err(undefined_relation(&name));
+            };
+            comment_relation(ddl, comment.object_type, found, text)
         }
-        _ => Err(unsupported("objects of this kind are not supported")),
+        ObjectType::Column => comment_column(ddl, &comment.object, text),
+        ObjectType::Constraint => comment_constraint(ddl, &comment.object, text),
+        ObjectType::Operator => operator::comment_operator(ddl, &comment.object, text),
+        ObjectType::Collation => {
+            collation::alter_collation(ddl, &comment.object, |one| one.comment = text)
+        }
+        ObjectType::Cast => cast::comment_cast(ddl, &comment.object, text),
+        ObjectType::Function
+        | ObjectType::Procedure
+        | ObjectType::Routine
+        | ObjectType::Aggregate => {
+            let routine = routine_alter::find_owned_routine(
+                ddl.scope(),
+                comment.object_type,
+                &comment.object,
+            )?;
+            ddl.put(Descriptor::Routine(Box::new(catalog::Routine {
+                comment: text,
+                ..(*routine).clone()
+            })));
+            Ok(())
+        }
+        ObjectType::Trigger => comment_trigger(ddl, &comment.object, text),
+        ObjectType::Policy => policy::comment_policy(ddl, &comment.object, text),
+        _ => comment_other(ddl, comment, text),
     }
 }
 
-impl Run<'_> {
-    pub fn comment(&mut self, comment: &Comment) -> SqlResult<()> {
-        self.tag("COMMENT");
-        let text = comment.text.clone().filter(|text| !text.is_empty());
-        if let ObjectReference::OnDomain { name, domain } = &comment.object {
-            let domain = ObjectName { parts: domain.names.clone(), location: domain.location };
-            return self.comment_type_part(&domain, name, text);
+fn comment_relation(
+    ddl: &mut DdlContext<'_>,
+    object_type: ObjectType,
+    found: RelationOrIndex,
+    text: Option<String>,
+) -> SqlResult<()> {
+    match found {
+        RelationOrIndex::Relation(relation) => {
+            lookup::require_relation_kind(object_type, &relation)?;
+            privileges::require_relation_owner(ddl.scope(), &relation)?;
+            ddl.update_relation(relation.oid, |relation| relation.comment = text)
         }
-        match comment.object_type {
-            ObjectType::Table
-            | ObjectType::View
-            | ObjectType::MaterializedView
-            | ObjectType::Sequence
-            | ObjectType::Index => {
-                let name = name_in(&comment.object)?;
-                let Some(found) = self.find(&name)? else {
-                    return Err(undefined_relation(&name));
-                };
-                self.comment_relation(comment.object_type, found, text)
+        RelationOrIndex::Index(table, index) => {
+            if object_type != ObjectType::Index {
+                let name = table.index_by_oid(index).map_or("", |index| index.name.as_str());
+                return Err(error(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    format!("\"{name}\" is not a table"),
+                ));
             }
-            ObjectType::Column => {
-                let mut name = name_in(&comment.object)?;
-                let column = name.parts.pop().unwrap_or_default();
-                if name.parts.is_empty() {
-                    return Err(error(sqlstate::SYNTAX_ERROR, "column name must be qualified"));
-                }
-                if self.find_quietly(&name).is_none()
-                    && self
-                        .type_to_change(&name)
-                        .is_ok_and(|found| self.composite_columns(found.oid).is_some())
-                {
-                    return self.comment_type_part(&name, &column, text);
-                }
-                let relation = self.relation(&name)?;
-                self.require_relation_owner(&relation)?;
-                let Some(number) = relation.column(&column).map(|column| column.number) else {
-                    return Err(undefined_column(&column, &relation.name));
-                };
-                self.alter(relation.oid, |relation| {
-                    for column in &mut relation.columns {
-                        if column.number == number {
-                            column.comment.clone_from(&text);
-                        }
+            privileges::require_relation_owner(ddl.scope(), &table)?;
+            ddl.update_relation(table.oid, |table| {
+                for known in &mut table.indexes {
+                    if known.oid == index {
+                        known.comment.clone_from(&text);
                     }
-                })
-            }
-            ObjectType::Constraint => {
-                let ObjectReference::OnTable { name, table } = &comment.object else {
-                    return Err(unsupported("comments on this constraint are not supported"));
-                };
-                let relation = self.relation(table)?;
-                self.require_relation_owner(&relation)?;
-                if !relation.constraints.iter().any(|constraint| constraint.name == *name) {
-                    return Err(error(
-                        sqlstate::UNDEFINED_OBJECT,
-                        format!(
-                            "constraint \"{name}\" for table \"{}\" does not exist",
-                            relation.name
-                        ),
-                    ));
                 }
-                self.alter(relation.oid, |relation| {
-                    for constraint in &mut relation.constraints {
-                        if constraint.name == *name {
-                            constraint.comment.clone_from(&text);
-                        }
-                    }
-                })
-            }
-            ObjectType::Operator => self.comment_operator(&comment.object, text),
-            ObjectType::Collation => {
-                self.alter_collation(&comment.object, |one| one.comment = text)
-            }
-            ObjectType::Cast => self.comment_cast(&comment.object, text),
-            ObjectType::Function
-            | ObjectType::Procedure
-            | ObjectType::Routine
-            | ObjectType::Aggregate => {
-                let routine = self.owned_routine(comment.object_type, &comment.object)?;
-                self.put(Descriptor::Routine(Box::new(catalog::Routine {
-                    comment: text,
-                    ..(*routine).clone()
-                })));
-                Ok(())
-            }
-            ObjectType::Trigger => {
-                let ObjectReference::OnTable { name, table } = &comment.object else {
-                    return Err(unsupported("comments on this trigger are not supported"));
-                };
-                let relation = self.relation(table)?;
-                self.require_relation_owner(&relation)?;
-                if !relation.triggers.iter().any(|trigger| trigger.name == *name) {
-                    return Err(error(
-                        sqlstate::UNDEFINED_OBJECT,
-                        format!(
-                            "trigger \"{name}\" for table \"{}\" does not exist",
-                            relation.name
-                        ),
-                    ));
-                }
-                self.alter(relation.oid, |relation| {
-                    for trigger in relation.triggers.iter_mut().filter(|known| known.name == *name)
-                    {
-                        trigger.comment.clone_from(&text);
-                    }
-                })
-            }
-            ObjectType::Policy => self.comment_policy(&comment.object, text),
-            _ => self.comment_other(comment, text),
+            })
         }
     }
+}
 
-    fn comment_relation(
-        &mut self,
-        object_type: ObjectType,
-        found: Found,
-        text: Option<String>,
-    ) -> SqlResult<()> {
-        match found {
-            Found::Relation(relation) => {
-                wrong_kind(object_type, &relation)?;
-                self.require_relation_owner(&relation)?;
-                self.alter(relation.oid, |relation| relation.comment = text)
-            }
-            Found::Index(table, index) => {
-                if object_type != ObjectType::Index {
-                    let name = table.index_by_oid(index).map_or("", |index| index.name.as_str());
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!("\"{name}\" is not a table"),
-                    ));
-                }
-                self.require_relation_owner(&table)?;
-                self.alter(table.oid, |table| {
-                    for known in &mut table.indexes {
-                        if known.oid == index {
-                            known.comment.clone_from(&text);
-                        }
-                    }
-                })
+fn comment_column(
+    ddl: &mut DdlContext<'_>,
+    object: &ObjectReference,
+    text: Option<String>,
+) -> SqlResult<()> {
+    let mut name = referenced_name(object)?;
+    let column = name.parts.pop().unwrap_or_default();
+    if name.parts.is_empty() {
+        return Err(error(sqlstate::SYNTAX_ERROR, "column name must be qualified"));
+    }
+    if lookup::find_ignoring_errors(ddl.scope(), &name).is_none()
+        && user_type::find_for_update(ddl.scope(), &name)
+            .is_ok_and(|found| typed::composite_columns(ddl.catalog(), found.oid).is_some())
+    {
+        return user_type::comment_type_part(ddl, &name, &column, text);
+    }
+    let relation = lookup::resolve_relation(ddl.scope(), &name)?;
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    let Some(number) = relation.column(&column).map(|column| column.number) else {
+        return Err(undefined_column(&column, &relation.name));
+    };
+    ddl.update_relation(relation.oid, |relation| {
+        for column in &mut relation.columns {
+            if column.number == number {
+                column.comment.clone_from(&text);
             }
         }
-    }
+    })
+}
 
-    fn comment_extension(&mut self, name: &str, text: Option<String>) -> SqlResult<()> {
-        let found = self.catalog.extensions().find(|known| known.name == name).cloned();
-        if let Some(extension) = found {
-            if !self.is_superuser() && !self.administers_database() {
-                return Err(must_be_owner("extension", name));
-            }
-            let changed = catalog::Extension { comment: text, ..(*extension).clone() };
-            self.put(Descriptor::Extension(changed));
-            return Ok(());
-        }
-        // Dumps of old servers repeat what this one says from the beginning.
-        match AVAILABLE_EXTENSIONS.iter().find(|(known, ..)| *known == name) {
-            Some(("plpgsql", _, comment)) if text.as_deref() == Some(comment) => Ok(()),
-            Some(("plpgsql", ..)) => Err(must_be_owner("extension", name)),
-            _ => Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("extension \"{name}\" does not exist"),
-            )),
-        }
+fn comment_constraint(
+    ddl: &mut DdlContext<'_>,
+    object: &ObjectReference,
+    text: Option<String>,
+) -> SqlResult<()> {
+    let ObjectReference::OnTable { name, table } = object else {
+        return Err(unsupported("comments on this constraint are not supported"));
+    };
+    let relation = lookup::resolve_relation(ddl.scope(), table)?;
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    if !relation.constraints.iter().any(|constraint| constraint.name == *name) {
+        return Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("constraint \"{name}\" for table \"{}\" does not exist", relation.name),
+        ));
     }
+    ddl.update_relation(relation.oid, |relation| {
+        for constraint in &mut relation.constraints {
+            if constraint.name == *name {
+                constraint.comment.clone_from(&text);
+            }
+        }
+    })
+}
 
-    fn comment_other(&mut self, comment: &Comment, text: Option<String>) -> SqlResult<()> {
-        let name = name_in(&comment.object)?;
-        match comment.object_type {
-            ObjectType::Schema => {
-                let schema = self.schema_named(name.name())?;
-                self.require_schema_owner(&schema)?;
-                let changed = catalog::Schema { comment: text, ..(*schema).clone() };
-                self.put(Descriptor::Schema(changed));
-            }
-            ObjectType::Type | ObjectType::Domain => {
-                let mut user_type =
-                    self.type_to_change(&name).map_err(|_| undefined_type(&written(&name)))?;
-                self.require_type_owner(&user_type)?;
-                user_type.comment = text;
-                self.put_type(user_type);
-            }
-            ObjectType::Role => {
-                let Some(role) = self.catalog.role_by_name(name.name()).cloned() else {
-                    return Err(error(
-                        sqlstate::UNDEFINED_OBJECT,
-                        format!("role \"{}\" does not exist", name.name()),
-                    ));
-                };
-                if !self.administers(role.oid) && role.oid != self.role() {
-                    return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied")
-                        .detail(format!(
-                            "The current user must have the ADMIN option on role \"{}\".",
-                            role.name
-                        )));
-                }
-                let changed = catalog::Role { comment: text, ..(*role).clone() };
-                self.put(Descriptor::Role(changed));
-            }
-            ObjectType::Database => {
-                let Some(database) = self.catalog.database_by_name(name.name()).cloned() else {
-                    self.warning(
-                        sqlstate::INVALID_CATALOG_NAME,
-                        format!("database \"{}\" does not exist", name.name()),
-                    );
-                    return Ok(());
-                };
-                if !self.owns(database.owner) {
-                    return Err(must_be_owner("database", &database.name));
-                }
-                let changed = catalog::Database { comment: text, ..(*database).clone() };
-                self.put(Descriptor::Database(changed));
-            }
-            ObjectType::Statistics => self.comment_statistics(&name, text)?,
-            ObjectType::Extension => self.comment_extension(name.name(), text)?,
-            _ => return Err(unsupported("comments on objects of this kind are not supported")),
-        }
-        Ok(())
+fn comment_trigger(
+    ddl: &mut DdlContext<'_>,
+    object: &ObjectReference,
+    text: Option<String>,
+) -> SqlResult<()> {
+    let ObjectReference::OnTable { name, table } = object else {
+        return Err(unsupported("comments on this trigger are not supported"));
+    };
+    let relation = lookup::resolve_relation(ddl.scope(), table)?;
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    if !relation.triggers.iter().any(|trigger| trigger.name == *name) {
+        return Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("trigger \"{name}\" for table \"{}\" does not exist", relation.name),
+        ));
     }
+    ddl.update_relation(relation.oid, |relation| {
+        for trigger in relation.triggers.iter_mut().filter(|known| known.name == *name) {
+            trigger.comment.clone_from(&text);
+        }
+    })
+}
+
+fn comment_extension(ddl: &mut DdlContext<'_>, name: &str, text: Option<String>) -> SqlResult<()> {
+    let found = ddl.catalog().extensions().find(|known| known.name == name).cloned();
+    if let Some(extension) = found {
+        if !privileges::is_superuser(ddl.scope())
+            && !privileges::can_create_in_database(ddl.scope())
+        {
+            return Err(must_be_owner("extension", name));
+        }
+        let changed = catalog::Extension { comment: text, ..(*extension).clone() };
+        ddl.put(Descriptor::Extension(changed));
+        return Ok(());
+    }
+    // Dumps from old servers set the comment that plpgsql already has, so accept that one.
+    match AVAILABLE_EXTENSIONS.iter().find(|(known, ..)| *known == name) {
+        Some(("plpgsql", _, comment)) if text.as_deref() == Some(comment) => Ok(()),
+        Some(("plpgsql", ..)) => Err(must_be_owner("extension", name)),
+        _ => Err(error(sqlstate::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))),
+    }
+}
+
+fn comment_other(
+    ddl: &mut DdlContext<'_>,
+    comment: &Comment,
+    text: Option<String>,
+) -> SqlResult<()> {
+    let name = referenced_name(&comment.object)?;
+    match comment.object_type {
+        ObjectType::Schema => {
+            let schema = lookup::resolve_schema(ddl.catalog(), name.name())?;
+            privileges::require_schema_owner(ddl.scope(), &schema)?;
+            let changed = catalog::Schema { comment: text, ..(*schema).clone() };
+            ddl.put(Descriptor::Schema(changed));
+        }
+        ObjectType::Type | ObjectType::Domain => {
+            let mut user_type = user_type::find_for_update(ddl.scope(), &name)
+                .map_err(|_| undefined_type(&dotted_name(&name)))?;
+            privileges::require_type_owner(ddl.scope(), &user_type)?;
+            user_type.comment = text;
+            ddl.put_type(user_type);
+        }
+        ObjectType::Role => {
+            let Some(role) = ddl.catalog().role_by_name(name.name()).cloned() else {
+                return Err(error(
+                    sqlstate::UNDEFINED_OBJECT,
+                    format!("role \"{}\" does not exist", name.name()),
+                ));
+            };
+            if !membership::can_administer(ddl.scope(), role.oid) && role.oid != ddl.role() {
+                return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied").detail(
+                    format!(
+                        "The current user must have the ADMIN option on role \"{}\".",
+                        role.name
+                    ),
+                ));
+            }
+            let changed = catalog::Role { comment: text, ..(*role).clone() };
+            ddl.put(Descriptor::Role(changed));
+        }
+        ObjectType::Database => {
+            let Some(database) = ddl.catalog().database_by_name(name.name()).cloned() else {
+                ddl.effects_mut().warning(
+                    sqlstate::INVALID_CATALOG_NAME,
+                    format!("database \"{}\" does not exist", name.name()),
+                );
+                return Ok(());
+            };
+            if !privileges::has_rights_of(ddl.scope(), database.owner) {
+                return Err(must_be_owner("database", &database.name));
+            }
+            let changed = catalog::Database { comment: text, ..(*database).clone() };
+            ddl.put(Descriptor::Database(changed));
+        }
+        ObjectType::Statistics => statistics::comment_statistics(ddl, &name, text)?,
+        ObjectType::Extension => comment_extension(ddl, name.name(), text)?,
+        _ => return Err(unsupported("comments on objects of this kind are not supported")),
+    }
+    Ok(())
 }

@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use catalog::{Database, Descriptor, DescriptorChange};
-use protocol::TableId;
-use protocol::transaction::SchemaUse;
+use catalog::{Catalog, Database, Descriptor, DescriptorChange};
 use syntax::ast::{
     AlterDatabase, CreateDatabase, DropDatabase, Identifier, Location, OptionItem, OptionValue,
     RoleName,
 };
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::Work;
-use crate::privileges::must_be_owner;
-use crate::run::{Run, error, unsupported};
+use crate::context::{DdlContext, Scope};
+use crate::errors::{error, must_be_owner, unsupported};
+use crate::{DefinitionContext, Work, lookup, privileges};
 
-/// The encodings that PostgreSQL knows by name, as [`plain`] writes them.
+/// The other encodings that PostgreSQL supports, in the form of [`normalize_name`].
 const OTHER_ENCODINGS: &[&str] = &[
     "sqlascii",
     "eucjp",
@@ -63,17 +61,17 @@ const OTHER_ENCODINGS: &[&str] = &[
     "iso885916",
 ];
 
-/// A name of an encoding or of a locale without what nobody means by it.
-fn plain(name: &str) -> String {
+/// An encoding or locale name in lower case, without punctuation.
+fn normalize_name(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_lowercase()
 }
 
-fn undefined(name: &str) -> SqlError {
+fn undefined_database(name: &str) -> SqlError {
     error(sqlstate::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
 }
 
 /// The value of an option as text; `None` for DEFAULT.
-fn text(option: &OptionItem) -> Option<&str> {
+fn option_value(option: &OptionItem) -> Option<&str> {
     match option.value.as_ref()? {
         OptionValue::Word(word) if word == "default" => None,
         OptionValue::Word(text) | OptionValue::String(text) | OptionValue::Number(text) => {
@@ -83,8 +81,8 @@ fn text(option: &OptionItem) -> Option<&str> {
     }
 }
 
-fn boolean(option: &OptionItem) -> SqlResult<bool> {
-    match text(option).map(str::to_lowercase).as_deref() {
+fn parse_boolean(option: &OptionItem) -> SqlResult<bool> {
+    match option_value(option).map(str::to_lowercase).as_deref() {
         None | Some("true" | "on" | "1") => Ok(true),
         Some("false" | "off" | "0") => Ok(false),
         Some(_) => {
@@ -94,8 +92,8 @@ fn boolean(option: &OptionItem) -> SqlResult<bool> {
     }
 }
 
-fn connection_limit(option: &OptionItem) -> SqlResult<Option<u32>> {
-    let Some(text) = text(option) else { return Ok(None) };
+fn parse_connection_limit(option: &OptionItem) -> SqlResult<Option<u32>> {
+    let Some(text) = option_value(option) else { return Ok(None) };
     let limit = text
         .parse::<i32>()
         .map_err(|_| error(sqlstate::SYNTAX_ERROR, "connection_limit requires an integer value"))?;
@@ -107,7 +105,7 @@ fn connection_limit(option: &OptionItem) -> SqlResult<Option<u32>> {
 }
 
 fn check_encoding(text: &str, template: &str) -> SqlResult<()> {
-    match plain(text).as_str() {
+    match normalize_name(text).as_str() {
         "utf8" | "unicode" | "6" => return Ok(()),
         name if OTHER_ENCODINGS.contains(&name) => {}
         _ => {
@@ -128,31 +126,31 @@ fn check_encoding(text: &str, template: &str) -> SqlResult<()> {
     Err(error(sqlstate::INVALID_PARAMETER_VALUE, message).hint(hint))
 }
 
-/// Text is sorted by its bytes in every database.
+/// Accepts only byte-order locales, because every database sorts text by bytes.
 fn check_locale(setting: &str, name: &str) -> SqlResult<()> {
-    if matches!(plain(name).as_str(), "c" | "posix" | "cutf8") {
+    if matches!(normalize_name(name).as_str(), "c" | "posix" | "cutf8") {
         return Ok(());
     }
     Err(error(sqlstate::WRONG_OBJECT_TYPE, format!("invalid {setting} locale name: \"{name}\""))
         .hint("Databases use the locale C.UTF-8. Use COLLATE for language-specific ordering."))
 }
 
-/// What CREATE DATABASE says.
+/// The options of CREATE DATABASE.
 #[derive(Default)]
-struct Wanted<'a> {
+struct CreateOptions<'a> {
     owner: Option<&'a str>,
     template: Option<&'a str>,
     encoding: Option<&'a str>,
     encoding_at: Location,
     locales: Vec<(&'static str, &'a str)>,
-    made: Database,
+    database: Database,
 }
 
-fn read_options(options: &[OptionItem]) -> SqlResult<Wanted<'_>> {
-    let mut wanted = Wanted::default();
-    for (place, option) in options.iter().enumerate() {
-        check_new(&options[..place], option)?;
-        let value = text(option);
+fn parse_create_options(options: &[OptionItem]) -> SqlResult<CreateOptions<'_>> {
+    let mut wanted = CreateOptions::default();
+    for (position, option) in options.iter().enumerate() {
+        require_not_repeated(&options[..position], option)?;
+        let value = option_value(option);
         match option.name.as_str() {
             "owner" => wanted.owner = value,
             "template" => wanted.template = value,
@@ -170,9 +168,11 @@ fn read_options(options: &[OptionItem]) -> SqlResult<Wanted<'_>> {
             "lc_collate" => wanted.locales.extend(value.map(|value| ("LC_COLLATE", value))),
             "lc_ctype" => wanted.locales.extend(value.map(|value| ("LC_CTYPE", value))),
             "tablespace" => check_tablespace(value)?,
-            "is_template" => wanted.made.is_template = boolean(option)?,
-            "allow_connections" => wanted.made.refuses_connections = !boolean(option)?,
-            "connection_limit" => wanted.made.connection_limit = connection_limit(option)?,
+            "is_template" => wanted.database.is_template = parse_boolean(option)?,
+            "allow_connections" => wanted.database.refuses_connections = !parse_boolean(option)?,
+            "connection_limit" => {
+                wanted.database.connection_limit = parse_connection_limit(option)?
+            }
             "locale_provider" => match value {
                 None | Some("libc") => {}
                 Some("icu") => {
@@ -197,25 +197,25 @@ fn read_options(options: &[OptionItem]) -> SqlResult<Wanted<'_>> {
     Ok(wanted)
 }
 
-fn read_changes(options: &[OptionItem], database: &mut Database) -> SqlResult<()> {
-    for (place, option) in options.iter().enumerate() {
-        check_new(&options[..place], option)?;
+fn apply_alter_options(options: &[OptionItem], database: &mut Database) -> SqlResult<()> {
+    for (position, option) in options.iter().enumerate() {
+        require_not_repeated(&options[..position], option)?;
         match option.name.as_str() {
-            "is_template" => database.is_template = boolean(option)?,
-            "allow_connections" => database.refuses_connections = !boolean(option)?,
-            "connection_limit" => database.connection_limit = connection_limit(option)?,
+            "is_template" => database.is_template = parse_boolean(option)?,
+            "allow_connections" => database.refuses_connections = !parse_boolean(option)?,
+            "connection_limit" => database.connection_limit = parse_connection_limit(option)?,
             "tablespace" if options.len() > 1 => {
                 let message = "option \"tablespace\" cannot be specified with other options";
                 return Err(error(sqlstate::FEATURE_NOT_SUPPORTED, message));
             }
-            "tablespace" => check_tablespace(text(option))?,
+            "tablespace" => check_tablespace(option_value(option))?,
             other => return Err(not_recognized(other).at(option.location)),
         }
     }
     Ok(())
 }
 
-fn check_new(earlier: &[OptionItem], option: &OptionItem) -> SqlResult<()> {
+fn require_not_repeated(earlier: &[OptionItem], option: &OptionItem) -> SqlResult<()> {
     if earlier.iter().any(|earlier| earlier.name == option.name) {
         let message = "conflicting or redundant options";
         return Err(error(sqlstate::SYNTAX_ERROR, message).at(option.location));
@@ -240,153 +240,157 @@ fn check_tablespace(name: Option<&str>) -> SqlResult<()> {
     }
 }
 
-impl Run<'_> {
-    fn database_named(&self, name: &str) -> SqlResult<Database> {
-        let found = self.catalog.database_by_name(name).map(|found| (**found).clone());
-        found.ok_or_else(|| undefined(name))
-    }
+fn find_database(catalog: &Catalog, name: &str) -> SqlResult<Database> {
+    let found = catalog.database_by_name(name).map(|found| (**found).clone());
+    found.ok_or_else(|| undefined_database(name))
+}
 
-    fn owned_database(&self, name: &str) -> SqlResult<Database> {
-        let database = self.database_named(name)?;
-        if !self.owns(database.owner) {
-            return Err(must_be_owner("database", name));
-        }
-        Ok(database)
+fn find_owned_database(scope: &Scope<'_>, name: &str) -> SqlResult<Database> {
+    let database = find_database(scope.catalog(), name)?;
+    if !privileges::has_rights_of(scope, database.owner) {
+        return Err(must_be_owner("database", name));
     }
+    Ok(database)
+}
 
-    pub fn require_may_create_databases(&self, action: &str) -> SqlResult<()> {
-        let may = |role: &Arc<catalog::Role>| role.superuser || role.create_database;
-        if self.catalog.role(self.role()).is_some_and(may) {
-            return Ok(());
-        }
-        let message = format!("permission denied to {action} database");
-        Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+pub(crate) fn require_may_create_databases(scope: &Scope<'_>, action: &str) -> SqlResult<()> {
+    let may = |role: &Arc<catalog::Role>| role.superuser || role.create_database;
+    if scope.catalog().role(scope.role()).is_some_and(may) {
+        return Ok(());
     }
+    let message = format!("permission denied to {action} database");
+    Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+}
 
-    fn require_free_name(&self, name: &str) -> SqlResult<()> {
-        if self.catalog.database_by_name(name).is_some() {
-            let message = format!("database \"{name}\" already exists");
-            return Err(error(sqlstate::DUPLICATE_DATABASE, message));
-        }
-        Ok(())
+fn require_free_name(catalog: &Catalog, name: &str) -> SqlResult<()> {
+    if catalog.database_by_name(name).is_some() {
+        let message = format!("database \"{name}\" already exists");
+        return Err(error(sqlstate::DUPLICATE_DATABASE, message));
     }
+    Ok(())
+}
 
-    /// Fails while others are connected to the database; `ends_sessions`: after having them end.
-    fn require_unused(&self, name: &str, ends_sessions: bool) -> SqlResult<()> {
-        let others = self.context.other_sessions(name, ends_sessions)?;
-        if others == 0 {
-            return Ok(());
-        }
-        let (verb, sessions) = if others == 1 { ("is", "session") } else { ("are", "sessions") };
-        let message = format!("database \"{name}\" is being accessed by other users");
-        Err(error(sqlstate::OBJECT_IN_USE, message)
-            .detail(format!("There {verb} {others} other {sessions} using the database.")))
+/// Fails if other sessions are connected to the database. With `ends_sessions`, terminates them
+/// first.
+fn require_unused(
+    environment: &dyn DefinitionContext,
+    name: &str,
+    ends_sessions: bool,
+) -> SqlResult<()> {
+    let others = environment.other_sessions(name, ends_sessions)?;
+    if others == 0 {
+        return Ok(());
     }
+    let (verb, sessions) = if others == 1 { ("is", "session") } else { ("are", "sessions") };
+    let message = format!("database \"{name}\" is being accessed by other users");
+    Err(error(sqlstate::OBJECT_IN_USE, message)
+        .detail(format!("There {verb} {others} other {sessions} using the database.")))
+}
 
-    pub fn create_database(&mut self, create: &CreateDatabase) -> SqlResult<()> {
-        self.tag("CREATE DATABASE");
-        let wanted = read_options(&create.options)?;
-        let owner = match wanted.owner {
-            None => self.role(),
-            Some(name) => self.role_named(&RoleName::Name(Identifier {
-                name: name.to_owned(),
-                location: create.name.location,
-            }))?,
-        };
-        self.require_may_create_databases("create")?;
-        self.require_may_give_to(owner)?;
-        let name = wanted.template.unwrap_or("template1");
-        let template = self.catalog.database_by_name(name).cloned().ok_or_else(|| {
-            let message = format!("template database \"{name}\" does not exist");
-            error(sqlstate::INVALID_CATALOG_NAME, message)
+pub(crate) fn create_database(ddl: &mut DdlContext<'_>, create: &CreateDatabase) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE DATABASE");
+    let wanted = parse_create_options(&create.options)?;
+    let owner = match wanted.owner {
+        None => ddl.role(),
+        Some(name) => lookup::resolve_role(
+            ddl.scope(),
+            &RoleName::Name(Identifier { name: name.to_owned(), location: create.name.location }),
+        )?,
+    };
+    require_may_create_databases(ddl.scope(), "create")?;
+    privileges::require_can_set_role(ddl.scope(), owner)?;
+    let name = wanted.template.unwrap_or("template1");
+    let template = ddl.catalog().database_by_name(name).cloned().ok_or_else(|| {
+        let message = format!("template database \"{name}\" does not exist");
+        error(sqlstate::INVALID_CATALOG_NAME, message)
+    })?;
+    if !template.is_template && !privileges::has_rights_of(ddl.scope(), template.owner) {
+        let message = format!("permission denied to copy database \"{name}\"");
+        return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    }
+    if let Some(encoding) = wanted.encoding {
+        check_encoding(encoding, name).map_err(|failure| match failure.sqlstate() {
+            sqlstate::UNDEFINED_OBJECT => failure.at(wanted.encoding_at),
+            _ => failure,
         })?;
-        if !template.is_template && !self.owns(template.owner) {
-            let message = format!("permission denied to copy database \"{name}\"");
-            return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-        }
-        if let Some(encoding) = wanted.encoding {
-            check_encoding(encoding, name).map_err(|failure| match failure.sqlstate() {
-                sqlstate::UNDEFINED_OBJECT => failure.at(wanted.encoding_at),
-                _ => failure,
-            })?;
-        }
-        let (mut collate, mut ctype) = (template.collate.clone(), template.ctype.clone());
-        // Nodes of version 1 cannot store the name. All accepted locales behave alike.
-        let is_stored =
-            self.context.require_version(protocol::ClusterVersion::V2, "a database locale").is_ok();
-        for (setting, locale) in &wanted.locales {
-            check_locale(setting, locale)?;
-            let stored = if *setting == "LC_COLLATE" { &mut collate } else { &mut ctype };
-            *stored = (is_stored && plain(locale) != "cutf8").then(|| "C".to_owned());
-        }
-        let name = &create.name.name;
-        self.require_free_name(name)?;
-        let oid = self.allocate()?;
-        let made = Database { oid, name: name.clone(), owner, collate, ctype, ..wanted.made };
-        self.put(Descriptor::Database(made));
-        self.work(Work::FillDatabase { database: oid, template: template.oid });
-        Ok(())
     }
+    let (mut collate, mut ctype) = (template.collate.clone(), template.ctype.clone());
+    // Nodes of cluster version 1 cannot store the locale name. All accepted locales behave alike.
+    let is_stored = ddl
+        .environment()
+        .require_version(protocol::ClusterVersion::V2, "a database locale")
+        .is_ok();
+    for (setting, locale) in &wanted.locales {
+        check_locale(setting, locale)?;
+        let stored = if *setting == "LC_COLLATE" { &mut collate } else { &mut ctype };
+        *stored = (is_stored && normalize_name(locale) != "cutf8").then(|| "C".to_owned());
+    }
+    let name = &create.name.name;
+    require_free_name(ddl.catalog(), name)?;
+    let oid = ddl.allocate_oid()?;
+    let database = Database { oid, name: name.clone(), owner, collate, ctype, ..wanted.database };
+    ddl.put(Descriptor::Database(database));
+    ddl.effects_mut().schedule(Work::FillDatabase { database: oid, template: template.oid });
+    Ok(())
+}
 
-    pub fn alter_database(&mut self, alter: &AlterDatabase) -> SqlResult<()> {
-        self.tag("ALTER DATABASE");
-        let name = &alter.name.name;
-        let found = self.catalog.database_by_name(name).map(|found| (**found).clone());
-        let mut changed = found.clone().unwrap_or_default();
-        // What is wrong with the options is told first.
-        read_changes(&alter.options, &mut changed)?;
-        let before = found.ok_or_else(|| undefined(name))?;
-        if !self.owns(before.owner) {
-            return Err(must_be_owner("database", name));
-        }
-        if changed.refuses_connections && before.oid == self.catalog.database {
-            let message = "cannot disallow connections for current database";
-            return Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
-        }
-        self.put(Descriptor::Database(changed));
-        Ok(())
+pub(crate) fn alter_database(ddl: &mut DdlContext<'_>, alter: &AlterDatabase) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("ALTER DATABASE");
+    let name = &alter.name.name;
+    let found = ddl.catalog().database_by_name(name).map(|found| (**found).clone());
+    let mut changed = found.clone().unwrap_or_default();
+    // Invalid options are reported before a missing database.
+    apply_alter_options(&alter.options, &mut changed)?;
+    let before = found.ok_or_else(|| undefined_database(name))?;
+    if !privileges::has_rights_of(ddl.scope(), before.owner) {
+        return Err(must_be_owner("database", name));
     }
+    if changed.refuses_connections && before.oid == ddl.catalog().database {
+        let message = "cannot disallow connections for current database";
+        return Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
+    }
+    ddl.put(Descriptor::Database(changed));
+    Ok(())
+}
 
-    pub fn rename_database(&mut self, name: &str, new: &str) -> SqlResult<()> {
-        let database = self.owned_database(name)?;
-        self.require_may_create_databases("rename")?;
-        self.require_free_name(new)?;
-        if database.oid == self.catalog.database {
-            return Err(unsupported("current database cannot be renamed"));
-        }
-        self.require_unused(name, false)?;
-        self.put(Descriptor::Database(Database { name: new.to_owned(), ..database }));
-        Ok(())
+pub(crate) fn rename_database(ddl: &mut DdlContext<'_>, name: &str, new: &str) -> SqlResult<()> {
+    let database = find_owned_database(ddl.scope(), name)?;
+    require_may_create_databases(ddl.scope(), "rename")?;
+    require_free_name(ddl.catalog(), new)?;
+    if database.oid == ddl.catalog().database {
+        return Err(unsupported("current database cannot be renamed"));
     }
+    require_unused(ddl.environment(), name, false)?;
+    ddl.put(Descriptor::Database(Database { name: new.to_owned(), ..database }));
+    Ok(())
+}
 
-    pub fn drop_database(&mut self, drop: &DropDatabase) -> SqlResult<()> {
-        self.tag("DROP DATABASE");
-        let name = &drop.name.name;
-        if drop.if_exists && self.catalog.database_by_name(name).is_none() {
-            let message = format!("database \"{name}\" does not exist, skipping");
-            self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-            return Ok(());
-        }
-        let database = self.owned_database(name)?;
-        if database.oid == self.catalog.database {
-            let message = "cannot drop the currently open database";
-            return Err(error(sqlstate::OBJECT_IN_USE, message));
-        }
-        if database.is_template {
-            let message = "cannot drop a template database";
-            return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
-        }
-        self.require_unused(name, drop.force)?;
-        let own = self.context.catalog_of(database.oid)?;
-        for relation in own.relations().filter(|relation| !relation.is_virtual()) {
-            // Whoever writes the table meanwhile loses.
-            self.done.schema.push(SchemaUse::DefinitionAndRows(TableId(relation.oid)));
-            if catalog::is_stored(relation.kind) {
-                self.work(Work::DropRows { table: relation.table_id });
-            }
-        }
-        self.apply(vec![DescriptorChange::Remove(database.oid)]);
-        self.work(Work::EmptyDatabase { database: database.oid });
-        Ok(())
+pub(crate) fn drop_database(ddl: &mut DdlContext<'_>, drop: &DropDatabase) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("DROP DATABASE");
+    let name = &drop.name.name;
+    if drop.if_exists && ddl.catalog().database_by_name(name).is_none() {
+        let message = format!("database \"{name}\" does not exist, skipping");
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        return Ok(());
     }
+    let database = find_owned_database(ddl.scope(), name)?;
+    if database.oid == ddl.catalog().database {
+        let message = "cannot drop the currently open database";
+        return Err(error(sqlstate::OBJECT_IN_USE, message));
+    }
+    if database.is_template {
+        let message = "cannot drop a template database";
+        return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
+    require_unused(ddl.environment(), name, drop.force)?;
+    let own = ddl.environment().catalog_of(database.oid)?;
+    for relation in own.relations().filter(|relation| !relation.is_virtual()) {
+        ddl.effects_mut().record_database_table_drop(relation.oid);
+        if catalog::is_stored(relation.kind) {
+            ddl.effects_mut().schedule(Work::DropRows { table: relation.table_id });
+        }
+    }
+    ddl.apply(vec![DescriptorChange::Remove(database.oid)]);
+    ddl.effects_mut().schedule(Work::EmptyDatabase { database: database.oid });
+    Ok(())
 }

@@ -1,16 +1,22 @@
-//! Which statement goes where.
+//! Recognizes DDL statements and routes each to the function that runs it.
 
 use syntax::ast::{ObjectType, SecurityLabel, Statement};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::locks::Locks;
-use crate::run::{Run, error, unsupported};
-use crate::view::has_into;
-use crate::{Definition, DefinitionContext};
+use crate::context::DdlContext;
+use crate::errors::{error, unsupported};
+use crate::role::{self, membership};
+use crate::stored::refresh;
+use crate::{
+    Definition, DefinitionContext, aggregate, alter, cast, collation, comment, composite_type,
+    database, default_privileges, domain, drop, extension, grant, index, operator, owned, policy,
+    reindex, rename, routine, routine_alter, schema, sequence, set_owner, set_schema, settings,
+    statistics, table, text_search, trigger, truncate, user_type, view,
+};
 
-pub fn is_definition(statement: &Statement) -> bool {
+pub(crate) fn is_definition(statement: &Statement) -> bool {
     match statement {
-        Statement::Query(query) => has_into(query),
+        Statement::Query(query) => view::has_into(query),
         Statement::Truncate(_)
         | Statement::CreateTable(_)
         | Statement::CreateTableAs(_)
@@ -56,14 +62,14 @@ pub fn is_definition(statement: &Statement) -> bool {
         | Statement::AlterDefaultPrivileges(_)
         | Statement::GrantRole(_)
         | Statement::RefreshMaterializedView(_) => true,
-        // Refused or run.
+        // This variant also covers unsupported object types, which `execute` rejects.
         Statement::CreateDefinition(_) => true,
         other => unsupported_name(other).is_some(),
     }
 }
 
-/// What a statement is called that nothing here runs; `None` if it is run.
-pub fn refused(statement: &Statement) -> Option<&'static str> {
+/// The name of a statement that Quorate always rejects as unsupported; `None` for all others.
+pub(crate) fn rejected_statement_name(statement: &Statement) -> Option<&'static str> {
     unsupported_name(statement).or(match statement {
         Statement::Load(_) => Some("LOAD"),
         Statement::AlterSystem(_) => Some("ALTER SYSTEM"),
@@ -73,7 +79,7 @@ pub fn refused(statement: &Statement) -> Option<&'static str> {
     })
 }
 
-/// Definitions that are refused, by name.
+/// The name of an unsupported DDL statement.
 fn unsupported_name(statement: &Statement) -> Option<&'static str> {
     Some(match statement {
         Statement::CreateRule(_) => "CREATE RULE",
@@ -90,7 +96,7 @@ fn unsupported_name(statement: &Statement) -> Option<&'static str> {
     })
 }
 
-/// Labels are kept by providers, which are libraries, and there are none.
+/// The error of SECURITY LABEL. Labels need a provider library, and Quorate loads none.
 fn no_label_provider(label: &SecurityLabel) -> SqlError {
     let message = match &label.provider {
         Some(provider) => format!("security label provider \"{provider}\" is not loaded"),
@@ -99,80 +105,81 @@ fn no_label_provider(label: &SecurityLabel) -> SqlError {
     error(sqlstate::INVALID_PARAMETER_VALUE, message)
 }
 
-pub fn execute(statement: &Statement, context: &dyn DefinitionContext) -> SqlResult<Definition> {
-    let mut definition = Run::new(context);
-    run(&mut definition, statement)?;
-    definition.rewrite_row_types()?;
-    definition.refresh_definitions(statement);
-    let Run { catalog, mut done, resolved, .. } = definition;
-    // A validation may read through any index or partition that the statement fills, so all of those come first.
-    done.work.sort_by_key(|work| {
-        matches!(work, crate::Work::ValidateForeignKey { .. } | crate::Work::ValidateCheck { .. })
-    });
-    done.locks = Locks::of(statement, (context.catalog(), &catalog), &done, resolved.into_inner());
-    Ok(done)
+pub(crate) fn execute(
+    statement: &Statement,
+    environment: &dyn DefinitionContext,
+) -> SqlResult<Definition> {
+    let mut ddl = DdlContext::new(environment);
+    run_statement(&mut ddl, statement)?;
+    composite_type::rewrite_row_types(&mut ddl)?;
+    refresh::refresh_definitions(&mut ddl, statement);
+    Ok(ddl.finish(statement))
 }
 
-/// Runs one statement on the catalog as it is by now.
-pub(crate) fn run(run: &mut Run<'_>, statement: &Statement) -> SqlResult<()> {
-    if let Some(result) = run.text_search_statement(statement) {
+/// Runs one statement, or one element of CREATE SCHEMA.
+pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> SqlResult<()> {
+    if let Some(result) = text_search::try_statement(ddl, statement) {
         return result;
     }
     match statement {
-        Statement::Query(query) if has_into(query) => run.select_into(query),
-        Statement::Truncate(truncate) => run.truncate(truncate),
-        Statement::CreateTable(create) => run.create_table(create),
-        Statement::CreateTableAs(create) => run.create_table_as(create),
-        Statement::CreateView(create) => run.create_view(create),
-        Statement::CreateIndex(create) => run.create_index(create),
-        Statement::Reindex(reindex) => run.reindex(reindex),
-        Statement::CreateSequence(create) => run.create_sequence(create),
-        Statement::AlterSequence(alter) => run.alter_sequence(alter),
-        Statement::CreateSchema(create) => run.create_schema(create),
-        Statement::CreateType(create) => run.create_type(create),
-        Statement::AlterEnum(alter) => run.alter_enum(alter),
-        Statement::CreateDomain(create) => run.create_domain(create),
-        Statement::CreateFunction(create) => run.create_function(create),
-        Statement::AlterFunction(alter) => run.alter_function(alter),
-        Statement::CreateTrigger(create) => run.create_trigger(create),
+        Statement::Query(query) if view::has_into(query) => view::select_into(ddl, query),
+        Statement::Truncate(truncate) => truncate::truncate_tables(ddl, truncate),
+        Statement::CreateTable(create) => table::create_table(ddl, create),
+        Statement::CreateTableAs(create) => view::create_table_as(ddl, create),
+        Statement::CreateView(create) => view::create_view(ddl, create),
+        Statement::CreateIndex(create) => index::create_index(ddl, create),
+        Statement::Reindex(reindex) => reindex::reindex(ddl, reindex),
+        Statement::CreateSequence(create) => sequence::create_sequence(ddl, create),
+        Statement::AlterSequence(alter) => sequence::alter_sequence(ddl, alter),
+        Statement::CreateSchema(create) => schema::create_schema(ddl, create),
+        Statement::CreateType(create) => user_type::create_type(ddl, create),
+        Statement::AlterEnum(alter) => user_type::alter_enum(ddl, alter),
+        Statement::CreateDomain(create) => domain::create_domain(ddl, create),
+        Statement::CreateFunction(create) => routine::create_function(ddl, create),
+        Statement::AlterFunction(alter) => routine_alter::alter_function(ddl, alter),
+        Statement::CreateTrigger(create) => trigger::create_trigger(ddl, create),
         Statement::CreateDefinition(create) if create.object_type == ObjectType::Aggregate => {
-            run.create_aggregate(create)
+            aggregate::create_aggregate(ddl, create)
         }
         Statement::CreateDefinition(create) if create.object_type == ObjectType::Operator => {
-            run.create_operator(create)
+            operator::create_operator(ddl, create)
         }
         Statement::CreateDefinition(create) if create.object_type == ObjectType::Collation => {
-            run.create_collation(create)
+            collation::create_collation(ddl, create)
         }
-        Statement::AlterOperator(alter) => run.alter_operator(alter),
-        Statement::CreateCast(create) => run.create_cast(create),
+        Statement::AlterOperator(alter) => operator::alter_operator(ddl, alter),
+        Statement::CreateCast(create) => cast::create_cast(ddl, create),
         Statement::SecurityLabel(label) => Err(no_label_provider(label)),
-        Statement::CreatePolicy(create) => run.create_policy(create),
-        Statement::AlterPolicy(alter) => run.alter_policy(alter),
-        Statement::CreateStatistics(create) => run.create_statistics(create),
-        Statement::AlterStatistics(alter) => run.alter_statistics(alter),
-        Statement::AlterDomain(alter) => run.alter_domain(alter),
-        Statement::CreateRole(create) => run.create_role(create),
-        Statement::AlterRole(alter) => run.alter_role(alter),
-        Statement::AlterRoleSetting(alter) => run.alter_role_setting(alter),
-        Statement::AlterDatabaseSetting(alter) => run.alter_database_setting(alter),
-        Statement::CreateDatabase(create) => run.create_database(create),
-        Statement::AlterDatabase(alter) => run.alter_database(alter),
-        Statement::DropDatabase(drop) => run.drop_database(drop),
-        Statement::CreateExtension(create) => run.create_extension(create),
-        Statement::AlterTable(alter) => run.alter_table(alter),
-        Statement::Rename(rename) => run.rename(rename),
-        Statement::AlterOwner(alter) => run.alter_owner(alter),
-        Statement::AlterSchema(alter) => run.alter_schema(alter),
-        Statement::Drop(drop) => run.drop(drop),
-        Statement::DropRole(drop) => run.drop_role(drop),
-        Statement::DropOwned(drop) => run.drop_owned(drop),
-        Statement::ReassignOwned(reassign) => run.reassign_owned(reassign),
-        Statement::Comment(comment) => run.comment(comment),
-        Statement::Grant(grant) => run.grant(grant),
-        Statement::AlterDefaultPrivileges(alter) => run.alter_default_privileges(alter),
-        Statement::GrantRole(grant) => run.grant_role(grant),
-        Statement::RefreshMaterializedView(refresh) => run.refresh(refresh),
+        Statement::CreatePolicy(create) => policy::create_policy(ddl, create),
+        Statement::AlterPolicy(alter) => policy::alter_policy(ddl, alter),
+        Statement::CreateStatistics(create) => statistics::create_statistics(ddl, create),
+        Statement::AlterStatistics(alter) => statistics::alter_statistics(ddl, alter),
+        Statement::AlterDomain(alter) => domain::alter_domain(ddl, alter),
+        Statement::CreateRole(create) => role::create_role(ddl, create),
+        Statement::AlterRole(alter) => role::alter_role(ddl, alter),
+        Statement::AlterRoleSetting(alter) => settings::alter_role_setting(ddl, alter),
+        Statement::AlterDatabaseSetting(alter) => settings::alter_database_setting(ddl, alter),
+        Statement::CreateDatabase(create) => database::create_database(ddl, create),
+        Statement::AlterDatabase(alter) => database::alter_database(ddl, alter),
+        Statement::DropDatabase(drop) => database::drop_database(ddl, drop),
+        Statement::CreateExtension(create) => extension::create_extension(ddl, create),
+        Statement::AlterTable(alter) => alter::alter_table(ddl, alter),
+        Statement::Rename(rename) => rename::rename_object(ddl, rename),
+        Statement::AlterOwner(alter) => set_owner::alter_owner(ddl, alter),
+        Statement::AlterSchema(alter) => set_schema::alter_object_schema(ddl, alter),
+        Statement::Drop(drop) => drop::drop_objects(ddl, drop),
+        Statement::DropRole(drop) => role::drop_role(ddl, drop),
+        Statement::DropOwned(drop) => owned::drop_owned(ddl, drop),
+        Statement::ReassignOwned(reassign) => owned::reassign_owned(ddl, reassign),
+        Statement::Comment(comment) => comment::set_comment(ddl, comment),
+        Statement::Grant(grant) => grant::grant_or_revoke(ddl, grant),
+        Statement::AlterDefaultPrivileges(alter) => {
+            default_privileges::alter_default_privileges(ddl, alter)
+        }
+        Statement::GrantRole(grant) => membership::grant_role(ddl, grant),
+        Statement::RefreshMaterializedView(refresh) => {
+            view::refresh_materialized_view(ddl, refresh)
+        }
         other => Err(match unsupported_name(other) {
             Some(name) => unsupported(format!("{name} is not supported")),
             None => error(sqlstate::INTERNAL_ERROR, "not a DDL statement"),

@@ -1,564 +1,596 @@
-//! DROP.
+//! DROP: resolves the named objects, then removes them and their dependents.
 
 use std::collections::BTreeMap;
 
 use catalog::{Column, ConstraintKind, DescriptorChange, Generated, UserTypeKind};
 use syntax::ast::{DropBehavior, DropObjects, ObjectName, ObjectReference, ObjectType};
-use types::{Oid, SqlResult, sqlstate};
+use types::{Oid, Severity, SqlResult, sqlstate};
 
-use crate::Work;
-use crate::comment::name_in;
-use crate::dependents::Object;
-use crate::names::{Found, is_system_schema, kind_word, written};
-use crate::rename::{tag_word, type_word, wrong_kind};
-use crate::run::{Run, error};
-use crate::table::constraints::constraint_index;
+use crate::context::{DdlContext, EffectLog, Rows, Scope};
+use crate::dependents::{self, Object};
+use crate::descriptors::constraint_index;
+use crate::display::{self, dotted_name};
+use crate::errors::{error, must_be_owner};
+use crate::lookup::{self, RelationOrIndex, is_system_schema, referenced_name};
+use crate::table::rewrite;
+use crate::{
+    Work, cast, collation, extension, operator, policy, privileges, routine_alter, statistics,
+    text_search, trigger,
+};
 
-/// How many dependents a message lists.
+/// The maximum number of dependents that a message lists.
 const MAXIMUM_LISTED: usize = 100;
 
-fn joined_lines(lines: &[String], action: &str) -> String {
+fn format_detail(lines: &[String]) -> String {
     let mut text = lines[..lines.len().min(MAXIMUM_LISTED)].join("\n");
     if lines.len() > MAXIMUM_LISTED {
         text.push_str(&format!(
-            "\nand {} other objects{action} (see server log for list)",
+            "\nand {} other objects (see server log for list)",
             lines.len() - MAXIMUM_LISTED
         ));
     }
     text
 }
 
-impl Run<'_> {
-    pub fn drop(&mut self, drop: &DropObjects) -> SqlResult<()> {
-        self.tag(&format!("DROP {}", tag_word(drop.object_type)));
-        let mut targets = Vec::new();
-        for object in &drop.objects {
-            let target = match drop.object_type {
-                ObjectType::Function
-                | ObjectType::Procedure
-                | ObjectType::Routine
-                | ObjectType::Aggregate => self.if_exists(drop, object, Self::routine_target)?,
-                ObjectType::Operator => self.if_exists(drop, object, Self::operator_target)?,
-                ObjectType::Collation => self.if_exists(drop, object, Self::collation_target)?,
-                ObjectType::Cast => self.if_exists(drop, object, Self::cast_target)?,
-                ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => {
-                    self.if_exists(drop, object, Self::text_search_target)?
-                }
-                ObjectType::Trigger => self.trigger_target(drop, object)?,
-                ObjectType::Policy => self.policy_target(drop, object)?,
-                ObjectType::Statistics => self.statistics_target(drop, &name_in(object)?)?,
-                ObjectType::Rule | ObjectType::OperatorClass | ObjectType::OperatorFamily => {
-                    self.never_there(drop, object)?
-                }
-                _ => self.target(drop, &name_in(object)?)?,
-            };
-            if let Some(target) = target
-                && !targets.contains(&target)
-            {
-                if let Object::Relation(relation) = target {
-                    self.done.locks.named.push(relation);
-                }
-                targets.push(target);
-            }
-        }
-        self.drop_all(targets, drop.behavior)
-    }
-
-    /// IF EXISTS also skips an object whose schema or argument type does not exist.
-    fn if_exists(
-        &mut self,
-        drop: &DropObjects,
-        object: &ObjectReference,
-        find: impl Fn(&mut Self, &DropObjects, &ObjectReference) -> SqlResult<Option<Object>>,
-    ) -> SqlResult<Option<Object>> {
-        let absent = [sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_SCHEMA_NAME];
-        match find(self, drop, object) {
-            Err(failure) if drop.if_exists && absent.contains(&failure.sqlstate()) => {
-                self.missing(drop, failure.message().to_owned(), absent[0]).map(|()| None)
-            }
-            found => found,
-        }
-    }
-
-    fn missing(
-        &mut self,
-        drop: &DropObjects,
-        message: String,
-        state: &'static str,
-    ) -> SqlResult<()> {
-        if drop.if_exists {
-            self.notice(sqlstate::SUCCESSFUL_COMPLETION, format!("{message}, skipping"));
-            return Ok(());
-        }
-        Err(error(state, message))
-    }
-
-    /// Objects that cannot be made here, so that DROP finds none.
-    fn never_there(
-        &mut self,
-        drop: &DropObjects,
-        reference: &ObjectReference,
-    ) -> SqlResult<Option<Object>> {
-        let word = type_word(drop.object_type);
-        let message = match reference {
-            ObjectReference::OnTable { name, table } => {
-                let found = match self.relation_elsewhere(table) {
-                    Err(_) if drop.if_exists => None,
-                    found => Some(found?),
-                };
-                match found {
-                    Some(relation) => {
-                        format!(
-                            "{word} \"{name}\" for relation \"{}\" does not exist",
-                            relation.name
-                        )
-                    }
-                    None => format!("relation \"{}\" does not exist", written(table)),
-                }
-            }
-            ObjectReference::UsingMethod { name, method } => format!(
-                "{word} \"{}\" does not exist for access method \"{method}\"",
-                written(name)
-            ),
-            other => format!("{word} \"{}\" does not exist", written(&name_in(other)?)),
-        };
-        self.missing(drop, message, sqlstate::UNDEFINED_OBJECT)?;
-        Ok(None)
-    }
-
-    fn target(&mut self, drop: &DropObjects, name: &ObjectName) -> SqlResult<Option<Object>> {
-        let word = type_word(drop.object_type);
-        match drop.object_type {
-            ObjectType::Table
-            | ObjectType::View
-            | ObjectType::MaterializedView
-            | ObjectType::Sequence
-            | ObjectType::Index => self.relation_target(drop, name),
-            ObjectType::Schema => {
-                let found = self.catalog.schema_by_name(name.name()).cloned();
-                let Some(schema) = found.filter(|schema| schema.name == name.name()) else {
-                    let message = format!("schema \"{}\" does not exist", name.name());
-                    self.missing(drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
-                    return Ok(None);
-                };
-                self.require_schema_owner(&schema)?;
-                if is_system_schema(schema.oid) {
-                    return Err(error(
-                        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-                        format!(
-                            "cannot drop schema {} because it is required by the database system",
-                            schema.name
-                        ),
-                    ));
-                }
-                Ok(Some(Object::Schema(schema.oid)))
-            }
-            ObjectType::Type | ObjectType::Domain => {
-                if let (Some(schema), _) = self.split(name)?
-                    && drop.if_exists
-                    && self.catalog.schema_by_name(schema).is_none()
-                {
-                    let message = format!("schema \"{schema}\" does not exist");
-                    self.missing(drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
-                    return Ok(None);
-                }
-                let (schema, last) = self.split(name)?;
-                let Some(found) = self.user_type(schema, last)? else {
-                    let message = format!("type \"{}\" does not exist", written(name));
-                    self.missing(drop, message, sqlstate::UNDEFINED_OBJECT)?;
-                    return Ok(None);
-                };
-                let is_domain = matches!(found.kind, UserTypeKind::Domain { .. });
-                if drop.object_type == ObjectType::Domain && !is_domain {
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!("\"{}\" is not a domain", written(name)),
-                    ));
-                }
-                self.require_type_owner(&found)?;
-                if let UserTypeKind::Multirange { range } = found.kind {
-                    let range = self.described(Object::Type(range));
-                    let multirange = self.described(Object::Type(found.oid));
-                    let message = format!("cannot drop {multirange} because {range} requires it");
-                    return Err(error(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                        .hint(format!("You can drop {range} instead.")));
-                }
-                Ok(Some(Object::Type(found.oid)))
-            }
-            ObjectType::Extension => {
-                let found = self.catalog.extensions().find(|known| known.name == name.name());
-                let found = found.map(|extension| extension.oid);
-                if found.is_none() {
-                    let message = format!("extension \"{}\" does not exist", name.name());
-                    self.missing(drop, message, sqlstate::UNDEFINED_OBJECT)?;
-                }
-                found
-                    .map(|oid| {
-                        self.require_extension_owner(name.name()).map(|()| Object::Extension(oid))
-                    })
-                    .transpose()
-            }
-            _ if drop.if_exists => {
-                self.notice(
-                    sqlstate::SUCCESSFUL_COMPLETION,
-                    format!("{word} \"{}\" does not exist, skipping", written(name)),
-                );
-                Ok(None)
-            }
-            _ => Err(error(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("{word} \"{}\" does not exist", written(name)),
-            )),
-        }
-    }
-
-    fn relation_target(
-        &mut self,
-        drop: &DropObjects,
-        name: &ObjectName,
-    ) -> SqlResult<Option<Object>> {
-        let word = type_word(drop.object_type);
-        if let (Some(schema), _) = self.split(name)?
-            && drop.if_exists
-            && self.catalog.schema_by_name(schema).is_none()
+pub(crate) fn drop_objects(ddl: &mut DdlContext<'_>, drop: &DropObjects) -> SqlResult<()> {
+    ddl.effects_mut().set_tag(&format!("DROP {}", display::object_type_tag(drop.object_type)));
+    let mut targets = Vec::new();
+    for object in &drop.objects {
+        let target = resolve_target(ddl, drop, object)?;
+        if let Some(target) = target
+            && !targets.contains(&target)
         {
-            let message = format!("schema \"{schema}\" does not exist");
-            self.missing(drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
-            return Ok(None);
-        }
-        match self.find(name)? {
-            None => {
-                let message = format!("{word} \"{}\" does not exist", written(name));
-                let state = match drop.object_type {
-                    ObjectType::Index => sqlstate::UNDEFINED_OBJECT,
-                    _ => sqlstate::UNDEFINED_TABLE,
-                };
-                self.missing(drop, message, state)?;
-                Ok(None)
+            if let Object::Relation(relation) = target {
+                ddl.effects_mut().record_named_table(relation);
             }
-            Some(Found::Relation(relation)) => {
-                wrong_kind(drop.object_type, &relation).map_err(|failure| {
-                    let is = kind_word(relation.kind);
-                    failure.hint(format!("Use DROP {} to remove a {is}.", is.to_uppercase()))
-                })?;
-                self.require_relation_owner(&relation)?;
-                if let Some((table, number)) = self.identity_of(&relation) {
-                    let column = self.described(Object::Column(table, number));
-                    return Err(error(
-                        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-                        format!(
-                            "cannot drop {} because {column} requires it",
-                            self.described(Object::Relation(relation.oid))
-                        ),
-                    )
-                    .hint(format!("You can drop {column} instead.")));
-                }
-                Ok(Some(Object::Relation(relation.oid)))
-            }
-            Some(Found::Index(table, index)) => {
-                if drop.object_type != ObjectType::Index {
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!("\"{}\" is not a {word}", name.name()),
-                    )
-                    .hint("Use DROP INDEX to remove an index."));
-                }
-                if !self.owns(table.owner) {
-                    return Err(crate::privileges::must_be_owner("index", name.name()));
-                }
-                let above = table.partition.as_ref().and_then(|of| {
-                    let (_, above) = of.indexes.iter().find(|(own, _)| *own == index)?;
-                    Some(Object::Index(of.parent, *above))
-                });
-                if let Some(above) = above {
-                    let above = self.described(above);
-                    return Err(error(
-                        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-                        format!(
-                            "cannot drop {} because {above} requires it",
-                            self.described(Object::Index(table.oid, index))
-                        ),
-                    )
-                    .hint(format!("You can drop {above} instead.")));
-                }
-                let behind = table
-                    .constraints
-                    .iter()
-                    .find(|constraint| constraint_index(constraint) == Some(index));
-                if let Some(constraint) = behind {
-                    let constraint = self.described(Object::Constraint(table.oid, constraint.oid));
-                    return Err(error(
-                        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-                        format!(
-                            "cannot drop {} because {constraint} requires it",
-                            self.described(Object::Index(table.oid, index))
-                        ),
-                    )
-                    .hint(format!("You can drop {constraint} instead.")));
-                }
-                Ok(Some(Object::Index(table.oid, index)))
-            }
+            targets.push(target);
         }
     }
+    drop_with_dependents(ddl, targets, drop.behavior)
+}
 
-    /// Drops the objects with all that depends on them, if the behavior allows it.
-    pub fn drop_all(&mut self, targets: Vec<Object>, behavior: DropBehavior) -> SqlResult<()> {
-        let reached = self.reached_from(&targets)?;
-        let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
-        // What goes with its table, or goes in any case, is not worth a word.
-        let mut asked: Vec<(Object, Object)> = Vec::new();
-        for found in &reached {
-            let goes_with = found.object.table().map(Object::Relation);
-            let goes_with_column = matches!(found.object,
-                Object::Default(table, number) if all.contains(&Object::Column(table, number)));
-            if let Some(on) = found.on
-                && !goes_with_column
-                && !found.is_automatic
-                && !targets.contains(&found.object)
-                && !goes_with.is_some_and(|table| all.contains(&table))
+/// Resolves one name of the statement; `None` if IF EXISTS skips it.
+fn resolve_target(
+    ddl: &mut DdlContext<'_>,
+    drop: &DropObjects,
+    object: &ObjectReference,
+) -> SqlResult<Option<Object>> {
+    let found = match drop.object_type {
+        ObjectType::Function
+        | ObjectType::Procedure
+        | ObjectType::Routine
+        | ObjectType::Aggregate => routine_alter::resolve_drop_target(ddl, drop, object),
+        ObjectType::Operator => operator::resolve_drop_target(ddl, drop, object),
+        ObjectType::Collation => collation::resolve_drop_target(ddl.scope(), object),
+        ObjectType::Cast => cast::resolve_drop_target(ddl, drop, object),
+        ObjectType::TextSearchConfiguration | ObjectType::TextSearchDictionary => {
+            text_search::resolve_drop_target(ddl.scope(), drop, object)
+        }
+        ObjectType::Trigger => return trigger::resolve_drop_target(ddl, drop, object),
+        ObjectType::Policy => return policy::resolve_drop_target(ddl, drop, object),
+        ObjectType::Statistics => {
+            return statistics::resolve_drop_target(ddl, drop, &referenced_name(object)?);
+        }
+        ObjectType::Rule | ObjectType::OperatorClass | ObjectType::OperatorFamily => {
+            return report_unsupported_target(ddl, drop, object);
+        }
+        _ => return resolve_named_target(ddl, drop, &referenced_name(object)?),
+    };
+    // IF EXISTS also skips an object whose schema or argument type does not exist.
+    let absent = [sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_SCHEMA_NAME];
+    match found {
+        Err(failure) if drop.if_exists && absent.contains(&failure.sqlstate()) => {
+            report_missing(ddl.effects_mut(), drop, failure.message().to_owned(), absent[0])
+                .map(|()| None)
+        }
+        found => found,
+    }
+}
+
+/// Reports a missing object: as a notice with IF EXISTS, otherwise as an error.
+fn report_missing(
+    effects: &mut EffectLog,
+    drop: &DropObjects,
+    message: String,
+    state: &'static str,
+) -> SqlResult<()> {
+    if drop.if_exists {
+        effects.notice(sqlstate::SUCCESSFUL_COMPLETION, format!("{message}, skipping"));
+        return Ok(());
+    }
+    Err(error(state, message))
+}
+
+/// Handles DROP of object types that Quorate cannot create, so the object never exists.
+fn report_unsupported_target(
+    ddl: &mut DdlContext<'_>,
+    drop: &DropObjects,
+    reference: &ObjectReference,
+) -> SqlResult<Option<Object>> {
+    let word = display::object_type_name(drop.object_type);
+    let message = match reference {
+        ObjectReference::OnTable { name, table } => {
+            let found = match lookup::resolve_relation_unlocated(ddl.scope(), table) {
+                Err(_) if drop.if_exists => None,
+                found => Some(found?),
+            };
+            match found {
+                Some(relation) => {
+                    format!("{word} \"{name}\" for relation \"{}\" does not exist", relation.name)
+                }
+                None => format!("relation \"{}\" does not exist", dotted_name(table)),
+            }
+        }
+        ObjectReference::UsingMethod { name, method } => format!(
+            "{word} \"{}\" does not exist for access method \"{method}\"",
+            dotted_name(name)
+        ),
+        other => format!("{word} \"{}\" does not exist", dotted_name(&referenced_name(other)?)),
+    };
+    report_missing(ddl.effects_mut(), drop, message, sqlstate::UNDEFINED_OBJECT)?;
+    Ok(None)
+}
+
+fn resolve_named_target(
+    ddl: &mut DdlContext<'_>,
+    drop: &DropObjects,
+    name: &ObjectName,
+) -> SqlResult<Option<Object>> {
+    let word = display::object_type_name(drop.object_type);
+    match drop.object_type {
+        ObjectType::Table
+        | ObjectType::View
+        | ObjectType::MaterializedView
+        | ObjectType::Sequence
+        | ObjectType::Index => resolve_relation_target(ddl, drop, name),
+        ObjectType::Schema => {
+            let found = ddl.catalog().schema_by_name(name.name()).cloned();
+            let Some(schema) = found.filter(|schema| schema.name == name.name()) else {
+                let message = format!("schema \"{}\" does not exist", name.name());
+                report_missing(ddl.effects_mut(), drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
+                return Ok(None);
+            };
+            privileges::require_schema_owner(ddl.scope(), &schema)?;
+            if is_system_schema(schema.oid) {
+                return Err(error(
+                    sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!(
+                        "cannot drop schema {} because it is required by the database system",
+                        schema.name
+                    ),
+                ));
+            }
+            Ok(Some(Object::Schema(schema.oid)))
+        }
+        ObjectType::Type | ObjectType::Domain => {
+            if let (Some(schema), _) = lookup::split_name(ddl.environment(), name)?
+                && drop.if_exists
+                && ddl.catalog().schema_by_name(schema).is_none()
             {
-                asked.push((found.object, on));
+                let message = format!("schema \"{schema}\" does not exist");
+                report_missing(ddl.effects_mut(), drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
+                return Ok(None);
             }
-        }
-        if !asked.is_empty() && behavior == DropBehavior::Restrict {
-            return Err(self.still_needed(&targets, &asked));
-        }
-        match asked.as_slice() {
-            [] => {}
-            [(only, _)] => {
-                let message = format!("drop cascades to {}", self.described(*only));
-                self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+            let (schema, last) = lookup::split_name(ddl.environment(), name)?;
+            let Some(found) = lookup::find_user_type(ddl.scope(), schema, last)? else {
+                let message = format!("type \"{}\" does not exist", dotted_name(name));
+                report_missing(ddl.effects_mut(), drop, message, sqlstate::UNDEFINED_OBJECT)?;
+                return Ok(None);
+            };
+            let is_domain = matches!(found.kind, UserTypeKind::Domain { .. });
+            if drop.object_type == ObjectType::Domain && !is_domain {
+                return Err(error(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not a domain", dotted_name(name)),
+                ));
             }
-            several => {
-                let lines: Vec<String> = several
-                    .iter()
-                    .map(|(object, _)| format!("drop cascades to {}", self.described(*object)))
-                    .collect();
-                self.notice(
-                    sqlstate::SUCCESSFUL_COMPLETION,
-                    format!("drop cascades to {} other objects", several.len()),
+            privileges::require_type_owner(ddl.scope(), &found)?;
+            if let UserTypeKind::Multirange { range } = found.kind {
+                let range = display::describe_object(ddl.scope(), Object::Type(range));
+                let multirange = display::describe_object(ddl.scope(), Object::Type(found.oid));
+                let message = format!("cannot drop {multirange} because {range} requires it");
+                return Err(error(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                    .hint(format!("You can drop {range} instead.")));
+            }
+            Ok(Some(Object::Type(found.oid)))
+        }
+        ObjectType::Extension => {
+            let found = ddl.catalog().extensions().find(|known| known.name == name.name());
+            let found = found.map(|extension| extension.oid);
+            if found.is_none() {
+                let message = format!("extension \"{}\" does not exist", name.name());
+                report_missing(ddl.effects_mut(), drop, message, sqlstate::UNDEFINED_OBJECT)?;
+            }
+            found
+                .map(|oid| {
+                    extension::require_extension_owner(ddl.scope(), name.name())
+                        .map(|()| Object::Extension(oid))
+                })
+                .transpose()
+        }
+        _ if drop.if_exists => {
+            ddl.effects_mut().notice(
+                sqlstate::SUCCESSFUL_COMPLETION,
+                format!("{word} \"{}\" does not exist, skipping", dotted_name(name)),
+            );
+            Ok(None)
+        }
+        _ => Err(error(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("{word} \"{}\" does not exist", dotted_name(name)),
+        )),
+    }
+}
+
+fn resolve_relation_target(
+    ddl: &mut DdlContext<'_>,
+    drop: &DropObjects,
+    name: &ObjectName,
+) -> SqlResult<Option<Object>> {
+    let word = display::object_type_name(drop.object_type);
+    if let (Some(schema), _) = lookup::split_name(ddl.environment(), name)?
+        && drop.if_exists
+        && ddl.catalog().schema_by_name(schema).is_none()
+    {
+        let message = format!("schema \"{schema}\" does not exist");
+        report_missing(ddl.effects_mut(), drop, message, sqlstate::INVALID_SCHEMA_NAME)?;
+        return Ok(None);
+    }
+    match lookup::find_relation_or_index(ddl.scope(), name)? {
+        None => {
+            let message = format!("{word} \"{}\" does not exist", dotted_name(name));
+            let state = match drop.object_type {
+                ObjectType::Index => sqlstate::UNDEFINED_OBJECT,
+                _ => sqlstate::UNDEFINED_TABLE,
+            };
+            report_missing(ddl.effects_mut(), drop, message, state)?;
+            Ok(None)
+        }
+        Some(RelationOrIndex::Relation(relation)) => {
+            lookup::require_relation_kind(drop.object_type, &relation).map_err(|failure| {
+                let is = display::relation_kind_name(relation.kind);
+                failure.hint(format!("Use DROP {} to remove a {is}.", is.to_uppercase()))
+            })?;
+            privileges::require_relation_owner(ddl.scope(), &relation)?;
+            if let Some((table, number)) =
+                dependents::owning_identity_column(ddl.catalog(), &relation)
+            {
+                let column = display::describe_object(ddl.scope(), Object::Column(table, number));
+                return Err(error(
+                    sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!(
+                        "cannot drop {} because {column} requires it",
+                        display::describe_object(ddl.scope(), Object::Relation(relation.oid))
+                    ),
+                )
+                .hint(format!("You can drop {column} instead.")));
+            }
+            Ok(Some(Object::Relation(relation.oid)))
+        }
+        Some(RelationOrIndex::Index(table, index)) => {
+            if drop.object_type != ObjectType::Index {
+                return Err(error(
+                    sqlstate::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not a {word}", name.name()),
+                )
+                .hint("Use DROP INDEX to remove an index."));
+            }
+            if !privileges::has_rights_of(ddl.scope(), table.owner) {
+                return Err(must_be_owner("index", name.name()));
+            }
+            let above = table.partition.as_ref().and_then(|of| {
+                let (_, above) = of.indexes.iter().find(|(own, _)| *own == index)?;
+                Some(Object::Index(of.parent, *above))
+            });
+            if let Some(above) = above {
+                let above = display::describe_object(ddl.scope(), above);
+                return Err(error(
+                    sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!(
+                        "cannot drop {} because {above} requires it",
+                        display::describe_object(ddl.scope(), Object::Index(table.oid, index))
+                    ),
+                )
+                .hint(format!("You can drop {above} instead.")));
+            }
+            let owning_constraint = table
+                .constraints
+                .iter()
+                .find(|constraint| constraint_index(constraint) == Some(index));
+            if let Some(constraint) = owning_constraint {
+                let constraint = display::describe_object(
+                    ddl.scope(),
+                    Object::Constraint(table.oid, constraint.oid),
                 );
-                if let Some(notice) = self.done.notices.pop() {
-                    self.done.notices.push(notice.detail(joined_lines(&lines, "")));
-                }
+                return Err(error(
+                    sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!(
+                        "cannot drop {} because {constraint} requires it",
+                        display::describe_object(ddl.scope(), Object::Index(table.oid, index))
+                    ),
+                )
+                .hint(format!("You can drop {constraint} instead.")));
             }
+            Ok(Some(Object::Index(table.oid, index)))
         }
-        self.remove(&all)
     }
+}
 
-    fn still_needed(&self, targets: &[Object], asked: &[(Object, Object)]) -> types::SqlError {
-        let what = match targets {
-            [only] => self.described(*only),
-            _ => "desired object(s)".to_owned(),
-        };
-        let lines: Vec<String> = asked
-            .iter()
-            .map(|(object, on)| {
-                let on = match on {
-                    // A foreign key depends on the index of the referenced key.
-                    Object::Constraint(table, constraint)
-                        if matches!(object, Object::Constraint(..)) =>
-                    {
-                        self.catalog
-                            .relation(*table)
-                            .and_then(|table| {
-                                table.constraints.iter().find(|known| known.oid == *constraint)
-                            })
-                            .and_then(constraint_index)
-                            .map_or(*on, |index| Object::Index(*table, index))
-                    }
-                    other => *other,
-                };
-                format!("{} depends on {}", self.described(*object), self.described(on))
-            })
-            .collect();
-        error(
-            sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop {what} because other objects depend on it").replace(
-                "(s) because other objects depend on it",
-                "(s) because other objects depend on them",
-            ),
-        )
-        .detail(joined_lines(&lines, ""))
-        .hint("Use DROP ... CASCADE to drop the dependent objects too.")
-    }
-
-    fn remove(&mut self, all: &[Object]) -> SqlResult<()> {
-        let is_gone = |oid: Oid| all.contains(&Object::Relation(oid));
-        let mut changes = Vec::new();
-        let mut tables: BTreeMap<Oid, Vec<Object>> = BTreeMap::new();
-        let mut policies: BTreeMap<Oid, Vec<Oid>> = BTreeMap::new();
-        let mut domain_checks = std::collections::BTreeSet::new();
-        let mut operators = Vec::new();
-        for object in all {
-            match *object {
-                Object::Relation(oid) => {
-                    let relation = self.known_relation(oid)?;
-                    if catalog::is_stored(relation.kind) {
-                        self.work(Work::DropRows { table: relation.table_id });
-                    }
-                    self.changes_definition(oid, false);
-                    changes.push(DescriptorChange::Remove(oid));
-                    if let Some(security) = self.catalog.row_security(oid) {
-                        changes.push(DescriptorChange::Remove(security.oid));
-                    }
-                    for constraint in &relation.constraints {
-                        if let ConstraintKind::ForeignKey(key) = &constraint.kind
-                            && !is_gone(key.parent)
-                        {
-                            tables.entry(key.parent).or_default();
-                        }
-                    }
-                    if let Some(of) = &relation.partition
-                        && !is_gone(of.parent)
-                    {
-                        tables.entry(of.parent).or_default();
-                    }
-                }
-                // Members of extensions are built in.
-                Object::Routine(oid) | Object::Operator(oid) | Object::TextSearch(oid)
-                    if oid < types::oid::FIRST_USER_OID => {}
-                // Types of arrays and rows are in the descriptor that they belong to.
-                Object::Type(oid) if self.catalog.user_type(oid).is_none() => {}
-                Object::Type(oid)
-                | Object::Schema(oid)
-                | Object::Extension(oid)
-                | Object::Statistics(oid)
-                | Object::Collation(oid)
-                | Object::Cast(oid)
-                | Object::TextSearch(oid)
-                | Object::Routine(oid) => {
-                    changes.push(DescriptorChange::Remove(oid));
-                }
-                Object::Operator(oid) => {
-                    changes.push(DescriptorChange::Remove(oid));
-                    operators.push(oid);
-                }
-                Object::DomainCheck(domain, position) => {
-                    domain_checks.insert((domain, position));
-                }
-                Object::Policy(table, policy) => {
-                    if !is_gone(table) {
-                        policies.entry(table).or_default().push(policy);
-                    }
-                }
-                part => {
-                    if let Some(table) = part.table()
-                        && !is_gone(table)
-                    {
-                        tables.entry(table).or_default().push(part);
-                    }
-                }
-            }
+/// Drops the targets and their dependents. RESTRICT fails if any dependent needs CASCADE.
+pub(crate) fn drop_with_dependents(
+    ddl: &mut DdlContext<'_>,
+    targets: Vec<Object>,
+    behavior: DropBehavior,
+) -> SqlResult<()> {
+    let reached = dependents::find_all(ddl.scope(), &targets)?;
+    let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
+    // Automatic dependents and the parts of a dropped table need no CASCADE and are not reported.
+    let mut cascaded: Vec<(Object, Object)> = Vec::new();
+    for found in &reached {
+        let owning_table = found.object.table().map(Object::Relation);
+        let is_default_of_dropped_column = matches!(found.object,
+            Object::Default(table, number) if all.contains(&Object::Column(table, number)));
+        if let Some(on) = found.on
+            && !is_default_of_dropped_column
+            && !found.is_automatic
+            && !targets.contains(&found.object)
+            && !owning_table.is_some_and(|table| all.contains(&table))
+        {
+            cascaded.push((found.object, on));
         }
-        self.apply(changes);
-        operators.into_iter().for_each(|operator| self.unlink_operator(operator));
-        for (domain, position) in domain_checks.into_iter().rev() {
-            let Some(mut domain) = self.catalog.user_type(domain).map(|domain| (**domain).clone())
-            else {
-                continue;
+    }
+    if !cascaded.is_empty() && behavior == DropBehavior::Restrict {
+        return Err(dependents_exist_error(ddl.scope(), &targets, &cascaded));
+    }
+    match cascaded.as_slice() {
+        [] => {}
+        [(only, _)] => {
+            let message =
+                format!("drop cascades to {}", display::describe_object(ddl.scope(), *only));
+            ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        }
+        several => {
+            let lines: Vec<String> = several
+                .iter()
+                .map(|(object, _)| {
+                    format!("drop cascades to {}", display::describe_object(ddl.scope(), *object))
+                })
+                .collect();
+            let message = format!("drop cascades to {} other objects", several.len());
+            let notice = error(sqlstate::SUCCESSFUL_COMPLETION, message);
+            ddl.effects_mut().report(Severity::Notice, notice.detail(format_detail(&lines)));
+        }
+    }
+    remove_objects(ddl, &all)
+}
+
+fn dependents_exist_error(
+    scope: &Scope<'_>,
+    targets: &[Object],
+    cascaded: &[(Object, Object)],
+) -> types::SqlError {
+    let what = match targets {
+        [only] => display::describe_object(scope, *only),
+        _ => "desired object(s)".to_owned(),
+    };
+    let lines: Vec<String> = cascaded
+        .iter()
+        .map(|(object, on)| {
+            let on = match on {
+                // A foreign key depends on the index of the referenced key.
+                Object::Constraint(table, constraint)
+                    if matches!(object, Object::Constraint(..)) =>
+                {
+                    scope
+                        .catalog()
+                        .relation(*table)
+                        .and_then(|table| {
+                            table.constraints.iter().find(|known| known.oid == *constraint)
+                        })
+                        .and_then(constraint_index)
+                        .map_or(*on, |index| Object::Index(*table, index))
+                }
+                other => *other,
             };
-            if let catalog::UserTypeKind::Domain { checks, .. } = &mut domain.kind {
-                checks.remove(position);
-            }
-            self.put_type(domain);
-        }
-        for (table, gone) in policies {
-            self.remove_policies(table, &gone)?;
-        }
-        for (table, parts) in tables {
-            self.remove_parts(table, &parts)?;
-        }
-        Ok(())
-    }
+            format!(
+                "{} depends on {}",
+                display::describe_object(scope, *object),
+                display::describe_object(scope, on)
+            )
+        })
+        .collect();
+    error(
+        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("cannot drop {what} because other objects depend on it").replace(
+            "(s) because other objects depend on it",
+            "(s) because other objects depend on them",
+        ),
+    )
+    .detail(format_detail(&lines))
+    .hint("Use DROP ... CASCADE to drop the dependent objects too.")
+}
 
-    /// Takes parts out of a table, and references to tables that are gone.
-    fn remove_parts(&mut self, oid: Oid, parts: &[Object]) -> SqlResult<()> {
-        let old = (*self.known_relation(oid)?).clone();
-        let mut table = old.clone();
-        let mut indexes: Vec<Oid> = Vec::new();
-        for part in parts {
-            match *part {
-                Object::Index(_, index) => indexes.push(index),
-                Object::Trigger(_, trigger) => {
-                    table.triggers.retain(|known| known.oid != trigger);
+fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
+    let is_dropped = |oid: Oid| all.contains(&Object::Relation(oid));
+    let mut changes = Vec::new();
+    let mut tables: BTreeMap<Oid, Vec<Object>> = BTreeMap::new();
+    let mut policies: BTreeMap<Oid, Vec<Oid>> = BTreeMap::new();
+    let mut domain_checks = std::collections::BTreeSet::new();
+    let mut operators = Vec::new();
+    for object in all {
+        match *object {
+            Object::Relation(oid) => {
+                let relation = lookup::relation_by_oid(ddl.catalog(), oid)?;
+                if catalog::is_stored(relation.kind) {
+                    ddl.effects_mut().schedule(Work::DropRows { table: relation.table_id });
                 }
-                Object::Constraint(_, constraint) => {
-                    let found = old.constraints.iter().find(|known| known.oid == constraint);
-                    indexes.extend(found.and_then(constraint_index));
-                    table.constraints.retain(|known| known.oid != constraint);
+                ddl.effects_mut().record_schema_change(oid, Rows::Unaffected);
+                changes.push(DescriptorChange::Remove(oid));
+                if let Some(security) = ddl.catalog().row_security(oid) {
+                    changes.push(DescriptorChange::Remove(security.oid));
                 }
-                Object::Column(_, number) => {
-                    for column in &mut table.columns {
-                        if column.number == number {
-                            mark_dropped(column);
-                        }
+                for constraint in &relation.constraints {
+                    if let ConstraintKind::ForeignKey(key) = &constraint.kind
+                        && !is_dropped(key.parent)
+                    {
+                        tables.entry(key.parent).or_default();
                     }
                 }
-                Object::Default(_, number) => {
-                    for column in &mut table.columns {
-                        if column.number == number {
-                            column.default = None;
-                            column.owned_sequence = None;
-                        }
-                    }
+                if let Some(of) = &relation.partition
+                    && !is_dropped(of.parent)
+                {
+                    tables.entry(of.parent).or_default();
                 }
-                _ => {}
+            }
+            // Members of extensions are built in and have no descriptors.
+            Object::Routine(oid) | Object::Operator(oid) | Object::TextSearch(oid)
+                if oid < types::oid::FIRST_USER_OID => {}
+            // Array types and row types are stored in the descriptor of their element type or
+            // relation.
+            Object::Type(oid) if ddl.catalog().user_type(oid).is_none() => {}
+            Object::Type(oid)
+            | Object::Schema(oid)
+            | Object::Extension(oid)
+            | Object::Statistics(oid)
+            | Object::Collation(oid)
+            | Object::Cast(oid)
+            | Object::TextSearch(oid)
+            | Object::Routine(oid) => {
+                changes.push(DescriptorChange::Remove(oid));
+            }
+            Object::Operator(oid) => {
+                changes.push(DescriptorChange::Remove(oid));
+                operators.push(oid);
+            }
+            Object::DomainCheck(domain, position) => {
+                domain_checks.insert((domain, position));
+            }
+            Object::Policy(table, policy) => {
+                if !is_dropped(table) {
+                    policies.entry(table).or_default().push(policy);
+                }
+            }
+            part => {
+                if let Some(table) = part.table()
+                    && !is_dropped(table)
+                {
+                    tables.entry(table).or_default().push(part);
+                }
             }
         }
-        if let Some(of) = &mut table.partition {
-            let gone = |own: Oid| {
-                indexes.contains(&own)
-                    || parts.contains(&Object::Constraint(oid, own))
-                    || parts.contains(&Object::Trigger(oid, own))
-            };
-            of.indexes.retain(|(own, _)| !gone(*own));
-            of.inherited.retain(|(own, _)| !gone(*own));
-        }
-        table.inheritance.columns.retain(|own| !parts.contains(&Object::Column(oid, *own)));
-        table.inheritance.checks.retain(|own| !parts.contains(&Object::Constraint(oid, *own)));
-        table.index_statistics.retain(|(index, ..)| !indexes.contains(index));
-        let loses_primary = old.primary_key().is_some_and(|key| indexes.contains(&key.oid));
-        table.indexes.retain(|index| !indexes.contains(&index.oid));
-        let catalog = &self.catalog;
-        table.referenced_by.retain(|child| *child == oid || catalog.relation(*child).is_some());
-        table.partitions.retain(|partition| catalog.relation(*partition).is_some());
-        let children_of: Vec<Oid> = old
-            .constraints
-            .iter()
-            .filter(|known| !table.constraints.iter().any(|kept| kept.oid == known.oid))
-            .filter_map(|constraint| match &constraint.kind {
-                ConstraintKind::ForeignKey(key) => Some(key.parent),
-                _ => None,
-            })
-            .collect();
-        if loses_primary {
-            let columns = vec![None; table.columns.len()];
-            self.rewrite(&mut table, old.clone(), columns)?;
-        } else {
-            for index in old.indexes.iter().filter(|index| indexes.contains(&index.oid)) {
-                self.work(Work::DropIndexRows { table: old.table_id, index: index.number });
-            }
-        }
-        self.changes_definition(oid, false);
-        let refers = |parent: Oid| {
-            table.constraints.iter().any(|constraint| {
-                matches!(&constraint.kind, ConstraintKind::ForeignKey(key) if key.parent == parent)
-            })
-        };
-        let freed: Vec<Oid> = children_of.into_iter().filter(|parent| !refers(*parent)).collect();
-        if freed.contains(&oid) {
-            table.referenced_by.retain(|child| *child != oid);
-        }
-        self.put_relation(table);
-        for parent in freed.into_iter().filter(|parent| *parent != oid) {
-            if self.catalog.relation(parent).is_some() {
-                self.changes_definition(parent, false);
-                self.alter(parent, |parent| parent.referenced_by.retain(|child| *child != oid))?;
-            }
-        }
-        Ok(())
     }
+    ddl.apply(changes);
+    operators.into_iter().for_each(|operator| operator::unlink_operator(ddl, operator));
+    for (domain, position) in domain_checks.into_iter().rev() {
+        let Some(mut domain) = ddl.catalog().user_type(domain).map(|domain| (**domain).clone())
+        else {
+            continue;
+        };
+        if let catalog::UserTypeKind::Domain { checks, .. } = &mut domain.kind {
+            checks.remove(position);
+        }
+        ddl.put_type(domain);
+    }
+    for (table, dropped) in policies {
+        policy::remove_policies(ddl, table, &dropped)?;
+    }
+    for (table, parts) in tables {
+        remove_table_parts(ddl, table, &parts)?;
+    }
+    Ok(())
+}
+
+/// Removes columns, indexes, constraints and other parts from a table, along with its references to
+/// dropped tables.
+fn remove_table_parts(ddl: &mut DdlContext<'_>, oid: Oid, parts: &[Object]) -> SqlResult<()> {
+    let old = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
+    let mut table = old.clone();
+    let mut indexes: Vec<Oid> = Vec::new();
+    for part in parts {
+        match *part {
+            Object::Index(_, index) => indexes.push(index),
+            Object::Trigger(_, trigger) => {
+                table.triggers.retain(|known| known.oid != trigger);
+            }
+            Object::Constraint(_, constraint) => {
+                let found = old.constraints.iter().find(|known| known.oid == constraint);
+                indexes.extend(found.and_then(constraint_index));
+                table.constraints.retain(|known| known.oid != constraint);
+            }
+            Object::Column(_, number) => {
+                for column in &mut table.columns {
+                    if column.number == number {
+                        mark_dropped(column);
+                    }
+                }
+            }
+            Object::Default(_, number) => {
+                for column in &mut table.columns {
+                    if column.number == number {
+                        column.default = None;
+                        column.owned_sequence = None;
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    if let Some(of) = &mut table.partition {
+        let dropped = |own: Oid| {
+            indexes.contains(&own)
+                || parts.contains(&Object::Constraint(oid, own))
+                || parts.contains(&Object::Trigger(oid, own))
+        };
+        of.indexes.retain(|(own, _)| !dropped(*own));
+        of.inherited.retain(|(own, _)| !dropped(*own));
+    }
+    table.inheritance.columns.retain(|own| !parts.contains(&Object::Column(oid, *own)));
+    table.inheritance.checks.retain(|own| !parts.contains(&Object::Constraint(oid, *own)));
+    table.index_statistics.retain(|(index, ..)| !indexes.contains(index));
+    let loses_primary = old.primary_key().is_some_and(|key| indexes.contains(&key.oid));
+    table.indexes.retain(|index| !indexes.contains(&index.oid));
+    let catalog = ddl.catalog();
+    table.referenced_by.retain(|child| *child == oid || catalog.relation(*child).is_some());
+    table.partitions.retain(|partition| catalog.relation(*partition).is_some());
+    let referenced_tables: Vec<Oid> = old
+        .constraints
+        .iter()
+        .filter(|known| !table.constraints.iter().any(|kept| kept.oid == known.oid))
+        .filter_map(|constraint| match &constraint.kind {
+            ConstraintKind::ForeignKey(key) => Some(key.parent),
+            _ => None,
+        })
+        .collect();
+    if loses_primary {
+        let columns = vec![None; table.columns.len()];
+        rewrite::rewrite_table(ddl, &mut table, old.clone(), columns)?;
+    } else {
+        for index in old.indexes.iter().filter(|index| indexes.contains(&index.oid)) {
+            ddl.effects_mut()
+                .schedule(Work::DropIndexRows { table: old.table_id, index: index.number });
+        }
+    }
+    ddl.effects_mut().record_schema_change(oid, Rows::Unaffected);
+    let refers = |parent: Oid| {
+        table.constraints.iter().any(|constraint| {
+            matches!(&constraint.kind, ConstraintKind::ForeignKey(key) if key.parent == parent)
+        })
+    };
+    let unreferenced: Vec<Oid> =
+        referenced_tables.into_iter().filter(|parent| !refers(*parent)).collect();
+    if unreferenced.contains(&oid) {
+        table.referenced_by.retain(|child| *child != oid);
+    }
+    ddl.put_relation(table);
+    for parent in unreferenced.into_iter().filter(|parent| *parent != oid) {
+        if ddl.catalog().relation(parent).is_some() {
+            ddl.effects_mut().record_schema_change(parent, Rows::Unaffected);
+            ddl.update_relation(parent, |parent| {
+                parent.referenced_by.retain(|child| *child != oid)
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// The column keeps its number and its type, so that old rows can still be read.

@@ -1,57 +1,110 @@
-//! What belongs to an extension, for DROP EXTENSION and ALTER EXTENSION SET SCHEMA.
+//! CREATE EXTENSION, ALTER EXTENSION SET SCHEMA, and the members of an extension.
 
-use catalog::{Descriptor, Extension};
+use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
+use catalog::{Catalog, Descriptor, Extension, PUBLIC};
 use functions::extensions::{of_function, of_operator, of_type};
 use functions::tables;
+use syntax::ast::CreateExtension;
 use types::builtin::TYPE_INFO;
 use types::{Oid, SqlResult, sqlstate};
 
+use crate::context::{DdlContext, Scope};
 use crate::dependents::Object;
-use crate::privileges::must_be_owner;
-use crate::run::{Run, error};
+use crate::errors::{error, must_be_owner, unsupported};
+use crate::{lookup, privileges, set_schema};
 
-impl Run<'_> {
-    /// Whoever may create an extension counts as its owner.
-    pub fn require_extension_owner(&self, name: &str) -> SqlResult<()> {
-        if self.is_superuser() || self.administers_database() {
-            Ok(())
-        } else {
-            Err(must_be_owner("extension", name))
-        }
-    }
-
-    /// These are built in, so they have dependents but no descriptors.
-    pub fn extension_members(&self, extension: Oid) -> Vec<Object> {
-        let Some(extension) = self.catalog.extensions().find(|known| known.oid == extension) else {
-            return Vec::new();
-        };
-        let name = Some(extension.name.as_str());
-        let types = TYPE_INFO.iter().map(|known| known.oid).filter(|oid| of_type(*oid) == name);
-        let functions =
-            tables::all_functions().map(|known| known.oid).filter(|oid| of_function(*oid) == name);
-        let operators =
-            tables::all_operators().map(|known| known.oid).filter(|oid| of_operator(*oid) == name);
-        let text_search = catalog::pg_catalog::text_search::members(extension)
-            .into_iter()
-            .map(|member| Object::TextSearch(member.oid));
-        types
-            .map(Object::Type)
-            .chain(functions.map(Object::Routine))
-            .chain(operators.map(Object::Operator))
-            .chain(text_search)
-            .collect()
-    }
-
-    pub fn set_extension_schema(&mut self, name: &str, schema: &str) -> SqlResult<()> {
-        let found = self.catalog.extensions().find(|known| known.name == name);
-        let found = found.ok_or_else(|| {
-            error(sqlstate::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))
-        })?;
-        self.require_extension_owner(name)?;
-        let schema = self.schema_named(schema)?;
-        self.require_create(&schema)?;
-        crate::rename::require_same_life(found.schema, schema.oid)?;
-        self.put(Descriptor::Extension(Extension { schema: schema.oid, ..(**found).clone() }));
+/// Any role that may create an extension counts as its owner.
+pub(crate) fn require_extension_owner(scope: &Scope<'_>, name: &str) -> SqlResult<()> {
+    if privileges::is_superuser(scope) || privileges::can_create_in_database(scope) {
         Ok(())
+    } else {
+        Err(must_be_owner("extension", name))
     }
+}
+
+/// The extension's member objects. They are built in, so they can have dependents but have no
+/// descriptors.
+pub(crate) fn members(catalog: &Catalog, extension: Oid) -> Vec<Object> {
+    let Some(extension) = catalog.extensions().find(|known| known.oid == extension) else {
+        return Vec::new();
+    };
+    let name = Some(extension.name.as_str());
+    let types = TYPE_INFO.iter().map(|known| known.oid).filter(|oid| of_type(*oid) == name);
+    let functions =
+        tables::all_functions().map(|known| known.oid).filter(|oid| of_function(*oid) == name);
+    let operators =
+        tables::all_operators().map(|known| known.oid).filter(|oid| of_operator(*oid) == name);
+    let text_search = catalog::pg_catalog::text_search::members(extension)
+        .into_iter()
+        .map(|member| Object::TextSearch(member.oid));
+    types
+        .map(Object::Type)
+        .chain(functions.map(Object::Routine))
+        .chain(operators.map(Object::Operator))
+        .chain(text_search)
+        .collect()
+}
+
+pub(crate) fn set_extension_schema(
+    ddl: &mut DdlContext<'_>,
+    name: &str,
+    schema: &str,
+) -> SqlResult<()> {
+    let found = ddl.catalog().extensions().find(|known| known.name == name);
+    let found = found.ok_or_else(|| {
+        error(sqlstate::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))
+    })?;
+    require_extension_owner(ddl.scope(), name)?;
+    let schema = lookup::resolve_schema(ddl.catalog(), schema)?;
+    privileges::require_create(ddl.scope(), &schema)?;
+    set_schema::require_same_persistence(found.schema, schema.oid)?;
+    ddl.put(Descriptor::Extension(Extension { schema: schema.oid, ..(**found).clone() }));
+    Ok(())
+}
+
+pub(crate) fn create_extension(
+    ddl: &mut DdlContext<'_>,
+    create: &CreateExtension,
+) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE EXTENSION");
+    let name = &create.name;
+    let exists =
+        name == "plpgsql" || ddl.catalog().extensions().any(|extension| extension.name == *name);
+    if exists {
+        let message = format!("extension \"{name}\" already exists");
+        if create.if_not_exists {
+            ddl.effects_mut().notice(sqlstate::DUPLICATE_OBJECT, format!("{message}, skipping"));
+            return Ok(());
+        }
+        return Err(error(sqlstate::DUPLICATE_OBJECT, message));
+    }
+    let mut available = AVAILABLE_EXTENSIONS.iter();
+    let Some((_, version, comment)) = available.find(|(known, ..)| known == name) else {
+        return Err(unsupported(format!("extension \"{name}\" is not available"))
+            .detail(format!("Extension \"{name}\" is not built in."))
+            .hint(
+                "The extension must first be installed on the system where PostgreSQL is running.",
+            ));
+    };
+    if !privileges::is_superuser(ddl.scope()) && !privileges::can_create_in_database(ddl.scope()) {
+        return Err(error(
+            sqlstate::INSUFFICIENT_PRIVILEGE,
+            format!("permission denied to create extension \"{name}\""),
+        )
+        .hint("Must have CREATE privilege on current database to create this extension."));
+    }
+    let schema = match &create.schema {
+        Some(schema) => lookup::resolve_schema(ddl.catalog(), schema)?.oid,
+        None => ddl.environment().search_path().first().copied().unwrap_or(PUBLIC),
+    };
+    if functions::extensions::needs_creation(name) {
+        ddl.environment()
+            .require_version(protocol::ClusterVersion::V2, &format!("extension \"{name}\""))?;
+    }
+    let version = create.version.clone().unwrap_or_else(|| (*version).to_owned());
+    let comment = Some((*comment).to_owned());
+    let extension =
+        Extension { oid: ddl.allocate_oid()?, name: name.clone(), schema, version, comment };
+    ddl.put(Descriptor::Extension(extension));
+    Ok(())
 }

@@ -2,23 +2,23 @@
 
 pub(crate) mod acl;
 
+use acl::AclObject;
 use catalog::{Descriptor, PUBLIC, Relation, RelationKind, UserTypeKind};
 use syntax::ast::{Grant, GrantTarget, ObjectReference, ObjectType, Privilege};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use acl::Protected;
+use crate::context::{DdlContext, EffectLog, Scope};
+use crate::display::dotted_name;
+use crate::errors::{error, undefined_column, undefined_type, unsupported, without_position};
+use crate::lookup::{self, is_system_schema, referenced_name};
+use crate::{privileges, routine_alter};
 
-use crate::comment::name_in;
-use crate::names::{is_system_schema, written};
-use crate::run::{Run, error, unsupported, without_place};
-use crate::type_names::undefined_type;
-
-/// All privilege letters in the order that an access list has them.
+/// All privilege letters, in the order of an access control list (ACL).
 const ORDER: &str = "arwdDxtXUCTc";
 
 pub(crate) const INVALID_GRANT_OPERATION: &str = "0LP01";
 
-fn letter(name: &str) -> Option<char> {
+fn privilege_letter(name: &str) -> Option<char> {
     Some(match name {
         "insert" => 'a',
         "select" => 'r',
@@ -36,8 +36,8 @@ fn letter(name: &str) -> Option<char> {
     })
 }
 
-/// What a kind of object allows.
-fn allowed(kind: &str) -> &'static str {
+/// The letters of the privileges that exist for a kind of object.
+fn allowed_privileges(kind: &str) -> &'static str {
     match kind {
         "table" => "arwdDxt",
         "sequence" => "rwU",
@@ -49,10 +49,10 @@ fn allowed(kind: &str) -> &'static str {
     }
 }
 
-/// The letters of a privilege list on a kind of object; those of single columns are left out.
-pub(crate) fn letters(privileges: &[Privilege], kind: &str) -> SqlResult<String> {
+/// The letters of a privilege list for a kind of object, without column privileges.
+pub(crate) fn privilege_letters(privileges: &[Privilege], kind: &str) -> SqlResult<String> {
     if privileges.is_empty() {
-        return Ok(allowed(kind).to_owned());
+        return Ok(allowed_privileges(kind).to_owned());
     }
     let mut all = String::new();
     for privilege in privileges.iter().filter(|privilege| privilege.columns.is_empty()) {
@@ -63,16 +63,16 @@ pub(crate) fn letters(privileges: &[Privilege], kind: &str) -> SqlResult<String>
 
 fn push_privilege(all: &mut String, privilege: &Privilege, kind: &str) -> SqlResult<()> {
     let Some(name) = &privilege.name else {
-        all.push_str(allowed(kind));
+        all.push_str(allowed_privileges(kind));
         return Ok(());
     };
-    let Some(letter) = letter(name) else {
+    let Some(letter) = privilege_letter(name) else {
         return Err(error(
             sqlstate::SYNTAX_ERROR,
             format!("unrecognized privilege type \"{name}\""),
         ));
     };
-    if !allowed(kind).contains(letter) {
+    if !allowed_privileges(kind).contains(letter) {
         return Err(error(
             INVALID_GRANT_OPERATION,
             format!(
@@ -86,12 +86,12 @@ fn push_privilege(all: &mut String, privilege: &Privilege, kind: &str) -> SqlRes
     Ok(())
 }
 
-pub(crate) fn ordered(letters: impl Fn(char) -> bool) -> String {
+pub(crate) fn letters_in_order(letters: impl Fn(char) -> bool) -> String {
     ORDER.chars().filter(|letter| letters(*letter)).collect()
 }
 
-/// What applies while nothing was granted.
-pub(crate) fn defaults(kind: &str, oid: Oid, owner: Oid) -> Vec<catalog::Grant> {
+/// The built-in ACL of an object on which nothing was granted or revoked.
+pub(crate) fn default_acl(kind: &str, oid: Oid, owner: Oid) -> Vec<catalog::Grant> {
     let grant = |grantee, privileges: &str| catalog::Grant {
         grantee,
         grantor: owner,
@@ -107,340 +107,363 @@ pub(crate) fn defaults(kind: &str, oid: Oid, owner: Oid) -> Vec<catalog::Grant> 
         "type" => grants.push(grant(0, "U")),
         _ => {}
     }
-    let all = ordered(|letter| allowed(kind).contains(letter));
+    let all = letters_in_order(|letter| allowed_privileges(kind).contains(letter));
     grants.push(grant(owner, &all));
     grants
 }
 
-impl Run<'_> {
-    pub fn grant(&mut self, grant: &Grant) -> SqlResult<()> {
-        self.tag(if grant.is_grant { "GRANT" } else { "REVOKE" });
-        let grantees = self.grantees(grant)?;
-        if let Some(by) = &grant.granted_by
-            && self.role_named(by)? != self.role()
-        {
-            return Err(unsupported("grantor must be current user"));
+pub(crate) fn grant_or_revoke(ddl: &mut DdlContext<'_>, grant: &Grant) -> SqlResult<()> {
+    ddl.effects_mut().set_tag(if grant.is_grant { "GRANT" } else { "REVOKE" });
+    let grantees = resolve_grantees(ddl.scope(), grant)?;
+    if let Some(by) = &grant.granted_by
+        && lookup::resolve_role(ddl.scope(), by)? != ddl.role()
+    {
+        return Err(unsupported("grantor must be current user"));
+    }
+    if grant.object_type != ObjectType::Table
+        && grant.privileges.iter().any(|privilege| !privilege.columns.is_empty())
+    {
+        return Err(error(
+            INVALID_GRANT_OPERATION,
+            "column privileges are only valid for relations",
+        ));
+    }
+    match grant.object_type {
+        ObjectType::Table | ObjectType::Sequence => grant_relations(ddl, grant, &grantees),
+        ObjectType::Schema => {
+            for name in object_names(grant)? {
+                let schema = lookup::resolve_schema(ddl.catalog(), &name)?;
+                let mut changed = (*schema).clone();
+                let list = updated_acl(
+                    ddl,
+                    grant,
+                    &grantees,
+                    ("schema", schema.oid, schema.owner, &schema.name),
+                    &schema.grants,
+                )?;
+                changed.grants = list;
+                ddl.put(Descriptor::Schema(changed));
+            }
+            Ok(())
         }
-        if grant.object_type != ObjectType::Table
-            && grant.privileges.iter().any(|privilege| !privilege.columns.is_empty())
-        {
+        ObjectType::Database => {
+            for name in object_names(grant)? {
+                let Some(database) = ddl.catalog().database_by_name(&name).cloned() else {
+                    return Err(error(
+                        sqlstate::INVALID_CATALOG_NAME,
+                        format!("database \"{name}\" does not exist"),
+                    ));
+                };
+                let mut changed = (*database).clone();
+                changed.grants = updated_acl(
+                    ddl,
+                    grant,
+                    &grantees,
+                    ("database", database.oid, database.owner, &database.name),
+                    &database.grants,
+                )?;
+                ddl.put(Descriptor::Database(changed));
+            }
+            Ok(())
+        }
+        ObjectType::Function | ObjectType::Procedure | ObjectType::Routine => {
+            grant_routines(ddl, grant, &grantees)
+        }
+        ObjectType::Type | ObjectType::Domain => grant_types(ddl, grant, &grantees),
+        _ => Err(unsupported("privileges on objects of this kind are not supported")),
+    }
+}
+
+pub(crate) fn resolve_grantees(scope: &Scope<'_>, grant: &Grant) -> SqlResult<Vec<Oid>> {
+    let mut grantees = Vec::new();
+    for grantee in &grant.grantees {
+        let role = lookup::resolve_grantee(scope, grantee)?;
+        if role == 0 && grant.grant_option && grant.is_grant {
             return Err(error(
                 INVALID_GRANT_OPERATION,
-                "column privileges are only valid for relations",
+                "grant options can only be granted to roles",
             ));
         }
-        match grant.object_type {
-            ObjectType::Table | ObjectType::Sequence => self.grant_relations(grant, &grantees),
-            ObjectType::Schema => {
-                for name in object_names(grant)? {
-                    let schema = self.schema_named(&name)?;
-                    let mut changed = (*schema).clone();
-                    let list = self.changed_list(
-                        grant,
-                        &grantees,
-                        ("schema", schema.oid, schema.owner, &schema.name),
-                        &schema.grants,
-                    )?;
-                    changed.grants = list;
-                    self.put(Descriptor::Schema(changed));
-                }
-                Ok(())
-            }
-            ObjectType::Database => {
-                for name in object_names(grant)? {
-                    let Some(database) = self.catalog.database_by_name(&name).cloned() else {
-                        return Err(error(
-                            sqlstate::INVALID_CATALOG_NAME,
-                            format!("database \"{name}\" does not exist"),
-                        ));
-                    };
-                    let mut changed = (*database).clone();
-                    changed.grants = self.changed_list(
-                        grant,
-                        &grantees,
-                        ("database", database.oid, database.owner, &database.name),
-                        &database.grants,
-                    )?;
-                    self.put(Descriptor::Database(changed));
-                }
-                Ok(())
-            }
-            ObjectType::Function | ObjectType::Procedure | ObjectType::Routine => {
-                self.grant_routines(grant, &grantees)
-            }
-            ObjectType::Type | ObjectType::Domain => self.grant_types(grant, &grantees),
-            _ => Err(unsupported("privileges on objects of this kind are not supported")),
-        }
+        grantees.push(role);
     }
+    Ok(grantees)
+}
 
-    pub(crate) fn grantees(&self, grant: &Grant) -> SqlResult<Vec<Oid>> {
-        let mut grantees = Vec::new();
-        for grantee in &grant.grantees {
-            let role = self.grantee_named(grantee)?;
-            if role == 0 && grant.grant_option && grant.is_grant {
-                return Err(error(
-                    INVALID_GRANT_OPERATION,
-                    "grant options can only be granted to roles",
-                ));
-            }
-            grantees.push(role);
-        }
-        Ok(grantees)
-    }
-
-    fn grant_relations(&mut self, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
-        let mut relations: Vec<Oid> = Vec::new();
-        match &grant.target {
-            GrantTarget::AllInSchema(schemas) => {
-                for schema in schemas {
-                    let named = self.schema_named(schema)?;
-                    let schema = named.oid;
-                    let wants_sequences = grant.object_type == ObjectType::Sequence;
-                    if is_system_schema(schema) && !wants_sequences {
-                        let name = format!("{}.*", named.name);
-                        self.grant_built_in(grant, grantees, ("table", &name), "r")?;
-                    }
-                    relations.extend(
-                        self.catalog
-                            .relations()
-                            .filter(|relation| {
-                                relation.schema == schema
-                                    && !relation.is_virtual()
-                                    && wants_sequences == (relation.kind == RelationKind::Sequence)
-                            })
-                            .map(|relation| relation.oid),
-                    );
+fn grant_relations(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
+    let mut relations: Vec<Oid> = Vec::new();
+    match &grant.target {
+        GrantTarget::AllInSchema(schemas) => {
+            for schema in schemas {
+                let named = lookup::resolve_schema(ddl.catalog(), schema)?;
+                let schema = named.oid;
+                let wants_sequences = grant.object_type == ObjectType::Sequence;
+                if is_system_schema(schema) && !wants_sequences {
+                    let name = format!("{}.*", named.name);
+                    grant_built_in(ddl.effects_mut(), grant, grantees, ("table", &name), "r")?;
                 }
-            }
-            GrantTarget::Objects(objects) => {
-                for object in objects {
-                    let ObjectReference::Name(name) = object else {
-                        return Err(unsupported("this object has no privileges"));
-                    };
-                    let relation = self.relation(name).map_err(without_place)?;
-                    if grant.object_type == ObjectType::Sequence
-                        && relation.kind != RelationKind::Sequence
-                    {
-                        return Err(error(
-                            sqlstate::WRONG_OBJECT_TYPE,
-                            format!("\"{}\" is not a sequence", relation.name),
-                        ));
-                    }
-                    if is_system_schema(relation.schema) {
-                        self.grant_system_relation(grant, grantees, &relation)?;
-                        continue;
-                    }
-                    relations.push(relation.oid);
-                }
-            }
-            GrantTarget::Defaults => {
-                return Err(unsupported("default privileges are not granted by GRANT"));
+                relations.extend(
+                    ddl.catalog()
+                        .relations()
+                        .filter(|relation| {
+                            relation.schema == schema
+                                && !relation.is_virtual()
+                                && wants_sequences == (relation.kind == RelationKind::Sequence)
+                        })
+                        .map(|relation| relation.oid),
+                );
             }
         }
-        for oid in relations {
-            let mut relation = (*self.known_relation(oid)?).clone();
-            self.grant_relation(&mut relation, grant, grantees)?;
-            self.put_relation(relation);
-        }
-        Ok(())
-    }
-
-    fn grant_relation(
-        &mut self,
-        relation: &mut Relation,
-        grant: &Grant,
-        grantees: &[Oid],
-    ) -> SqlResult<()> {
-        let kind = match relation.kind {
-            RelationKind::Sequence => "sequence",
-            _ => "table",
-        };
-        let inherited = catalog::privileges::relation_grants(relation);
-        let object =
-            Protected { kind, name: &relation.name, owner: relation.owner, inherited: &inherited };
-        let names = grant.privileges.iter().any(|privilege| privilege.columns.is_empty());
-        if names || grant.privileges.is_empty() {
-            relation.grants = self.changed_list(
-                grant,
-                grantees,
-                (kind, relation.oid, relation.owner, &relation.name),
-                &relation.grants,
-            )?;
-            // Revoking a privilege on a table revokes it on its columns too.
-            for column in relation.columns.iter_mut().filter(|_| !grant.is_grant) {
-                let Some(mut list) = column.grants.take() else { continue };
-                self.change_acl(
-                    grant,
-                    grantees,
-                    object,
-                    &mut list,
-                    &letters(&grant.privileges, kind)?,
-                )?;
-                column.grants = (!list.is_empty()).then_some(list);
-            }
-        }
-        for privilege in grant.privileges.iter().filter(|privilege| !privilege.columns.is_empty()) {
-            let mut letters = String::new();
-            push_privilege(&mut letters, privilege, "column")?;
-            for name in &privilege.columns {
-                // A privilege on any column covers the system columns.
-                if relation.column(name).is_none()
-                    && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
-                {
-                    continue;
-                }
-                let relation_name = relation.name.clone();
-
-                let Some(column) =
-                    relation.columns.iter_mut().find(|known| !known.dropped && known.name == *name)
-                else {
-                    return Err(crate::table::constraints::undefined_column(name, &relation_name));
+        GrantTarget::Objects(objects) => {
+            for object in objects {
+                let ObjectReference::Name(name) = object else {
+                    return Err(unsupported("this object has no privileges"));
                 };
-                let mut list = column.grants.clone().unwrap_or_default();
-                let done = self.change_acl(grant, grantees, object, &mut list, &letters)?;
-                let described = format!("column \"{name}\" of relation \"{relation_name}\"");
-                self.warn_if_partial(grant, &described, done, letters.len());
-                column.grants = (!list.is_empty()).then_some(list);
-            }
-        }
-        Ok(())
-    }
-
-    /// Built-in objects have fixed privileges: `open` are those of PUBLIC. Taking one away is refused, and granting another
-    /// gives a warning. Anything else would change nothing in PostgreSQL either.
-    fn grant_built_in(
-        &mut self,
-        grant: &Grant,
-        grantees: &[Oid],
-        (kind, name): (&str, &str),
-        open: &str,
-    ) -> SqlResult<()> {
-        let mut wanted = letters(&grant.privileges, kind)?;
-        for privilege in grant.privileges.iter().filter(|one| !one.columns.is_empty()) {
-            push_privilege(&mut wanted, privilege, "column")?;
-        }
-        let held = wanted.chars().filter(|letter| open.contains(*letter)).count();
-        if grant.is_grant {
-            self.warn_if_partial(grant, &format!("\"{name}\""), held, wanted.len());
-        } else if held > 0 && grantees.contains(&0) && !grant.grant_option {
-            return Err(unsupported(format!(
-                "cannot revoke privileges on built-in {kind} \"{name}\""
-            ))
-            .detail("The privileges of built-in objects are fixed."));
-        }
-        Ok(())
-    }
-
-    fn grant_system_relation(
-        &mut self,
-        grant: &Grant,
-        grantees: &[Oid],
-        relation: &Relation,
-    ) -> SqlResult<()> {
-        let grants = catalog::privileges::relation_grants(relation);
-        let public = grants.iter().find(|known| known.grantee == 0);
-        let open = public.map_or("", |known| &known.privileges);
-        self.grant_built_in(grant, grantees, ("table", &relation.name), open)
-    }
-
-    fn grant_routines(&mut self, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
-        let mut routines = Vec::new();
-        match &grant.target {
-            GrantTarget::AllInSchema(schemas) => {
-                for schema in schemas {
-                    let schema = self.schema_named(schema)?.oid;
-                    if schema == catalog::PG_CATALOG && grant.object_type != ObjectType::Procedure {
-                        self.grant_built_in(grant, grantees, ("function", "pg_catalog.*"), "X")?;
-                    }
-                    let all = self.catalog.routines().filter(|routine| {
-                        routine.schema == schema
-                            && match grant.object_type {
-                                ObjectType::Function => !routine.procedure,
-                                ObjectType::Procedure => routine.procedure,
-                                _ => true,
-                            }
-                    });
-                    routines.extend(all.cloned());
+                let relation =
+                    lookup::resolve_relation(ddl.scope(), name).map_err(without_position)?;
+                if grant.object_type == ObjectType::Sequence
+                    && relation.kind != RelationKind::Sequence
+                {
+                    return Err(error(
+                        sqlstate::WRONG_OBJECT_TYPE,
+                        format!("\"{}\" is not a sequence", relation.name),
+                    ));
                 }
-            }
-            GrantTarget::Objects(objects) => {
-                for object in objects {
-                    if !self.is_built_in(object)? {
-                        routines.push(self.routine_of(grant.object_type, object)?);
-                    } else if let ObjectReference::Routine { name, .. } = object {
-                        let name = name.name();
-                        let open =
-                            if catalog::privileges::is_secret_function(name) { "" } else { "X" };
-                        self.grant_built_in(grant, grantees, ("function", name), open)?;
-                    }
-                }
-            }
-            GrantTarget::Defaults => {
-                return Err(unsupported("default privileges are not granted by GRANT"));
-            }
-        }
-        for routine in routines {
-            let mut changed = (*routine).clone();
-            let kind = if routine.procedure { "procedure" } else { "function" };
-            let described = (kind, routine.oid, routine.owner, routine.name.as_str());
-            changed.grants = self.changed_list(grant, grantees, described, &routine.grants)?;
-            self.put(Descriptor::Routine(Box::new(changed)));
-        }
-        Ok(())
-    }
-
-    fn grant_types(&mut self, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
-        let GrantTarget::Objects(objects) = &grant.target else {
-            return Err(unsupported("this form of GRANT is not supported"));
-        };
-        for object in objects {
-            let name = name_in(object)?;
-            let (schema, last) = self.split(&name)?;
-            let Some(found) = self.user_type(schema, last)? else {
-                if types::builtin::type_by_sql_name(last).is_some() && self.is_superuser() {
-                    self.grant_built_in(grant, grantees, ("type", last), "U")?;
+                if is_system_schema(relation.schema) {
+                    grant_system_relation(ddl.effects_mut(), grant, grantees, &relation)?;
                     continue;
                 }
-                return Err(undefined_type(&written(&name)));
-            };
-            if matches!(found.kind, UserTypeKind::Multirange { .. }) {
-                let message = "cannot set privileges of multirange types";
-                return Err(error(INVALID_GRANT_OPERATION, message)
-                    .hint("Set the privileges of the range type instead."));
+                relations.push(relation.oid);
             }
-            let is_domain = matches!(found.kind, UserTypeKind::Domain { .. });
-            if grant.object_type == ObjectType::Domain && !is_domain {
-                let message = format!("\"{}\" is not a domain", found.name);
-                return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
-            }
-            let described = ("type", found.oid, found.owner, found.name.as_str());
-            let mut changed = (*found).clone();
-            changed.grants = self.changed_list(grant, grantees, described, &found.grants)?;
-            self.put_type(changed);
         }
-        Ok(())
+        GrantTarget::Defaults => {
+            return Err(unsupported("default privileges are not granted by GRANT"));
+        }
     }
+    for oid in relations {
+        let mut relation = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
+        grant_relation(ddl, &mut relation, grant, grantees)?;
+        ddl.put_relation(relation);
+    }
+    Ok(())
+}
 
-    /// The access list after the grant; warns where the session could not grant.
-    fn changed_list(
-        &mut self,
-        grant: &Grant,
-        grantees: &[Oid],
-        (kind, oid, owner, name): (&str, Oid, Oid, &str),
-        grants: &Option<Vec<catalog::Grant>>,
-    ) -> SqlResult<Option<Vec<catalog::Grant>>> {
-        let wanted = letters(&grant.privileges, kind)?;
-        let mut list = grants.clone().unwrap_or_else(|| defaults(kind, oid, owner));
-        let done = self.change_acl(
+fn grant_relation(
+    ddl: &mut DdlContext<'_>,
+    relation: &mut Relation,
+    grant: &Grant,
+    grantees: &[Oid],
+) -> SqlResult<()> {
+    let kind = match relation.kind {
+        RelationKind::Sequence => "sequence",
+        _ => "table",
+    };
+    let inherited = catalog::privileges::relation_grants(relation);
+    let object =
+        AclObject { kind, name: &relation.name, owner: relation.owner, inherited: &inherited };
+    let names = grant.privileges.iter().any(|privilege| privilege.columns.is_empty());
+    if names || grant.privileges.is_empty() {
+        relation.grants = updated_acl(
+            ddl,
             grant,
             grantees,
-            Protected { kind, name, owner, inherited: &[] },
-            &mut list,
-            &wanted,
+            (kind, relation.oid, relation.owner, &relation.name),
+            &relation.grants,
         )?;
-        self.warn_if_partial(grant, &format!("\"{name}\""), done, wanted.len());
-        Ok(Some(list))
+        // Revoking a privilege on a table revokes it on its columns too.
+        for column in relation.columns.iter_mut().filter(|_| !grant.is_grant) {
+            let Some(mut list) = column.grants.take() else { continue };
+            acl::change_acl(
+                ddl.scope(),
+                grant,
+                grantees,
+                object,
+                &mut list,
+                &privilege_letters(&grant.privileges, kind)?,
+            )?;
+            column.grants = (!list.is_empty()).then_some(list);
+        }
     }
+    for privilege in grant.privileges.iter().filter(|privilege| !privilege.columns.is_empty()) {
+        let mut letters = String::new();
+        push_privilege(&mut letters, privilege, "column")?;
+        for name in &privilege.columns {
+            // A privilege on any column covers the system columns.
+            if relation.column(name).is_none()
+                && planner::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name)
+            {
+                continue;
+            }
+            let relation_name = relation.name.clone();
+
+            let Some(column) =
+                relation.columns.iter_mut().find(|known| !known.dropped && known.name == *name)
+            else {
+                return Err(undefined_column(name, &relation_name));
+            };
+            let mut list = column.grants.clone().unwrap_or_default();
+            let applied =
+                acl::change_acl(ddl.scope(), grant, grantees, object, &mut list, &letters)?;
+            let described = format!("column \"{name}\" of relation \"{relation_name}\"");
+            acl::warn_if_partial(ddl.effects_mut(), grant, &described, applied, letters.len());
+            column.grants = (!list.is_empty()).then_some(list);
+        }
+    }
+    Ok(())
+}
+
+/// Handles GRANT and REVOKE on a built-in object, whose privileges are fixed. `public_privileges`
+/// holds the privileges of PUBLIC. Revoking one of them fails, and granting another raises a
+/// warning. Anything else would change nothing in PostgreSQL either.
+fn grant_built_in(
+    effects: &mut EffectLog,
+    grant: &Grant,
+    grantees: &[Oid],
+    (kind, name): (&str, &str),
+    public_privileges: &str,
+) -> SqlResult<()> {
+    let mut wanted = privilege_letters(&grant.privileges, kind)?;
+    for privilege in grant.privileges.iter().filter(|one| !one.columns.is_empty()) {
+        push_privilege(&mut wanted, privilege, "column")?;
+    }
+    let held = wanted.chars().filter(|letter| public_privileges.contains(*letter)).count();
+    if grant.is_grant {
+        acl::warn_if_partial(effects, grant, &format!("\"{name}\""), held, wanted.len());
+    } else if held > 0 && grantees.contains(&0) && !grant.grant_option {
+        return Err(unsupported(format!("cannot revoke privileges on built-in {kind} \"{name}\""))
+            .detail("The privileges of built-in objects are fixed."));
+    }
+    Ok(())
+}
+
+fn grant_system_relation(
+    effects: &mut EffectLog,
+    grant: &Grant,
+    grantees: &[Oid],
+    relation: &Relation,
+) -> SqlResult<()> {
+    let grants = catalog::privileges::relation_grants(relation);
+    let public = grants.iter().find(|known| known.grantee == 0);
+    let public_privileges = public.map_or("", |known| &known.privileges);
+    grant_built_in(effects, grant, grantees, ("table", &relation.name), public_privileges)
+}
+
+fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
+    let mut routines = Vec::new();
+    match &grant.target {
+        GrantTarget::AllInSchema(schemas) => {
+            for schema in schemas {
+                let schema = lookup::resolve_schema(ddl.catalog(), schema)?.oid;
+                if schema == catalog::PG_CATALOG && grant.object_type != ObjectType::Procedure {
+                    grant_built_in(
+                        ddl.effects_mut(),
+                        grant,
+                        grantees,
+                        ("function", "pg_catalog.*"),
+                        "X",
+                    )?;
+                }
+                let all = ddl.catalog().routines().filter(|routine| {
+                    routine.schema == schema
+                        && match grant.object_type {
+                            ObjectType::Function => !routine.procedure,
+                            ObjectType::Procedure => routine.procedure,
+                            _ => true,
+                        }
+                });
+                routines.extend(all.cloned());
+            }
+        }
+        GrantTarget::Objects(objects) => {
+            for object in objects {
+                if !routine_alter::is_built_in(ddl.scope(), object)? {
+                    routines.push(routine_alter::resolve_routine(
+                        ddl.scope(),
+                        grant.object_type,
+                        object,
+                    )?);
+                } else if let ObjectReference::Routine { name, .. } = object {
+                    let name = name.name();
+                    let public_privileges =
+                        if catalog::privileges::is_secret_function(name) { "" } else { "X" };
+                    grant_built_in(
+                        ddl.effects_mut(),
+                        grant,
+                        grantees,
+                        ("function", name),
+                        public_privileges,
+                    )?;
+                }
+            }
+        }
+        GrantTarget::Defaults => {
+            return Err(unsupported("default privileges are not granted by GRANT"));
+        }
+    }
+    for routine in routines {
+        let mut changed = (*routine).clone();
+        let kind = if routine.procedure { "procedure" } else { "function" };
+        let described = (kind, routine.oid, routine.owner, routine.name.as_str());
+        changed.grants = updated_acl(ddl, grant, grantees, described, &routine.grants)?;
+        ddl.put(Descriptor::Routine(Box::new(changed)));
+    }
+    Ok(())
+}
+
+fn grant_types(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> SqlResult<()> {
+    let GrantTarget::Objects(objects) = &grant.target else {
+        return Err(unsupported("this form of GRANT is not supported"));
+    };
+    for object in objects {
+        let name = referenced_name(object)?;
+        let (schema, last) = lookup::split_name(ddl.environment(), &name)?;
+        let Some(found) = lookup::find_user_type(ddl.scope(), schema, last)? else {
+            if types::builtin::type_by_sql_name(last).is_some()
+                && privileges::is_superuser(ddl.scope())
+            {
+                grant_built_in(ddl.effects_mut(), grant, grantees, ("type", last), "U")?;
+                continue;
+            }
+            return Err(undefined_type(&dotted_name(&name)));
+        };
+        if matches!(found.kind, UserTypeKind::Multirange { .. }) {
+            let message = "cannot set privileges of multirange types";
+            return Err(error(INVALID_GRANT_OPERATION, message)
+                .hint("Set the privileges of the range type instead."));
+        }
+        let is_domain = matches!(found.kind, UserTypeKind::Domain { .. });
+        if grant.object_type == ObjectType::Domain && !is_domain {
+            let message = format!("\"{}\" is not a domain", found.name);
+            return Err(error(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+        let described = ("type", found.oid, found.owner, found.name.as_str());
+        let mut changed = (*found).clone();
+        changed.grants = updated_acl(ddl, grant, grantees, described, &found.grants)?;
+        ddl.put_type(changed);
+    }
+    Ok(())
+}
+
+/// The object's ACL after the GRANT or REVOKE. Warns about privileges that the current role may not
+/// grant.
+fn updated_acl(
+    ddl: &mut DdlContext<'_>,
+    grant: &Grant,
+    grantees: &[Oid],
+    (kind, oid, owner, name): (&str, Oid, Oid, &str),
+    grants: &Option<Vec<catalog::Grant>>,
+) -> SqlResult<Option<Vec<catalog::Grant>>> {
+    let wanted = privilege_letters(&grant.privileges, kind)?;
+    let mut list = grants.clone().unwrap_or_else(|| default_acl(kind, oid, owner));
+    let applied = acl::change_acl(
+        ddl.scope(),
+        grant,
+        grantees,
+        AclObject { kind, name, owner, inherited: &[] },
+        &mut list,
+        &wanted,
+    )?;
+    acl::warn_if_partial(ddl.effects_mut(), grant, &format!("\"{name}\""), applied, wanted.len());
+    Ok(Some(list))
 }
 
 fn object_names(grant: &Grant) -> Result<Vec<String>, SqlError> {

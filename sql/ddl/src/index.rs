@@ -4,201 +4,217 @@ use catalog::{Index, IndexColumn, IndexKey, IndexState, Relation, RelationKind};
 use syntax::ast::{CreateIndex, Expr, IndexBuild, IndexElement, NullsOrder, SortDirection};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::index_method::{
-    check_class_options, choose_structure, has_listed_classes, require_method,
-};
-use crate::names::joined;
-use crate::run::{Run, error, unsupported};
-use crate::sequence::option_text;
-use crate::table::constraints::{MAXIMUM_INDEX_COLUMNS, require_stored, too_many_index_columns};
+use crate::context::{DdlContext, Rows, Scope};
+use crate::display::{self, dotted_name};
+use crate::errors::{error, unsupported};
+use crate::inheritance::recursion;
+use crate::option_values::option_text;
+use crate::partition::{self, indexes};
+use crate::stored::expressions;
+use crate::table::columns;
+use crate::table::constraints::{self, MAXIMUM_INDEX_COLUMNS};
+use crate::{collation, index_method, lookup, names, privileges, type_names, vector_index};
 
-impl Run<'_> {
-    pub fn create_index(&mut self, create: &CreateIndex) -> SqlResult<()> {
-        self.tag("CREATE INDEX");
-        let method = create.method.as_deref().unwrap_or("btree");
-        let relation = self.relation_elsewhere(&create.table.name)?;
-        if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) {
-            let kind = crate::names::kind_word(relation.kind);
-            return Err(error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("cannot create index on relation \"{}\"", relation.name),
-            )
-            .detail(format!("This operation is not supported for {kind}s.")));
-        }
-        self.require_relation_owner(&relation)?;
-        require_method(method, create)?;
-        let mut table = (*relation).clone();
-        if create.elements.len() + create.including.len() > MAXIMUM_INDEX_COLUMNS {
-            return Err(too_many_index_columns());
-        }
-        if let Some(name) = &create.name
-            && self.catalog.relation_name_taken(table.schema, name)
-        {
-            if create.if_not_exists {
-                self.notice(
-                    sqlstate::DUPLICATE_TABLE,
-                    format!("relation \"{name}\" already exists, skipping"),
-                );
-                return Ok(());
-            }
-            return Err(error(
+pub(crate) fn create_index(ddl: &mut DdlContext<'_>, create: &CreateIndex) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE INDEX");
+    let method = create.method.as_deref().unwrap_or("btree");
+    let relation = lookup::resolve_relation_unlocated(ddl.scope(), &create.table.name)?;
+    if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView) {
+        let kind = display::relation_kind_name(relation.kind);
+        return Err(error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("cannot create index on relation \"{}\"", relation.name),
+        )
+        .detail(format!("This operation is not supported for {kind}s.")));
+    }
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    index_method::require_method(method, create)?;
+    let mut table = (*relation).clone();
+    if create.elements.len() + create.including.len() > MAXIMUM_INDEX_COLUMNS {
+        return Err(constraints::too_many_index_columns());
+    }
+    if let Some(name) = &create.name
+        && ddl.catalog().relation_name_taken(table.schema, name)
+    {
+        if create.if_not_exists {
+            ddl.effects_mut().notice(
                 sqlstate::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists"),
-            ));
+                format!("relation \"{name}\" already exists, skipping"),
+            );
+            return Ok(());
         }
-        let mut columns = Vec::new();
-        let mut names: Vec<String> = Vec::new();
-        for element in &create.elements {
-            let (column, name) = self.index_column(&table, method, element)?;
-            columns.push(column);
-            names.push(unused(&names, name));
-        }
-        let mut include = Vec::new();
-        for element in &create.including {
-            let (column, name) = self.included_column(&table, element)?;
-            include.push(column);
-            names.push(unused(&names, name));
-        }
-        let predicate = match &create.predicate {
-            Some(predicate) => Some(self.index_predicate(&table, predicate)?),
-            None => None,
-        };
-        if create.unique {
-            let keys: Vec<i16> = columns
-                .iter()
-                .filter_map(|column| match column.key {
-                    IndexKey::Column(number) => Some(number),
-                    IndexKey::Expression { .. } => None,
-                })
-                .collect();
-            self.require_partition_key(&table, &keys, "UNIQUE")?;
-        }
-        if create.build != IndexBuild::Blocking && table.is_partitioned() {
-            return Err(unsupported(format!(
-                "cannot create index on partitioned table \"{}\" concurrently",
-                table.name
-            )));
-        }
-        let name = match &create.name {
-            Some(name) => name.clone(),
-            None => {
-                let second = joined(&names);
-                self.choose_relation_name(table.schema, None, &table.name, &second, "idx", false)
-            }
-        };
-        let mut index = Index {
-            oid: self.allocate()?,
-            name,
-            number: 0,
-            columns,
-            include,
-            unique: create.unique,
-            nulls_not_distinct: create.nulls_not_distinct,
-            primary: false,
-            predicate,
-            // It is filled by this very transaction: whoever sees the index sees all its entries.
-            state: IndexState::Valid,
-            method: method.to_owned(),
-            comment: None,
-            options: option_text(&create.options),
-        };
-        choose_structure(&mut index);
-        self.changes_definition(table.oid, true);
-        let before = self.known_relation(table.oid)?;
-        self.add_index(&mut table, index, false)?;
-        self.put_relation(table);
-        match create.table.only {
-            true => self.await_parts(&before),
-            false => self.pass_on(&before),
-        }
+        return Err(error(
+            sqlstate::DUPLICATE_TABLE,
+            format!("relation \"{name}\" already exists"),
+        ));
     }
-
-    pub fn index_column(
-        &self,
-        table: &Relation,
-        method: &str,
-        element: &IndexElement,
-    ) -> SqlResult<(IndexColumn, String)> {
-        if let Expr::Collate(collate) = &element.expr {
-            let collation = element.collation.clone().or(Some(collate.collation.clone()));
-            let inner = IndexElement { expr: collate.expr.clone(), collation, ..element.clone() };
-            return self.index_column(table, method, &inner);
-        }
-        let (descending, nulls_first) = order(method, element)?;
-        let (key, ty, name) = match &element.expr {
-            Expr::ColumnRef(reference) if reference.fields.len() == 1 && !reference.star => {
-                let name = &reference.fields[0];
-                crate::table::columns::refuse_system_column(name, "create an index on")?;
-                let column = table.column(name).ok_or_else(|| {
-                    error(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
-                })?;
-                require_stored(column, "indexes")?;
-                (IndexKey::Column(column.number), column.type_oid, name.clone())
-            }
-            expr => {
-                let (key, bound) =
-                    self.key_expression(table, catalog::bound::Usage::IndexKey, expr)?;
-                let name = bound
-                    .outputs
-                    .first()
-                    .map(|output| output.0.as_str())
-                    .filter(|name| *name != "?column?");
-                (key, bound.ty().oid, name.unwrap_or("expr").to_owned())
-            }
-        };
-        self.require_storable(ty, &name)?;
-        let named = element.operator_class.as_ref().map(crate::names::written);
-        let operator_class = if has_listed_classes(method) {
-            check_class_options(method, &element.operator_class_options)?;
-            Some(self.listed_class(method, ty, named.as_deref())?)
-        } else if matches!(method, "ivfflat" | "hnsw") {
-            Some(self.vector_class(table, &key, method, named.as_deref())?)
-        } else {
-            self.require_ordered(ty)?;
-            named
-        };
-        let column = IndexColumn {
-            key,
-            descending,
-            nulls_first,
-            collation: self.collation(element.collation.as_ref(), ty)?,
-            operator_class,
-        };
-        Ok((column, name))
-    }
-
-    pub(crate) fn no_default_class(&self, type_oid: Oid, method: &str) -> SqlError {
-        error(
-            sqlstate::UNDEFINED_OBJECT,
-            format!(
-                "data type {} has no default operator class for access method \"{method}\"",
-                self.type_name(type_oid)
-            ),
-        )
-        .hint(
-            "You must specify an operator class for the index or define a default operator class \
-             for the data type.",
-        )
-    }
-
-    fn included_column(
-        &self,
-        table: &Relation,
-        element: &IndexElement,
-    ) -> SqlResult<(i16, String)> {
-        let Expr::ColumnRef(reference) = &element.expr else {
-            return Err(unsupported("expressions are not supported in included columns"));
-        };
-        let name = reference.fields.last().cloned().unwrap_or_default();
-        let column = table.column(&name).ok_or_else(|| {
-            error(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
-        })?;
-        require_stored(column, "indexes")?;
-        Ok((column.number, name))
+    let mut index = define_index(ddl.scope(), &table, method, create)?;
+    index_method::choose_structure(&mut index);
+    ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);
+    let before = lookup::relation_by_oid(ddl.catalog(), table.oid)?;
+    constraints::add_index(ddl, &mut table, index, false)?;
+    ddl.put_relation(table);
+    match create.table.only {
+        true => indexes::invalidate_new_indexes(ddl, &before),
+        false => recursion::propagate_new_objects(ddl, &before),
     }
 }
 
-pub(crate) fn known_options(create: &CreateIndex, known: &[&str]) -> SqlResult<()> {
+/// Resolves the columns, predicate and name of a new index. Its index id is assigned later.
+fn define_index(
+    scope: &Scope<'_>,
+    table: &Relation,
+    method: &str,
+    create: &CreateIndex,
+) -> SqlResult<Index> {
+    let mut columns = Vec::new();
+    let mut names: Vec<String> = Vec::new();
+    for element in &create.elements {
+        let (column, name) = resolve_key_column(scope, table, method, element)?;
+        columns.push(column);
+        names.push(unique_column_name(&names, name));
+    }
+    let mut include = Vec::new();
+    for element in &create.including {
+        let (column, name) = resolve_included_column(table, element)?;
+        include.push(column);
+        names.push(unique_column_name(&names, name));
+    }
+    let predicate = match &create.predicate {
+        Some(predicate) => Some(expressions::bind_index_predicate(scope, table, predicate)?),
+        None => None,
+    };
+    if create.unique {
+        let keys: Vec<i16> = columns
+            .iter()
+            .filter_map(|column| match column.key {
+                IndexKey::Column(number) => Some(number),
+                IndexKey::Expression { .. } => None,
+            })
+            .collect();
+        partition::require_partition_key(table, &keys, "UNIQUE")?;
+    }
+    if create.build != IndexBuild::Blocking && table.is_partitioned() {
+        return Err(unsupported(format!(
+            "cannot create index on partitioned table \"{}\" concurrently",
+            table.name
+        )));
+    }
+    let name = match &create.name {
+        Some(name) => name.clone(),
+        None => {
+            let second = names::join_column_names(&names);
+            names::choose_relation_name(
+                scope.catalog(),
+                table.schema,
+                None,
+                &table.name,
+                &second,
+                "idx",
+                false,
+            )
+        }
+    };
+    Ok(Index {
+        oid: scope.allocate_oid()?,
+        name,
+        number: 0,
+        columns,
+        include,
+        unique: create.unique,
+        nulls_not_distinct: create.nulls_not_distinct,
+        primary: false,
+        predicate,
+        // The same transaction builds the index, so any snapshot that sees the index sees all its
+        // entries.
+        state: IndexState::Valid,
+        method: method.to_owned(),
+        comment: None,
+        options: option_text(&create.options),
+    })
+}
+
+pub(crate) fn resolve_key_column(
+    scope: &Scope<'_>,
+    table: &Relation,
+    method: &str,
+    element: &IndexElement,
+) -> SqlResult<(IndexColumn, String)> {
+    if let Expr::Collate(collate) = &element.expr {
+        let collation = element.collation.clone().or(Some(collate.collation.clone()));
+        let inner = IndexElement { expr: collate.expr.clone(), collation, ..element.clone() };
+        return resolve_key_column(scope, table, method, &inner);
+    }
+    let (descending, nulls_first) = sort_order(method, element)?;
+    let (key, ty, name) = match &element.expr {
+        Expr::ColumnRef(reference) if reference.fields.len() == 1 && !reference.star => {
+            let name = &reference.fields[0];
+            columns::reject_system_column(name, "create an index on")?;
+            let column = table.column(name).ok_or_else(|| {
+                error(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
+            })?;
+            constraints::require_stored(column, "indexes")?;
+            (IndexKey::Column(column.number), column.type_oid, name.clone())
+        }
+        expr => {
+            let (key, bound) =
+                expressions::bind_key(scope, table, catalog::bound::Usage::IndexKey, expr)?;
+            let name = bound
+                .outputs
+                .first()
+                .map(|output| output.0.as_str())
+                .filter(|name| *name != "?column?");
+            (key, bound.ty().oid, name.unwrap_or("expr").to_owned())
+        }
+    };
+    type_names::require_storable(scope, ty, &name)?;
+    let named = element.operator_class.as_ref().map(dotted_name);
+    let operator_class = if index_method::has_listed_classes(method) {
+        index_method::check_class_options(method, &element.operator_class_options)?;
+        Some(index_method::resolve_listed_class(scope, method, ty, named.as_deref())?)
+    } else if matches!(method, "ivfflat" | "hnsw") {
+        Some(vector_index::resolve_operator_class(scope, table, &key, method, named.as_deref())?)
+    } else {
+        constraints::require_ordered(scope, ty)?;
+        named
+    };
+    let column = IndexColumn {
+        key,
+        descending,
+        nulls_first,
+        collation: collation::resolve_for_type(scope, element.collation.as_ref(), ty)?,
+        operator_class,
+    };
+    Ok((column, name))
+}
+
+pub(crate) fn no_default_class_error(scope: &Scope<'_>, type_oid: Oid, method: &str) -> SqlError {
+    error(
+        sqlstate::UNDEFINED_OBJECT,
+        format!(
+            "data type {} has no default operator class for access method \"{method}\"",
+            display::type_name(scope, type_oid)
+        ),
+    )
+    .hint(
+        "You must specify an operator class for the index or define a default operator class \
+         for the data type.",
+    )
+}
+
+fn resolve_included_column(table: &Relation, element: &IndexElement) -> SqlResult<(i16, String)> {
+    let Expr::ColumnRef(reference) = &element.expr else {
+        return Err(unsupported("expressions are not supported in included columns"));
+    };
+    let name = reference.fields.last().cloned().unwrap_or_default();
+    let column = table.column(&name).ok_or_else(|| {
+        error(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
+    })?;
+    constraints::require_stored(column, "indexes")?;
+    Ok((column.number, name))
+}
+
+pub(crate) fn require_known_options(create: &CreateIndex, known: &[&str]) -> SqlResult<()> {
     match option_text(&create.options).iter().find(|(name, _)| !known.contains(&name.as_str())) {
         Some((name, _)) => Err(error(
             sqlstate::INVALID_PARAMETER_VALUE,
@@ -208,8 +224,9 @@ pub(crate) fn known_options(create: &CreateIndex, known: &[&str]) -> SqlResult<(
     }
 }
 
-/// Descending, and NULLs first: by default they come last ascending and first descending.
-fn order(method: &str, element: &IndexElement) -> SqlResult<(bool, bool)> {
+/// Returns `(descending, nulls_first)`. By default NULLs sort last in ascending order and first in
+/// descending order.
+fn sort_order(method: &str, element: &IndexElement) -> SqlResult<(bool, bool)> {
     if method != "btree" {
         if !matches!(element.direction, SortDirection::Default) {
             return Err(unsupported(format!(
@@ -237,8 +254,8 @@ fn order(method: &str, element: &IndexElement) -> SqlResult<(bool, bool)> {
     Ok((descending, nulls_first))
 }
 
-/// The name, with a number if another column of the index has it.
-fn unused(names: &[String], name: String) -> String {
+/// Appends a number to `name` if another column of the index already has that name.
+fn unique_column_name(names: &[String], name: String) -> String {
     let mut number = 0_u32;
     let mut candidate = name.clone();
     while names.contains(&candidate) {

@@ -16,17 +16,17 @@ use syntax::ast::LockMode::{
 use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
 use types::Oid;
 
-use crate::Definition;
-use crate::storage_parameters::has_no_effect;
+use crate::{Definition, storage_parameters};
 
-/// What a DDL statement must be ordered against.
+/// The locks and dependencies that order a DDL statement against concurrent transactions.
 #[derive(Debug, Default)]
 pub struct Locks {
     /// Existing objects that the statement changes, with the partitions of such tables.
     pub modes: BTreeMap<Oid, LockMode>,
     /// The tables that the statement names, in its order.
     pub(crate) named: Vec<Oid>,
-    /// Objects that the statement newly refers to. They must not be dropped or redefined concurrently.
+    /// Objects that the statement newly refers to. They must not be dropped or redefined
+    /// concurrently.
     pub dependencies: BTreeSet<Oid>,
     /// Roles whose memberships were checked for a cycle. They must not change at all.
     pub granted_roles: BTreeSet<Oid>,
@@ -69,7 +69,7 @@ pub(crate) fn action_mode(action: &AlterTableAction) -> LockMode {
             ShareUpdateExclusive
         }
         AlterTableAction::SetOptions(options) | AlterTableAction::ResetOptions(options)
-            if options.iter().all(has_no_effect) =>
+            if options.iter().all(storage_parameters::has_no_effect) =>
         {
             ShareUpdateExclusive
         }
@@ -105,16 +105,17 @@ pub(crate) fn partition_tree(catalog: &Catalog, table: &Relation) -> Vec<Oid> {
 }
 
 impl Locks {
-    /// `resolved` holds the objects that the statement's expressions and queries name.
+    /// Derives the locks from a statement's effects. `resolved` holds the objects that its
+    /// expressions and queries name.
     pub(crate) fn of(
         statement: &Statement,
         (before, after): (&Catalog, &Catalog),
-        made: &Definition,
+        effects: &Definition,
         mut resolved: BTreeSet<Oid>,
     ) -> Locks {
         let mode = statement_mode(statement);
-        let mut locks = Locks { named: made.locks.named.clone(), ..Locks::default() };
-        for change in &made.changes {
+        let mut locks = Locks { named: effects.locks.named.clone(), ..Locks::default() };
+        for change in &effects.changes {
             let new = match change {
                 DescriptorChange::Put(new) => new,
                 DescriptorChange::Remove(oid) => {
@@ -141,7 +142,7 @@ impl Locks {
                 (Some(_), _) => locks.take(new.oid(), mode),
             }
         }
-        for used in made.schema.iter().filter(|used| before.relation(used.table().0).is_some()) {
+        for used in effects.schema.iter().filter(|used| before.relation(used.table().0).is_some()) {
             let mode = match used {
                 SchemaUse::Rows(_) => RowExclusive,
                 SchemaUse::Definition(_) => mode,
@@ -151,14 +152,14 @@ impl Locks {
         }
         locks.extend_to_partitions(before, after);
         let is_stored = |change: &DescriptorChange| matches!(change, DescriptorChange::Put(new) if !new.is_temporary());
-        if made.changes.iter().any(is_stored) {
+        if effects.changes.iter().any(is_stored) {
             locks.dependencies = dependencies(before, resolved);
         }
         locks
     }
 
-    /// Sorts locks into the order in which applications expect them to be taken, to avoid deadlocks: the named tables first, and
-    /// a table before its descendants.
+    /// Sorts locks into the order in which applications expect them to be taken, to avoid
+    /// deadlocks: the named tables first, and a table before its descendants.
     pub fn sort<M>(&self, catalog: &Catalog, locks: &mut [(Oid, M)]) {
         let mut ranks = BTreeMap::new();
         for (rank, named) in self.named.iter().enumerate() {
@@ -177,8 +178,8 @@ impl Locks {
         *held = stronger(*held, mode);
     }
 
-    /// A lock on a table covers its partitions. Adding or removing a partition leaves the other ones alone, but changes
-    /// what readers of the table see.
+    /// A lock on a table covers its partitions. Adding or removing a partition leaves the other
+    /// ones alone, but changes what readers of the table see.
     fn extend_to_partitions(&mut self, before: &Catalog, after: &Catalog) {
         for (oid, mode) in self.modes.clone() {
             let Some((old, new)) = before.relation(oid).zip(after.relation(oid)) else { continue };
@@ -191,46 +192,50 @@ impl Locks {
     }
 }
 
-/// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers go on, and returns the partition. The caller must
-/// commit the statement by itself, and then exclude the writers that still route rows to that partition.
+/// Weakens the locks of `DETACH PARTITION … CONCURRENTLY` so that writers can continue, and returns
+/// the partition. The caller must commit the statement by itself, and then exclude the writers that
+/// still route rows to that partition.
 ///
-/// Tables whose foreign keys are checked against the departure keep their writers out. So does a partition that loses a
-/// deferrable trigger, because the pending events of its writers would be dropped.
+/// Writers remain excluded from tables whose foreign keys are revalidated. They are also excluded
+/// from a partition that loses a deferrable trigger, because their pending trigger events would be
+/// dropped.
 pub fn weaken_concurrent_detach(
     statement: &Statement,
     catalog: &Catalog,
-    made: &mut Definition,
+    effects: &mut Definition,
 ) -> Option<Oid> {
     let Statement::AlterTable(alter) = statement else { return None };
     let [AlterTableAction::DetachPartition { concurrently: true, .. }] = &alter.actions[..] else {
         return None;
     };
-    let partition = made.changes.iter().find_map(|change| {
+    let partition = effects.changes.iter().find_map(|change| {
         let DescriptorChange::Put(Descriptor::Relation(new)) = change else { return None };
         let old = catalog.relation(new.oid)?;
-        let leaves = old.partition.is_some() && new.partition.is_none();
-        (leaves && !new.is_temporary()).then_some(new.oid)
+        let is_detached = old.partition.is_some() && new.partition.is_none();
+        (is_detached && !new.is_temporary()).then_some(new.oid)
     })?;
-    let scanned = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
+    let scanned =
+        effects.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
     let mut excluded: BTreeSet<Oid> =
         scanned.flat_map(|used| catalog.with_descendants(used.table().0)).collect();
     let parent = catalog.relation(catalog.relation(partition)?.partition.as_ref()?.parent)?;
     if parent.triggers.iter().any(|trigger| trigger.deferrable) {
         excluded.extend(catalog.with_descendants(partition));
     }
-    for (oid, mode) in &mut made.locks.modes {
+    for (oid, mode) in &mut effects.locks.modes {
         *mode = if excluded.contains(oid) { Share } else { ShareUpdateExclusive };
     }
-    // A new foreign key into any ancestor must not rely on the rows that leave.
-    made.schema.retain(|used| excluded.contains(&used.table().0));
+    // A new foreign key into any ancestor must not rely on the detached rows.
+    effects.schema.retain(|used| excluded.contains(&used.table().0));
     for table in catalog.with_ancestors(partition) {
-        made.locks.take(table, RowExclusive);
-        made.schema.push(SchemaUse::Rows(TableId(table)));
+        effects.locks.take(table, RowExclusive);
+        effects.schema.push(SchemaUse::Rows(TableId(table)));
     }
     Some(partition)
 }
 
-/// The stored objects behind `oids`, their schemas (stored expressions name those), and what their types are made of.
+/// The stored objects with these OIDs, their schemas (which stored expressions name), and the types
+/// that their types are built from.
 pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
     let mut pending: Vec<Oid> = oids.into_iter().collect();
     let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());

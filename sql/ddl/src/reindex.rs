@@ -4,107 +4,110 @@ use catalog::{IndexState, RelationKind};
 use syntax::ast::{ObjectType, Reindex};
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::Work;
-use crate::names::Found;
-use crate::run::{Run, error};
+use crate::context::{DdlContext, Rows};
+use crate::errors::{error, must_be_owner, unsupported};
+use crate::lookup::{self, RelationOrIndex};
+use crate::{Work, privileges, table_ids};
 
-impl Run<'_> {
-    pub fn reindex(&mut self, reindex: &Reindex) -> SqlResult<()> {
-        self.tag("REINDEX");
-        match (reindex.object_type, &reindex.name) {
-            (ObjectType::Index, Some(name)) => match self.find(name)? {
-                Some(Found::Index(table, index)) => {
-                    self.require_relation_owner(&table)?;
-                    self.rebuild_tree(table.oid, Some(index))
-                }
-                Some(Found::Relation(_)) => Err(error(
+pub(crate) fn reindex(ddl: &mut DdlContext<'_>, reindex: &Reindex) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("REINDEX");
+    match (reindex.object_type, &reindex.name) {
+        (ObjectType::Index, Some(name)) => match lookup::find_relation_or_index(ddl.scope(), name)?
+        {
+            Some(RelationOrIndex::Index(table, index)) => {
+                privileges::require_relation_owner(ddl.scope(), &table)?;
+                rebuild_tree(ddl, table.oid, Some(index))
+            }
+            Some(RelationOrIndex::Relation(_)) => Err(error(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not an index", name.name()),
+            )),
+            None => Err(error(
+                sqlstate::UNDEFINED_TABLE,
+                format!("relation \"{}\" does not exist", name.name()),
+            )),
+        },
+        (ObjectType::Table, Some(name)) => {
+            let table = lookup::resolve_relation_unlocated(ddl.scope(), name)?;
+            if !matches!(table.kind, RelationKind::Table | RelationKind::MaterializedView) {
+                return Err(error(
                     sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not an index", name.name()),
-                )),
-                None => Err(error(
-                    sqlstate::UNDEFINED_TABLE,
-                    format!("relation \"{}\" does not exist", name.name()),
-                )),
-            },
-            (ObjectType::Table, Some(name)) => {
-                let table = self.relation_elsewhere(name)?;
-                if !matches!(table.kind, RelationKind::Table | RelationKind::MaterializedView) {
-                    return Err(error(
-                        sqlstate::WRONG_OBJECT_TYPE,
-                        format!("\"{}\" is not a table or materialized view", table.name),
-                    ));
-                }
-                self.require_relation_owner(&table)?;
-                self.rebuild_tree(table.oid, None)
+                    format!("\"{}\" is not a table or materialized view", table.name),
+                ));
             }
-            (ObjectType::Schema, Some(name)) => {
-                let schema = self.schema_named(name.name())?;
-                if !self.owns(schema.owner) {
-                    return Err(crate::privileges::must_be_owner("schema", name.name()));
-                }
-                self.rebuild_all(Some(schema.oid))
-            }
-            (_, Some(name)) if name.name() != self.context.database_name() && !reindex.system => {
-                Err(crate::run::unsupported("can only reindex the currently open database"))
-            }
-            // System catalogs are computed and have no indexes.
-            _ if reindex.system => Ok(()),
-            _ => self.rebuild_all(None),
+            privileges::require_relation_owner(ddl.scope(), &table)?;
+            rebuild_tree(ddl, table.oid, None)
         }
+        (ObjectType::Schema, Some(name)) => {
+            let schema = lookup::resolve_schema(ddl.catalog(), name.name())?;
+            if !privileges::has_rights_of(ddl.scope(), schema.owner) {
+                return Err(must_be_owner("schema", name.name()));
+            }
+            rebuild_all(ddl, Some(schema.oid))
+        }
+        (_, Some(name)) if name.name() != ddl.environment().database_name() && !reindex.system => {
+            Err(unsupported("can only reindex the currently open database"))
+        }
+        // System catalogs are computed and have no indexes.
+        _ if reindex.system => Ok(()),
+        _ => rebuild_all(ddl, None),
     }
+}
 
-    /// All that the role owns, in one schema or in every one.
-    fn rebuild_all(&mut self, schema: Option<Oid>) -> SqlResult<()> {
-        let tables: Vec<Oid> = self
-            .catalog
-            .relations()
-            .filter(|table| schema.is_none_or(|schema| table.schema == schema))
-            .filter(|table| catalog::is_stored(table.kind) && self.owns(table.owner))
-            .map(|table| table.oid)
-            .collect();
-        tables.into_iter().try_for_each(|table| self.rebuild(table, None))
-    }
+/// Rebuilds the indexes of all tables that the current role owns, in one schema or in all.
+fn rebuild_all(ddl: &mut DdlContext<'_>, schema: Option<Oid>) -> SqlResult<()> {
+    let tables: Vec<Oid> = ddl
+        .catalog()
+        .relations()
+        .filter(|table| schema.is_none_or(|schema| table.schema == schema))
+        .filter(|table| {
+            catalog::is_stored(table.kind) && privileges::has_rights_of(ddl.scope(), table.owner)
+        })
+        .map(|table| table.oid)
+        .collect();
+    tables.into_iter().try_for_each(|table| rebuild_indexes(ddl, table, None))
+}
 
-    /// As [`Run::rebuild`], for the table and all of its partitions.
-    fn rebuild_tree(&mut self, table: Oid, only: Option<Oid>) -> SqlResult<()> {
-        let mut pending = vec![(table, only)];
-        while let Some((table, only)) = pending.pop() {
-            self.rebuild(table, only)?;
-            for oid in &self.known_relation(table)?.partitions {
-                let partition = self.known_relation(*oid)?;
-                let mut attached = partition.partition.iter().flat_map(|link| &link.indexes);
-                let own = attached.find(|(_, parent)| Some(*parent) == only).map(|(own, _)| *own);
-                if own.is_some() || only.is_none() {
-                    pending.push((*oid, own));
-                }
+/// As [`rebuild_indexes`], for the table and all of its partitions.
+fn rebuild_tree(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlResult<()> {
+    let mut pending = vec![(table, only)];
+    while let Some((table, only)) = pending.pop() {
+        rebuild_indexes(ddl, table, only)?;
+        for oid in &lookup::relation_by_oid(ddl.catalog(), table)?.partitions {
+            let partition = lookup::relation_by_oid(ddl.catalog(), *oid)?;
+            let mut attached = partition.partition.iter().flat_map(|link| &link.indexes);
+            let own = attached.find(|(_, parent)| Some(*parent) == only).map(|(own, _)| *own);
+            if own.is_some() || only.is_none() {
+                pending.push((*oid, own));
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Rebuilds one index of the table, or all. The entries get a new index id, so older snapshots keep the old ones.
-    fn rebuild(&mut self, table: Oid, only: Option<Oid>) -> SqlResult<()> {
-        let mut table = (*self.known_relation(table)?).clone();
-        if table.is_partitioned() {
-            return Ok(());
-        }
-        let mut is_changed = false;
-        for at in 0..table.indexes.len() {
-            let index = &table.indexes[at];
-            let has_job = index.state == IndexState::Building;
-            if index.primary || has_job || only.is_some_and(|only| only != index.oid) {
-                continue;
-            }
-            let (oid, old) = (index.oid, index.number);
-            table.indexes[at].number = self.allocate_index_id(&mut table)?;
-            self.work(Work::BuildIndex { table: table.oid, index: oid });
-            self.work(Work::DropIndexRows { table: table.table_id, index: old });
-            is_changed = true;
-        }
-        if is_changed {
-            self.changes_definition(table.oid, true);
-            self.put_relation(table);
-        }
-        Ok(())
+/// Rebuilds one index of the table, or all. The entries get a new index id, so older snapshots keep
+/// the old ones.
+fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlResult<()> {
+    let mut table = (*lookup::relation_by_oid(ddl.catalog(), table)?).clone();
+    if table.is_partitioned() {
+        return Ok(());
     }
+    let mut is_changed = false;
+    for at in 0..table.indexes.len() {
+        let index = &table.indexes[at];
+        let has_job = index.state == IndexState::Building;
+        if index.primary || has_job || only.is_some_and(|only| only != index.oid) {
+            continue;
+        }
+        let (oid, old) = (index.oid, index.number);
+        table.indexes[at].number = table_ids::allocate_index_id(ddl.environment(), &mut table)?;
+        ddl.effects_mut().schedule(Work::BuildIndex { table: table.oid, index: oid });
+        ddl.effects_mut().schedule(Work::DropIndexRows { table: table.table_id, index: old });
+        is_changed = true;
+    }
+    if is_changed {
+        ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);
+        ddl.put_relation(table);
+    }
+    Ok(())
 }

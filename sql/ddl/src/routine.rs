@@ -6,24 +6,29 @@ use syntax::ast::{
 };
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
-use crate::run::{Run, error, unsupported};
+use crate::context::{DdlContext, Scope};
+use crate::errors::{error, unsupported, without_position};
+use crate::stored::expressions;
+use crate::{
+    aggregate, display, lookup, privileges, routine_alter, routine_body, settings, type_names,
+};
 
-/// PostgreSQL's limit of arguments.
+/// PostgreSQL's maximum number of function arguments.
 const MAXIMUM_ARGUMENTS: usize = 100;
-/// 42P13.
-pub(crate) const INVALID_FUNCTION_DEFINITION: &str = "42P13";
-/// 42723.
+
+const INVALID_FUNCTION_DEFINITION: &str = "42P13";
+
 pub(crate) const DUPLICATE_FUNCTION: &str = "42723";
 
 pub(crate) fn invalid(message: impl Into<String>) -> SqlError {
     error(INVALID_FUNCTION_DEFINITION, message)
 }
 
-/// What the options of a definition say.
+/// The options of CREATE or ALTER FUNCTION.
 pub(crate) struct Options {
     language: Option<String>,
     body: Option<String>,
-    /// Where in the statement the body begins; 0 if that is not known.
+    /// The offset of the body in the statement; 0 if unknown.
     body_start: u32,
     strict: bool,
     volatility: char,
@@ -36,7 +41,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    fn read(run: &Run<'_>, create: &CreateFunction) -> SqlResult<Options> {
+    fn read(scope: &Scope<'_>, create: &CreateFunction) -> SqlResult<Options> {
         let mut options = Options {
             language: None,
             body: None,
@@ -54,12 +59,12 @@ impl Options {
             if create.procedure {
                 require_procedure_option(option)?;
             }
-            options.set(run, option)?;
+            options.set(scope, option)?;
         }
         Ok(options)
     }
 
-    /// The options that a routine has.
+    /// The current options of an existing routine.
     pub fn of(routine: &Routine) -> Options {
         Options {
             language: None,
@@ -76,7 +81,7 @@ impl Options {
         }
     }
 
-    /// Puts all but language and body into a routine.
+    /// Copies all options except the language and the body to `routine`.
     pub fn apply(self, routine: &mut Routine) {
         routine.strict = self.strict;
         routine.volatility = self.volatility;
@@ -89,7 +94,7 @@ impl Options {
         routine.settings = self.settings;
     }
 
-    pub fn set(&mut self, run: &Run<'_>, option: &FunctionOption) -> SqlResult<()> {
+    pub fn set(&mut self, scope: &Scope<'_>, option: &FunctionOption) -> SqlResult<()> {
         let number = |text: &str, word: &str| match text.parse::<f32>() {
             Ok(number) if number > 0.0 => Ok(number),
             _ => Err(error(sqlstate::INVALID_PARAMETER_VALUE, format!("{word} must be positive"))),
@@ -108,7 +113,7 @@ impl Options {
             }
             FunctionOption::Strict(strict) => self.strict = *strict,
             // A leakproof function may see rows before row-level security has filtered them.
-            FunctionOption::LeakProof(true) if !run.is_superuser() => {
+            FunctionOption::LeakProof(true) if !privileges::is_superuser(scope) => {
                 return Err(error(
                     sqlstate::INSUFFICIENT_PRIVILEGE,
                     "only superuser can define a leakproof function",
@@ -137,360 +142,359 @@ impl Options {
             FunctionOption::Transform(_) => return Err(unsupported("TRANSFORM is not supported")),
             FunctionOption::Support(_) => return Err(unsupported("SUPPORT is not supported")),
             FunctionOption::Set(setting) => {
-                crate::settings::change(run, &mut self.settings, setting)?;
+                settings::apply_setting(scope.environment(), &mut self.settings, setting)?;
             }
         }
         Ok(())
     }
 }
 
-/// The statements of a body written in standard form.
-fn standard_body(body: &SqlBody) -> SqlResult<String> {
-    let untold = || unsupported("this statement in a SQL-standard function body is not supported");
+/// The text of an SQL-standard body: `RETURN` or `BEGIN ATOMIC`.
+fn standard_body_text(body: &SqlBody) -> SqlResult<String> {
+    let unsupported_statement =
+        || unsupported("this statement in a SQL-standard function body is not supported");
     match body {
         SqlBody::Return(expr) => Ok(format!("SELECT {expr}")),
         SqlBody::Atomic(statements) => {
             let texts: Option<Vec<String>> = statements.iter().map(syntax::deparse).collect();
-            Ok(texts.ok_or_else(untold)?.join(";\n"))
+            Ok(texts.ok_or_else(unsupported_statement)?.join(";\n"))
         }
     }
 }
 
-impl Run<'_> {
-    /// The arguments between the parentheses of a definition.
-    pub fn routine_arguments(
-        &self,
-        parameters: &[FunctionParameter],
-        procedure: bool,
-    ) -> SqlResult<Vec<RoutineArgument>> {
-        let mut arguments: Vec<RoutineArgument> = Vec::new();
-        let mut defaulted = false;
-        for parameter in parameters {
-            let argument = self.parameter(parameter, procedure)?;
-            let is_input = argument.mode != 'o';
-            if (is_input || procedure) && arguments.iter().any(|known| known.mode == 'v') {
-                return Err(invalid("VARIADIC parameter must be the last input parameter"));
-            }
-            if is_input && defaulted && argument.default.is_none() {
-                return Err(invalid(
-                    "input parameters after one with a default value must also have defaults",
-                ));
-            }
-            if !is_input && procedure && defaulted {
-                return Err(invalid(
-                    "procedure OUT parameters cannot appear after one with a default value",
-                ));
-            }
-            if !is_input && argument.default.is_some() {
-                return Err(invalid("only input parameters can have default values"));
-            }
-            defaulted |= argument.default.is_some();
-            let clash = arguments.iter().any(|known| {
-                !argument.name.is_empty()
-                    && known.name == argument.name
-                    && !matches!((known.mode, argument.mode), ('i' | 'v', 'o') | ('o', 'i' | 'v'))
-            });
-            if clash {
-                return Err(invalid(format!(
-                    "parameter name \"{}\" used more than once",
-                    argument.name
-                )));
-            }
-            arguments.push(argument);
+/// Resolves and validates the parameter list of a routine.
+pub(crate) fn resolve_arguments(
+    scope: &Scope<'_>,
+    parameters: &[FunctionParameter],
+    procedure: bool,
+) -> SqlResult<Vec<RoutineArgument>> {
+    let mut arguments: Vec<RoutineArgument> = Vec::new();
+    let mut defaulted = false;
+    for parameter in parameters {
+        let argument = resolve_parameter(scope, parameter, procedure)?;
+        let is_input = argument.mode != 'o';
+        if (is_input || procedure) && arguments.iter().any(|known| known.mode == 'v') {
+            return Err(invalid("VARIADIC parameter must be the last input parameter"));
         }
-        Ok(arguments)
-    }
-
-    fn parameters(&self, create: &CreateFunction) -> SqlResult<Vec<RoutineArgument>> {
-        let mut arguments = self.routine_arguments(&create.parameters, create.procedure)?;
-        if let Some(FunctionReturns::Table(columns)) = &create.returns {
-            if arguments.iter().any(|argument| matches!(argument.mode, 'o' | 'b')) {
-                return Err(error(
-                    sqlstate::SYNTAX_ERROR,
-                    "OUT and INOUT arguments aren't allowed in TABLE functions",
-                ));
-            }
-            for (name, type_name) in columns {
-                if arguments.iter().any(|known| known.mode == 't' && known.name == *name) {
-                    return Err(invalid(format!("parameter name \"{name}\" used more than once")));
-                }
-                let type_oid = self.resolve_type(&mut type_name.clone())?.oid;
-                arguments.push(RoutineArgument {
-                    name: name.clone(),
-                    mode: 't',
-                    type_oid,
-                    default: None,
-                });
-            }
-        }
-        if arguments.len() > MAXIMUM_ARGUMENTS {
-            return Err(error(
-                "54023",
-                format!("functions cannot have more than {MAXIMUM_ARGUMENTS} arguments"),
+        if is_input && defaulted && argument.default.is_none() {
+            return Err(invalid(
+                "input parameters after one with a default value must also have defaults",
             ));
         }
-        Ok(arguments)
-    }
-
-    fn parameter(
-        &self,
-        parameter: &FunctionParameter,
-        procedure: bool,
-    ) -> SqlResult<RoutineArgument> {
-        let mut type_name = parameter.type_name.clone();
-        if type_name.set_of {
-            return Err(invalid(if procedure {
-                "procedures cannot accept set arguments"
-            } else {
-                "functions cannot accept set arguments"
-            }));
+        if !is_input && procedure && defaulted {
+            return Err(invalid(
+                "procedure OUT parameters cannot appear after one with a default value",
+            ));
         }
-        let ty = self.resolve_type(&mut type_name)?;
-        self.require_usage(ty.oid)?;
-        let mode = match parameter.mode {
-            ParameterMode::Default | ParameterMode::In => 'i',
-            ParameterMode::Out => 'o',
-            ParameterMode::InOut => 'b',
-            ParameterMode::Variadic => 'v',
-        };
-        if mode == 'v'
-            && !matches!(ty.oid, oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY)
-            && functions::type_catalog::element_type(&self.catalog, ty.oid) == 0
-        {
-            return Err(invalid("VARIADIC parameter must be an array"));
+        if !is_input && argument.default.is_some() {
+            return Err(invalid("only input parameters can have default values"));
         }
-        let default = match &parameter.default {
-            Some(expr) => Some(self.argument_default(expr, ty)?),
-            None => None,
-        };
-        Ok(RoutineArgument {
-            name: parameter.name.clone().unwrap_or_default(),
-            mode,
-            type_oid: ty.oid,
-            default,
-        })
-    }
-
-    /// What it returns, and whether it returns a set.
-    fn returned(
-        &self,
-        create: &CreateFunction,
-        arguments: &[RoutineArgument],
-    ) -> SqlResult<(Oid, bool)> {
-        let outputs: Vec<&RoutineArgument> =
-            arguments.iter().filter(|argument| matches!(argument.mode, 'o' | 'b' | 't')).collect();
-        let of_outputs = match outputs.as_slice() {
-            [] => None,
-            [only] if !create.procedure => Some(only.type_oid),
-            _ => Some(oid::RECORD),
-        };
-        match &create.returns {
-            Some(FunctionReturns::Table(_)) => Ok((of_outputs.unwrap_or(oid::RECORD), true)),
-            Some(FunctionReturns::Type(name)) => {
-                let mut name = name.clone();
-                let set = std::mem::take(&mut name.set_of);
-                let ty = self.resolve_type(&mut name)?.oid;
-                match of_outputs {
-                    Some(wanted) if wanted != ty => Err(invalid(format!(
-                        "function result type must be {} because of OUT parameters",
-                        self.type_name(wanted)
-                    ))),
-                    _ => Ok((ty, set)),
-                }
-            }
-            None if create.procedure => Ok((of_outputs.unwrap_or(oid::VOID), false)),
-            None => match of_outputs {
-                Some(ty) => Ok((ty, false)),
-                None => Err(invalid("function result type must be specified")),
-            },
-        }
-    }
-
-    pub fn create_function(&mut self, create: &CreateFunction) -> SqlResult<()> {
-        self.tag(if create.procedure { "CREATE PROCEDURE" } else { "CREATE FUNCTION" });
-        let mut options = Options::read(self, create)?;
-        let language = match (&options.language, &create.sql_body) {
-            (Some(language), _) => language.clone(),
-            (None, Some(_)) => "sql".to_owned(),
-            (None, None) => return Err(invalid("no language specified")),
-        };
-        match language.as_str() {
-            "sql" | "plpgsql" => {}
-            "internal" | "c" => {
-                return Err(error(
-                    sqlstate::INSUFFICIENT_PRIVILEGE,
-                    format!("permission denied for language {language}"),
-                ));
-            }
-            _ => {
-                return Err(error(
-                    sqlstate::UNDEFINED_OBJECT,
-                    format!("language \"{language}\" does not exist"),
-                ));
-            }
-        }
-        let schema = self.creation_schema(&create.name).map_err(|mut failure| {
-            failure.fields_mut().location = None;
-            failure
-        })?;
-        let arguments = self.parameters(create)?;
-        let (result, returns_set) = self.returned(create, &arguments)?;
-        let body = match (&create.sql_body, options.body.take()) {
-            (Some(_), Some(_)) => {
-                return Err(invalid("duplicate function body specified"));
-            }
-            (Some(_), None) if language != "sql" => {
-                return Err(invalid("inline SQL function body only valid for language SQL"));
-            }
-            (Some(body), None) => standard_body(body)?,
-            (None, Some(body)) => body,
-            (None, None) => return Err(invalid("no function body specified")),
-        };
-        require_rows_of_set(&options, returns_set)?;
-        let mut routine = Routine {
-            oid: 0,
-            name: create.name.name().to_owned(),
-            schema,
-            owner: self.role(),
-            procedure: create.procedure,
-            language,
-            body,
-            standard_body: create.sql_body.as_ref().map(|body| match body {
-                SqlBody::Return(_) => 'r',
-                SqlBody::Atomic(_) => 'a',
-            }),
-            arguments,
-            result,
-            returns_set,
-            strict: false,
-            volatility: 'v',
-            security_definer: false,
-            leakproof: false,
-            parallel: 'u',
-            cost: 0.0,
-            rows: 0.0,
-            depends_on: Vec::new(),
-            settings: Vec::new(),
-            grants: None,
-            comment: None,
-            aggregate: None,
-        };
-        let body_start = options.body_start;
-        options.apply(&mut routine);
-        self.check_settings(&mut routine.settings)?;
-        self.check_signature(&routine)?;
-        self.check_body(&mut routine, body_start)?;
-        self.put_routine(routine, create.or_replace)
-    }
-
-    fn check_signature(&self, routine: &Routine) -> SqlResult<()> {
-        let inputs = routine.input_types();
-        for result in output_types(routine).into_iter().chain([routine.result]) {
-            self.require_usage(result)?;
-            if let Some(detail) =
-                crate::aggregate::missing_polymorphic(result, &self.type_name(result), &inputs)
-            {
-                return Err(invalid("cannot determine result data type").detail(detail));
-            }
-        }
-        let is_sql = routine.language == "sql";
-        let mut names = std::collections::BTreeSet::new();
-        let repeated =
-            routine.arguments.iter().find(|one| !one.name.is_empty() && !names.insert(&one.name));
-        if let Some(repeated) = repeated.filter(|_| !is_sql) {
+        defaulted |= argument.default.is_some();
+        let clash = arguments.iter().any(|known| {
+            !argument.name.is_empty()
+                && known.name == argument.name
+                && !matches!((known.mode, argument.mode), ('i' | 'v', 'o') | ('o', 'i' | 'v'))
+        });
+        if clash {
             return Err(invalid(format!(
                 "parameter name \"{}\" used more than once",
-                repeated.name
+                argument.name
             )));
         }
-        let is_polymorphic = inputs.iter().copied().any(functions::type_catalog::is_polymorphic);
-        Err(invalid(match routine.result {
-            oid::TRIGGER if is_sql => "SQL functions cannot return type trigger",
-            oid::TRIGGER if !inputs.is_empty() => {
-                "trigger functions cannot have declared arguments"
-            }
-            _ if is_polymorphic && routine.standard_body.is_some() => {
-                "SQL function with unquoted function body cannot have polymorphic arguments"
-            }
-            _ => return Ok(()),
-        }))
+        arguments.push(argument);
     }
+    Ok(arguments)
+}
 
-    pub fn put_routine(&mut self, mut routine: Routine, or_replace: bool) -> SqlResult<()> {
-        let inputs = routine.input_types();
-        let before = self
-            .catalog
-            .routines_named(routine.schema, &routine.name)
-            .into_iter()
-            .find(|known| known.input_types() == inputs)
-            .cloned();
-        match before {
-            None => routine.oid = self.allocate()?,
-            Some(_) if !or_replace => {
-                return Err(error(
-                    DUPLICATE_FUNCTION,
-                    format!(
-                        "function \"{}\" already exists with same argument types",
-                        routine.name
-                    ),
-                ));
+fn resolve_all_parameters(
+    scope: &Scope<'_>,
+    create: &CreateFunction,
+) -> SqlResult<Vec<RoutineArgument>> {
+    let mut arguments = resolve_arguments(scope, &create.parameters, create.procedure)?;
+    if let Some(FunctionReturns::Table(columns)) = &create.returns {
+        if arguments.iter().any(|argument| matches!(argument.mode, 'o' | 'b')) {
+            return Err(error(
+                sqlstate::SYNTAX_ERROR,
+                "OUT and INOUT arguments aren't allowed in TABLE functions",
+            ));
+        }
+        for (name, type_name) in columns {
+            if arguments.iter().any(|known| known.mode == 't' && known.name == *name) {
+                return Err(invalid(format!("parameter name \"{name}\" used more than once")));
             }
-            Some(before) => {
-                self.require_routine_owner(&before)?;
-                if before.kind_word() != routine.kind_word() {
-                    let kind = match before.kind_word() {
-                        "aggregate" => "an aggregate function",
-                        "procedure" => "a procedure",
-                        _ => "a function",
-                    };
-                    return Err(error(sqlstate::WRONG_OBJECT_TYPE, "cannot change routine kind")
-                        .detail(format!("\"{}\" is {kind}.", routine.name)));
-                }
-                let hint = format!(
-                    "Use DROP {} {} first.",
-                    routine.kind_word().to_uppercase(),
-                    self.routine_text(&before)
-                );
-                let same_result = before.result == routine.result
-                    && before.returns_set == routine.returns_set
-                    && (routine.result != oid::RECORD
-                        || output_types(&before) == output_types(&routine));
-                if !same_result {
-                    return Err(
-                        invalid("cannot change return type of existing function").hint(hint)
-                    );
-                }
-                let defaults = |routine: &Routine| {
-                    routine.inputs().filter(|one| one.default.is_some()).count()
-                };
-                if defaults(&routine) < defaults(&before) {
-                    return Err(invalid("cannot remove parameter defaults from existing function")
-                        .hint(hint));
-                }
-                let renamed = before
-                    .inputs()
-                    .zip(routine.inputs())
-                    .find(|(old, new)| !old.name.is_empty() && old.name != new.name);
-                if let Some((old, _)) = renamed {
-                    return Err(invalid(format!(
-                        "cannot change name of input parameter \"{}\"",
-                        old.name
-                    ))
-                    .hint(hint));
-                }
-                routine.oid = before.oid;
-                routine.owner = before.owner;
-                routine.grants.clone_from(&before.grants);
-                routine.comment.clone_from(&before.comment);
+            let type_oid = type_names::resolve_type(scope, &mut type_name.clone())?.oid;
+            arguments.push(RoutineArgument {
+                name: name.clone(),
+                mode: 't',
+                type_oid,
+                default: None,
+            });
+        }
+    }
+    if arguments.len() > MAXIMUM_ARGUMENTS {
+        return Err(error(
+            "54023",
+            format!("functions cannot have more than {MAXIMUM_ARGUMENTS} arguments"),
+        ));
+    }
+    Ok(arguments)
+}
+
+fn resolve_parameter(
+    scope: &Scope<'_>,
+    parameter: &FunctionParameter,
+    procedure: bool,
+) -> SqlResult<RoutineArgument> {
+    let mut type_name = parameter.type_name.clone();
+    if type_name.set_of {
+        return Err(invalid(if procedure {
+            "procedures cannot accept set arguments"
+        } else {
+            "functions cannot accept set arguments"
+        }));
+    }
+    let ty = type_names::resolve_type(scope, &mut type_name)?;
+    type_names::require_usage(scope, ty.oid)?;
+    let mode = match parameter.mode {
+        ParameterMode::Default | ParameterMode::In => 'i',
+        ParameterMode::Out => 'o',
+        ParameterMode::InOut => 'b',
+        ParameterMode::Variadic => 'v',
+    };
+    if mode == 'v'
+        && !matches!(ty.oid, oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY)
+        && functions::type_catalog::element_type(scope.catalog(), ty.oid) == 0
+    {
+        return Err(invalid("VARIADIC parameter must be an array"));
+    }
+    let default = match &parameter.default {
+        Some(expr) => Some(expressions::bind_argument_default(scope, expr, ty)?),
+        None => None,
+    };
+    Ok(RoutineArgument {
+        name: parameter.name.clone().unwrap_or_default(),
+        mode,
+        type_oid: ty.oid,
+        default,
+    })
+}
+
+/// The routine's result type, and whether it returns a set.
+fn resolve_result_type(
+    scope: &Scope<'_>,
+    create: &CreateFunction,
+    arguments: &[RoutineArgument],
+) -> SqlResult<(Oid, bool)> {
+    let outputs: Vec<&RoutineArgument> =
+        arguments.iter().filter(|argument| matches!(argument.mode, 'o' | 'b' | 't')).collect();
+    let of_outputs = match outputs.as_slice() {
+        [] => None,
+        [only] if !create.procedure => Some(only.type_oid),
+        _ => Some(oid::RECORD),
+    };
+    match &create.returns {
+        Some(FunctionReturns::Table(_)) => Ok((of_outputs.unwrap_or(oid::RECORD), true)),
+        Some(FunctionReturns::Type(name)) => {
+            let mut name = name.clone();
+            let set = std::mem::take(&mut name.set_of);
+            let ty = type_names::resolve_type(scope, &mut name)?.oid;
+            match of_outputs {
+                Some(wanted) if wanted != ty => Err(invalid(format!(
+                    "function result type must be {} because of OUT parameters",
+                    display::type_name(scope, wanted)
+                ))),
+                _ => Ok((ty, set)),
             }
         }
-        self.put(Descriptor::Routine(Box::new(routine)));
-        Ok(())
+        None if create.procedure => Ok((of_outputs.unwrap_or(oid::VOID), false)),
+        None => match of_outputs {
+            Some(ty) => Ok((ty, false)),
+            None => Err(invalid("function result type must be specified")),
+        },
     }
 }
 
-/// ROWS says something of sets only.
-pub(crate) fn require_rows_of_set(options: &Options, returns_set: bool) -> SqlResult<()> {
+pub(crate) fn create_function(ddl: &mut DdlContext<'_>, create: &CreateFunction) -> SqlResult<()> {
+    ddl.effects_mut().set_tag(if create.procedure {
+        "CREATE PROCEDURE"
+    } else {
+        "CREATE FUNCTION"
+    });
+    let mut options = Options::read(ddl.scope(), create)?;
+    let language = match (&options.language, &create.sql_body) {
+        (Some(language), _) => language.clone(),
+        (None, Some(_)) => "sql".to_owned(),
+        (None, None) => return Err(invalid("no language specified")),
+    };
+    match language.as_str() {
+        "sql" | "plpgsql" => {}
+        "internal" | "c" => {
+            return Err(error(
+                sqlstate::INSUFFICIENT_PRIVILEGE,
+                format!("permission denied for language {language}"),
+            ));
+        }
+        _ => {
+            return Err(error(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("language \"{language}\" does not exist"),
+            ));
+        }
+    }
+    let schema = lookup::creation_schema(ddl.scope(), &create.name).map_err(without_position)?;
+    let arguments = resolve_all_parameters(ddl.scope(), create)?;
+    let (result, returns_set) = resolve_result_type(ddl.scope(), create, &arguments)?;
+    let body = match (&create.sql_body, options.body.take()) {
+        (Some(_), Some(_)) => {
+            return Err(invalid("duplicate function body specified"));
+        }
+        (Some(_), None) if language != "sql" => {
+            return Err(invalid("inline SQL function body only valid for language SQL"));
+        }
+        (Some(body), None) => standard_body_text(body)?,
+        (None, Some(body)) => body,
+        (None, None) => return Err(invalid("no function body specified")),
+    };
+    require_set_for_rows(&options, returns_set)?;
+    let mut routine = Routine {
+        oid: 0,
+        name: create.name.name().to_owned(),
+        schema,
+        owner: ddl.role(),
+        procedure: create.procedure,
+        language,
+        body,
+        standard_body: create.sql_body.as_ref().map(|body| match body {
+            SqlBody::Return(_) => 'r',
+            SqlBody::Atomic(_) => 'a',
+        }),
+        arguments,
+        result,
+        returns_set,
+        strict: false,
+        volatility: 'v',
+        security_definer: false,
+        leakproof: false,
+        parallel: 'u',
+        cost: 0.0,
+        rows: 0.0,
+        depends_on: Vec::new(),
+        settings: Vec::new(),
+        grants: None,
+        comment: None,
+        aggregate: None,
+    };
+    let body_start = options.body_start;
+    options.apply(&mut routine);
+    settings::check_settings(ddl.environment(), &mut routine.settings)?;
+    check_signature(ddl.scope(), &routine)?;
+    routine_body::check_body(ddl.scope(), &mut routine, body_start)?;
+    put_routine(ddl, routine, create.or_replace)
+}
+
+fn check_signature(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
+    let inputs = routine.input_types();
+    for result in output_types(routine).into_iter().chain([routine.result]) {
+        type_names::require_usage(scope, result)?;
+        if let Some(detail) = aggregate::undetermined_result_detail(
+            result,
+            &display::type_name(scope, result),
+            &inputs,
+        ) {
+            return Err(invalid("cannot determine result data type").detail(detail));
+        }
+    }
+    let is_sql = routine.language == "sql";
+    let mut names = std::collections::BTreeSet::new();
+    let repeated =
+        routine.arguments.iter().find(|one| !one.name.is_empty() && !names.insert(&one.name));
+    if let Some(repeated) = repeated.filter(|_| !is_sql) {
+        return Err(invalid(format!("parameter name \"{}\" used more than once", repeated.name)));
+    }
+    let is_polymorphic = inputs.iter().copied().any(functions::type_catalog::is_polymorphic);
+    Err(invalid(match routine.result {
+        oid::TRIGGER if is_sql => "SQL functions cannot return type trigger",
+        oid::TRIGGER if !inputs.is_empty() => "trigger functions cannot have declared arguments",
+        _ if is_polymorphic && routine.standard_body.is_some() => {
+            "SQL function with unquoted function body cannot have polymorphic arguments"
+        }
+        _ => return Ok(()),
+    }))
+}
+
+pub(crate) fn put_routine(
+    ddl: &mut DdlContext<'_>,
+    mut routine: Routine,
+    or_replace: bool,
+) -> SqlResult<()> {
+    let inputs = routine.input_types();
+    let before = ddl
+        .catalog()
+        .routines_named(routine.schema, &routine.name)
+        .into_iter()
+        .find(|known| known.input_types() == inputs)
+        .cloned();
+    match before {
+        None => routine.oid = ddl.allocate_oid()?,
+        Some(_) if !or_replace => {
+            return Err(error(
+                DUPLICATE_FUNCTION,
+                format!("function \"{}\" already exists with same argument types", routine.name),
+            ));
+        }
+        Some(before) => {
+            routine_alter::require_routine_owner(ddl.scope(), &before)?;
+            if before.kind_word() != routine.kind_word() {
+                let kind = match before.kind_word() {
+                    "aggregate" => "an aggregate function",
+                    "procedure" => "a procedure",
+                    _ => "a function",
+                };
+                return Err(error(sqlstate::WRONG_OBJECT_TYPE, "cannot change routine kind")
+                    .detail(format!("\"{}\" is {kind}.", routine.name)));
+            }
+            let hint = format!(
+                "Use DROP {} {} first.",
+                routine.kind_word().to_uppercase(),
+                display::routine_signature(ddl.scope(), &before)
+            );
+            let same_result = before.result == routine.result
+                && before.returns_set == routine.returns_set
+                && (routine.result != oid::RECORD
+                    || output_types(&before) == output_types(&routine));
+            if !same_result {
+                return Err(invalid("cannot change return type of existing function").hint(hint));
+            }
+            let defaults =
+                |routine: &Routine| routine.inputs().filter(|one| one.default.is_some()).count();
+            if defaults(&routine) < defaults(&before) {
+                return Err(
+                    invalid("cannot remove parameter defaults from existing function").hint(hint)
+                );
+            }
+            let renamed = before
+                .inputs()
+                .zip(routine.inputs())
+                .find(|(old, new)| !old.name.is_empty() && old.name != new.name);
+            if let Some((old, _)) = renamed {
+                return Err(invalid(format!(
+                    "cannot change name of input parameter \"{}\"",
+                    old.name
+                ))
+                .hint(hint));
+            }
+            routine.oid = before.oid;
+            routine.owner = before.owner;
+            routine.grants.clone_from(&before.grants);
+            routine.comment.clone_from(&before.comment);
+        }
+    }
+    ddl.put(Descriptor::Routine(Box::new(routine)));
+    Ok(())
+}
+
+/// Rejects ROWS for a function that does not return a set.
+pub(crate) fn require_set_for_rows(options: &Options, returns_set: bool) -> SqlResult<()> {
     if options.rows.is_some() && !returns_set {
         return Err(error(
             sqlstate::INVALID_PARAMETER_VALUE,

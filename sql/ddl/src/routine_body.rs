@@ -1,4 +1,4 @@
-//! Whether the body of a function can be what it says: its grammar, its statements, what it returns.
+//! Validates the body of a new routine: its syntax, its statements and its result type.
 
 use catalog::Routine;
 use planner::PlanOptions;
@@ -7,10 +7,11 @@ use procedures::{Returns, Surroundings, Text};
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
+use crate::context::Scope;
+use crate::errors::error;
 use crate::routine::invalid;
-use crate::run::{Run, error};
+use crate::{DefinitionContext, display, type_names};
 
-/// 42P13.
 const MISMATCH: &str = "return type mismatch in function declared to return";
 
 const TRIGGER_VARIABLES: [&str; 12] = [
@@ -28,236 +29,237 @@ const TRIGGER_VARIABLES: [&str; 12] = [
     "tg_argv",
 ];
 
-/// What a statement of a body answers with: nothing, or rows of these types.
-type Answer = Option<Vec<SqlType>>;
+/// The column types that a statement returns; `None` if it returns no rows.
+type ResultColumns = Option<Vec<SqlType>>;
 
-impl Run<'_> {
-    fn checks_bodies(&self) -> bool {
-        let setting = self.context.evaluation().setting("check_function_bodies");
-        !matches!(setting.ok().flatten().as_deref(), Some("off"))
-    }
-
-    /// Errors that show when the routine is defined; notes what a body in standard form uses.
-    ///
-    /// `start` is where in the statement the body begins, 0 if that is not known.
-    pub fn check_body(&self, routine: &mut Routine, start: u32) -> SqlResult<()> {
-        if routine.standard_body.is_none() && !self.checks_bodies() {
-            return Ok(());
-        }
-        let setting = self.context.evaluation().setting("standard_conforming_strings")?;
-        if routine.standard_body.is_none() && setting.as_deref() == Some("off") {
-            let body = syntax::legacy_strings::to_escape_strings(&routine.body);
-            return self.check_in_language(&mut Routine { body, ..routine.clone() }, 0);
-        }
-        self.check_in_language(routine, start)
-    }
-
-    fn check_in_language(&self, routine: &mut Routine, start: u32) -> SqlResult<()> {
-        if routine.language == "plpgsql" {
-            return self.check_plpgsql(routine).map_err(|failure| within(failure, start));
-        }
-        self.check_sql(routine)
-            .map_err(|failure| within(failure, start))
-            .map_err(|failure| failure.context(format!("SQL function \"{}\"", routine.name)))
-    }
-
-    fn check_plpgsql(&self, routine: &Routine) -> SqlResult<()> {
-        let near = |failure: SqlError, line: u32| {
-            failure.context(format!(
-                "compilation of PL/pgSQL function \"{}\" near line {line}",
-                routine.name
-            ))
-        };
-        let block =
-            procedures::compile(&routine.body, &surroundings(routine)).map_err(|failure| {
-                let line = failure.line;
-                near(SqlError::from(failure), line)
-            })?;
-        block.each_text(&mut |text, line| {
-            let (text, before) = match text {
-                Text::Expression(text) => (text, "SELECT "),
-                Text::Statement(text) => (text, ""),
-            };
-            let Err(failure) = syntax::parse(&format!("{before}{text}")) else { return Ok(()) };
-            let mut wrong = error(failure.sqlstate, failure.message);
-            // INTO was cut out of some statements: those are not found.
-            let within = (failure.position as usize).saturating_sub(1 + before.len());
-            let within = text.char_indices().nth(within).map_or(text.len(), |(place, _)| place);
-            wrong.fields_mut().location =
-                routine.body.find(text).and_then(|start| u32::try_from(start + within).ok());
-            Err(near(wrong, line))
-        })?;
-        let session = self.context.evaluation();
-        for warning in block.extra_checks(&|name| session.setting(name).ok().flatten())? {
-            session.notice(warning);
-        }
-        let pseudo =
-            routine.inputs().find(|argument| matches!(argument.type_oid, oid::TRIGGER | oid::VOID));
-        if let Some(argument) = pseudo {
-            return Err(invalid(format!(
-                "PL/pgSQL functions cannot accept type {}",
-                self.type_name(argument.type_oid)
-            )));
-        }
-        Ok(())
-    }
-
-    fn check_sql(&self, routine: &mut Routine) -> SqlResult<()> {
-        let parsed = syntax::parse(&routine.body).map_err(|failure| {
-            let before = (failure.position as usize).saturating_sub(1);
-            let place = routine.body.char_indices().nth(before).map(|(place, _)| place);
-            let place = place.unwrap_or(routine.body.len());
-            error(failure.sqlstate, failure.message).at(place as u32)
-        })?;
-        let variables: Vec<Variable> = routine
-            .inputs()
-            .enumerate()
-            .map(|(parameter, argument)| Variable {
-                qualifiers: vec![routine.name.clone()],
-                bare: !argument.name.is_empty(),
-                name: argument.name.clone(),
-                parameter,
-                ty: SqlType::new(argument.type_oid),
-                conflicts: false,
-            })
-            .collect();
-        let types: Vec<Oid> = routine.input_types();
-        // A function that calls itself, or takes any type, is only known when it is called.
-        // So is one that resolves names along its own search path.
-        let has_own_path = routine.standard_body.is_none()
-            && routine.settings.iter().any(|(name, _)| name == "search_path");
-        let unknown = has_own_path
-            || routine.body.contains(&format!("{}(", routine.name))
-            || types
-                .iter()
-                .chain([&routine.result])
-                .any(|ty| functions::type_catalog::is_polymorphic(*ty));
-        let mut last: Answer = None;
-        for statement in &parsed {
-            if let Statement::Transaction(_) = &statement.statement {
-                return Err(error(
-                    sqlstate::FEATURE_NOT_SUPPORTED,
-                    "transaction commands are not allowed in a SQL function",
-                ));
-            }
-            let is_planned = matches!(
-                statement.statement,
-                Statement::Query(_)
-                    | Statement::Insert(_)
-                    | Statement::Update(_)
-                    | Statement::Delete(_)
-                    | Statement::Merge(_)
-            );
-            last = None;
-            if is_planned && !unknown {
-                let options = PlanOptions {
-                    parameter_types: &types,
-                    variables: &variables,
-                    ..PlanOptions::default()
-                };
-                let planned =
-                    match planner::plan_statement(&statement.statement, self.context, &options) {
-                        // The index that ON CONFLICT needs may be created after the function.
-                        Err(failure)
-                            if routine.standard_body.is_none() && lacks_arbiter(&failure) =>
-                        {
-                            return Ok(());
-                        }
-                        planned => planned?,
-                    };
-                if routine.standard_body.is_some() {
-                    routine.depends_on.extend(&planned.routines);
-                    let stored = planned.relations.iter().map(|used| &used.relation);
-                    let stored = stored.filter(|relation| !relation.is_virtual());
-                    routine.depends_on.extend(stored.map(|relation| relation.oid));
-                }
-                let columns = &planned.root.columns;
-                last = (!columns.is_empty()).then(|| columns.iter().map(|each| each.ty).collect());
-            }
-        }
-        routine.depends_on.sort_unstable();
-        routine.depends_on.dedup();
-        let silent =
-            routine.result == oid::VOID || routine.procedure && routine.result != oid::RECORD;
-        if unknown || silent {
-            return Ok(());
-        }
-        self.check_result(routine, last)
-    }
-
-    fn check_result(&self, routine: &Routine, answer: Answer) -> SqlResult<()> {
-        let shown = self.type_name(routine.result);
-        let mismatch = |detail: String| invalid(format!("{MISMATCH} {shown}")).detail(detail);
-        let Some(given) = answer else {
-            return Err(mismatch(
-                "Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING."
-                    .to_owned(),
-            ));
-        };
-        let columns: Vec<Oid> = catalog::routines::output_columns(&self.catalog, routine)
-            .into_iter()
-            .map(|(_, ty)| ty)
-            .collect();
-        if columns.is_empty() && routine.result == oid::RECORD {
-            return Ok(());
-        }
-        let is_row = columns.len() > 1 || columns.is_empty().then_some(()).is_none();
-        let wanted = if columns.is_empty() { vec![routine.result] } else { columns };
-        // One column of the composite type itself will do as well.
-        let base = |ty: Oid| functions::type_catalog::base_type(&self.catalog, ty);
-        let is_whole = |ty: Oid| {
-            ty == oid::RECORD
-                || base(ty) == base(routine.result)
-                || routine.result == oid::RECORD && self.composite_fields(base(ty)).is_some()
-        };
-        if is_row && given.len() == 1 && is_whole(given[0].oid) {
-            return Ok(());
-        }
-        if wanted.len() == 1 && given.len() != 1 {
-            return Err(mismatch("Final statement must return exactly one column.".to_owned()));
-        }
-        if given.len() < wanted.len() {
-            return Err(mismatch("Final statement returns too few columns.".to_owned()));
-        }
-        if given.len() > wanted.len() {
-            return Err(mismatch("Final statement returns too many columns.".to_owned()));
-        }
-        for (position, (given, wanted)) in given.iter().zip(&wanted).enumerate() {
-            let fits = given.oid == *wanted
-                || given.oid == oid::UNKNOWN
-                || functions::find_cast(
-                    &self.catalog,
-                    given.oid,
-                    *wanted,
-                    functions::CastContext::Assignment,
-                )
-                .is_some();
-            if fits {
-                continue;
-            }
-            let given = self.type_name(given.oid);
-            return Err(mismatch(if wanted_is_one(is_row, routine) {
-                format!("Actual return type is {given}.")
-            } else {
-                format!(
-                    "Final statement returns {given} instead of {} at column {}.",
-                    self.type_name(*wanted),
-                    position + 1
-                )
-            }));
-        }
-        Ok(())
-    }
+fn checks_bodies(environment: &dyn DefinitionContext) -> bool {
+    let setting = environment.evaluation().setting("check_function_bodies");
+    !matches!(setting.ok().flatten().as_deref(), Some("off"))
 }
 
-/// The error of a body as one of the statement that has the body from `start` on; 0 if that is not known.
-fn within(mut failure: SqlError, start: u32) -> SqlError {
+/// Validates the body, and records the dependencies of an SQL-standard body in `routine`.
+///
+/// `start` is the offset of the body in the statement, or 0 if unknown.
+pub(crate) fn check_body(scope: &Scope<'_>, routine: &mut Routine, start: u32) -> SqlResult<()> {
+    if routine.standard_body.is_none() && !checks_bodies(scope.environment()) {
+        return Ok(());
+    }
+    let setting = scope.environment().evaluation().setting("standard_conforming_strings")?;
+    if routine.standard_body.is_none() && setting.as_deref() == Some("off") {
+        let body = syntax::legacy_strings::to_escape_strings(&routine.body);
+        return check_in_language(scope, &mut Routine { body, ..routine.clone() }, 0);
+    }
+    check_in_language(scope, routine, start)
+}
+
+fn check_in_language(scope: &Scope<'_>, routine: &mut Routine, start: u32) -> SqlResult<()> {
+    if routine.language == "plpgsql" {
+        return check_plpgsql(scope, routine).map_err(|failure| relocate_error(failure, start));
+    }
+    check_sql(scope, routine)
+        .map_err(|failure| relocate_error(failure, start))
+        .map_err(|failure| failure.context(format!("SQL function \"{}\"", routine.name)))
+}
+
+fn check_plpgsql(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
+    let near = |failure: SqlError, line: u32| {
+        failure.context(format!(
+            "compilation of PL/pgSQL function \"{}\" near line {line}",
+            routine.name
+        ))
+    };
+    let block = procedures::compile(&routine.body, &surroundings(routine)).map_err(|failure| {
+        let line = failure.line;
+        near(SqlError::from(failure), line)
+    })?;
+    block.each_text(&mut |text, line| {
+        let (text, before) = match text {
+            Text::Expression(text) => (text, "SELECT "),
+            Text::Statement(text) => (text, ""),
+        };
+        let Err(failure) = syntax::parse(&format!("{before}{text}")) else { return Ok(()) };
+        let mut wrong = error(failure.sqlstate, failure.message);
+        // A statement whose INTO clause was removed is not found in the body, so its error gets no
+        // position.
+        let within = (failure.position as usize).saturating_sub(1 + before.len());
+        let within = text.char_indices().nth(within).map_or(text.len(), |(offset, _)| offset);
+        wrong.fields_mut().location =
+            routine.body.find(text).and_then(|start| u32::try_from(start + within).ok());
+        Err(near(wrong, line))
+    })?;
+    let session = scope.environment().evaluation();
+    for warning in block.extra_checks(&|name| session.setting(name).ok().flatten())? {
+        session.notice(warning);
+    }
+    let pseudo =
+        routine.inputs().find(|argument| matches!(argument.type_oid, oid::TRIGGER | oid::VOID));
+    if let Some(argument) = pseudo {
+        return Err(invalid(format!(
+            "PL/pgSQL functions cannot accept type {}",
+            display::type_name(scope, argument.type_oid)
+        )));
+    }
+    Ok(())
+}
+
+fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
+    let parsed = syntax::parse(&routine.body).map_err(|failure| {
+        let before = (failure.position as usize).saturating_sub(1);
+        let offset = routine.body.char_indices().nth(before).map(|(offset, _)| offset);
+        let offset = offset.unwrap_or(routine.body.len());
+        error(failure.sqlstate, failure.message).at(offset as u32)
+    })?;
+    let variables: Vec<Variable> = routine
+        .inputs()
+        .enumerate()
+        .map(|(parameter, argument)| Variable {
+            qualifiers: vec![routine.name.clone()],
+            bare: !argument.name.is_empty(),
+            name: argument.name.clone(),
+            parameter,
+            ty: SqlType::new(argument.type_oid),
+            conflicts: false,
+        })
+        .collect();
+    let types: Vec<Oid> = routine.input_types();
+    // A function that is recursive or polymorphic, or has its own search path, can be planned only
+    // when it is called.
+    let has_own_path = routine.standard_body.is_none()
+        && routine.settings.iter().any(|(name, _)| name == "search_path");
+    let is_unplannable = has_own_path
+        || routine.body.contains(&format!("{}(", routine.name))
+        || types
+            .iter()
+            .chain([&routine.result])
+            .any(|ty| functions::type_catalog::is_polymorphic(*ty));
+    let mut last: ResultColumns = None;
+    for statement in &parsed {
+        if let Statement::Transaction(_) = &statement.statement {
+            return Err(error(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "transaction commands are not allowed in a SQL function",
+            ));
+        }
+        let is_planned = matches!(
+            statement.statement,
+            Statement::Query(_)
+                | Statement::Insert(_)
+                | Statement::Update(_)
+                | Statement::Delete(_)
+                | Statement::Merge(_)
+        );
+        last = None;
+        if is_planned && !is_unplannable {
+            let options = PlanOptions {
+                parameter_types: &types,
+                variables: &variables,
+                ..PlanOptions::default()
+            };
+            let planned = match planner::plan_statement(
+                &statement.statement,
+                scope.environment(),
+                &options,
+            ) {
+                // The index that ON CONFLICT needs may be created after the function.
+                Err(failure) if routine.standard_body.is_none() && lacks_arbiter(&failure) => {
+                    return Ok(());
+                }
+                planned => planned?,
+            };
+            if routine.standard_body.is_some() {
+                routine.depends_on.extend(&planned.routines);
+                let stored = planned.relations.iter().map(|used| &used.relation);
+                let stored = stored.filter(|relation| !relation.is_virtual());
+                routine.depends_on.extend(stored.map(|relation| relation.oid));
+            }
+            let columns = &planned.root.columns;
+            last = (!columns.is_empty()).then(|| columns.iter().map(|each| each.ty).collect());
+        }
+    }
+    routine.depends_on.sort_unstable();
+    routine.depends_on.dedup();
+    let returns_nothing =
+        routine.result == oid::VOID || routine.procedure && routine.result != oid::RECORD;
+    if is_unplannable || returns_nothing {
+        return Ok(());
+    }
+    check_result(scope, routine, last)
+}
+
+fn check_result(scope: &Scope<'_>, routine: &Routine, result: ResultColumns) -> SqlResult<()> {
+    let shown = display::type_name(scope, routine.result);
+    let mismatch = |detail: String| invalid(format!("{MISMATCH} {shown}")).detail(detail);
+    let Some(given) = result else {
+        return Err(mismatch(
+            "Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING."
+                .to_owned(),
+        ));
+    };
+    let columns: Vec<Oid> = catalog::routines::output_columns(scope.catalog(), routine)
+        .into_iter()
+        .map(|(_, ty)| ty)
+        .collect();
+    if columns.is_empty() && routine.result == oid::RECORD {
+        return Ok(());
+    }
+    let is_row = !columns.is_empty();
+    let wanted = if columns.is_empty() { vec![routine.result] } else { columns };
+    // A single column of the composite result type is also accepted.
+    let base = |ty: Oid| functions::type_catalog::base_type(scope.catalog(), ty);
+    let is_whole = |ty: Oid| {
+        ty == oid::RECORD
+            || base(ty) == base(routine.result)
+            || routine.result == oid::RECORD
+                && type_names::composite_fields(scope.catalog(), base(ty)).is_some()
+    };
+    if is_row && given.len() == 1 && is_whole(given[0].oid) {
+        return Ok(());
+    }
+    if wanted.len() == 1 && given.len() != 1 {
+        return Err(mismatch("Final statement must return exactly one column.".to_owned()));
+    }
+    if given.len() < wanted.len() {
+        return Err(mismatch("Final statement returns too few columns.".to_owned()));
+    }
+    if given.len() > wanted.len() {
+        return Err(mismatch("Final statement returns too many columns.".to_owned()));
+    }
+    for (position, (given, wanted)) in given.iter().zip(&wanted).enumerate() {
+        let fits = given.oid == *wanted
+            || given.oid == oid::UNKNOWN
+            || functions::find_cast(
+                scope.catalog(),
+                given.oid,
+                *wanted,
+                functions::CastContext::Assignment,
+            )
+            .is_some();
+        if fits {
+            continue;
+        }
+        let given = display::type_name(scope, given.oid);
+        return Err(mismatch(if expects_one_column(is_row, routine) {
+            format!("Actual return type is {given}.")
+        } else {
+            format!(
+                "Final statement returns {given} instead of {} at column {}.",
+                display::type_name(scope, *wanted),
+                position + 1
+            )
+        }));
+    }
+    Ok(())
+}
+
+/// Converts an error's position in the body to one in the statement, where the body begins at
+/// `start`. Removes the position if `start` is 0 (unknown).
+fn relocate_error(mut failure: SqlError, start: u32) -> SqlError {
     let inner = failure.fields_mut().location.take();
     failure.fields_mut().location = inner.filter(|_| start > 0).map(|inner| start + inner);
     failure
 }
 
-/// What PL/pgSQL's grammar has to know of a function.
+/// The return kind and predeclared variables that the PL/pgSQL parser needs.
 fn surroundings(routine: &Routine) -> Surroundings {
     let is_trigger = routine.result == oid::TRIGGER;
     let of_trigger = TRIGGER_VARIABLES.iter().filter(|_| is_trigger).map(|name| (*name).to_owned());
@@ -272,11 +274,12 @@ fn surroundings(routine: &Routine) -> Surroundings {
     Surroundings { returns, variables: arguments.chain(of_trigger).collect() }
 }
 
-fn wanted_is_one(is_row: bool, routine: &Routine) -> bool {
+fn expects_one_column(is_row: bool, routine: &Routine) -> bool {
     !is_row || routine.outputs().count() == 1
 }
 
-/// Other invalid column references point at the reference.
+/// Whether the error says that no index matches ON CONFLICT. Other errors with this SQLSTATE have a
+/// position.
 fn lacks_arbiter(failure: &SqlError) -> bool {
     failure.sqlstate() == sqlstate::INVALID_COLUMN_REFERENCE
         && failure.fields().location.unwrap_or(0) == 0

@@ -1,17 +1,19 @@
 //! CREATE and ALTER SEQUENCE, and the sequences behind serial and identity columns.
 
-use catalog::{AttributeNumber, Column, Generated, Relation, RelationKind, Sequence};
-use protocol::TableId;
+use catalog::{AttributeNumber, Catalog, Column, Relation, RelationKind, Sequence};
 use syntax::ast::{AlterSequence, CreateSequence, ObjectName, SequenceOption};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
-use crate::Work;
-use crate::names::{Found, written};
-use crate::run::{Run, error, unsupported};
+use crate::context::{DdlContext, Rows, Scope};
+use crate::descriptors::{is_identity, new_column, new_relation};
+use crate::display::{self, dotted_name};
+use crate::errors::{error, undefined_relation, unsupported};
+use crate::lookup::{self, RelationOrIndex};
+use crate::{Work, names, privileges, table, type_names};
 
-/// Options with what they leave to defaults not yet filled in.
+/// The options that a statement gives, before defaults are filled in.
 #[derive(Default)]
-struct Chosen {
+struct ParsedOptions {
     type_oid: Option<Oid>,
     increment: Option<i64>,
     minimum: Option<Option<i64>>,
@@ -29,7 +31,7 @@ fn invalid<T>(message: impl Into<String>) -> SqlResult<T> {
     Err(error(sqlstate::INVALID_PARAMETER_VALUE, message))
 }
 
-fn number(text: &str) -> SqlResult<i64> {
+fn parse_bigint(text: &str) -> SqlResult<i64> {
     text.parse().map_err(|_| {
         error(
             sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
@@ -38,15 +40,15 @@ fn number(text: &str) -> SqlResult<i64> {
     })
 }
 
-fn once<T>(slot: &mut Option<T>, value: T) -> SqlResult<()> {
+fn set_once<T>(slot: &mut Option<T>, value: T) -> SqlResult<()> {
     match slot.replace(value) {
         None => Ok(()),
         Some(_) => Err(error(sqlstate::SYNTAX_ERROR, "conflicting or redundant options")),
     }
 }
 
-/// The values of a type that a sequence may have.
-fn range(type_oid: Oid) -> (i64, i64) {
+/// The minimum and maximum of a sequence's data type.
+fn type_range(type_oid: Oid) -> (i64, i64) {
     match type_oid {
         oid::INT2 => (i16::MIN.into(), i16::MAX.into()),
         oid::INT4 => (i32::MIN.into(), i32::MAX.into()),
@@ -54,277 +56,286 @@ fn range(type_oid: Oid) -> (i64, i64) {
     }
 }
 
-impl Run<'_> {
-    fn chosen(&self, options: &[SequenceOption], is_identity: bool) -> SqlResult<Chosen> {
-        let mut chosen = Chosen::default();
-        for option in options {
-            match option {
-                SequenceOption::As(type_name) => {
-                    let ty = self.resolve_type(&mut type_name.clone())?.oid;
-                    if !matches!(ty, oid::INT2 | oid::INT4 | oid::INT8) {
-                        let what = if is_identity { "identity column" } else { "sequence" };
-                        return invalid(format!(
-                            "{what} type must be smallint, integer, or bigint"
-                        ));
-                    }
-                    once(&mut chosen.type_oid, ty)?;
+fn parse_options(
+    scope: &Scope<'_>,
+    options: &[SequenceOption],
+    is_identity: bool,
+) -> SqlResult<ParsedOptions> {
+    let mut parsed = ParsedOptions::default();
+    for option in options {
+        match option {
+            SequenceOption::As(type_name) => {
+                let ty = type_names::resolve_type(scope, &mut type_name.clone())?.oid;
+                if !matches!(ty, oid::INT2 | oid::INT4 | oid::INT8) {
+                    let what = if is_identity { "identity column" } else { "sequence" };
+                    return invalid(format!("{what} type must be smallint, integer, or bigint"));
                 }
-                SequenceOption::Increment(text) => once(&mut chosen.increment, number(text)?)?,
-                SequenceOption::MinValue(text) => {
-                    once(&mut chosen.minimum, text.as_deref().map(number).transpose()?)?;
-                }
-                SequenceOption::MaxValue(text) => {
-                    once(&mut chosen.maximum, text.as_deref().map(number).transpose()?)?;
-                }
-                SequenceOption::Start(text) => once(&mut chosen.start, number(text)?)?,
-                SequenceOption::Restart(text) => {
-                    once(&mut chosen.restart, text.as_deref().map(number).transpose()?)?;
-                }
-                SequenceOption::Cache(text) => once(&mut chosen.cache, number(text)?)?,
-                SequenceOption::Cycle(cycle) => once(&mut chosen.cycle, *cycle)?,
-                SequenceOption::OwnedBy(name) => once(&mut chosen.owned_by, name.clone())?,
-                SequenceOption::SequenceName(name) => once(&mut chosen.name, name.clone())?,
-                SequenceOption::Logged(logged) => once(&mut chosen.logged, *logged)?,
+                set_once(&mut parsed.type_oid, ty)?;
             }
-        }
-        Ok(chosen)
-    }
-
-    /// A new sequence's descriptor, not yet in the catalog.
-    fn built_sequence(
-        &self,
-        schema: Oid,
-        name: &str,
-        owner: Oid,
-        chosen: &Chosen,
-    ) -> SqlResult<Relation> {
-        let mut sequence = Sequence {
-            type_oid: oid::INT8,
-            start: 0,
-            increment: 1,
-            minimum: 0,
-            maximum: 0,
-            cache: 1,
-            cycle: false,
-            owned_by: None,
-            generation: 0,
-        };
-        fill(&mut sequence, chosen, true, &self.type_name(chosen.type_oid.unwrap_or(oid::INT8)))?;
-        let oid = self.allocate()?;
-        let column = |number, name: &str, type_oid| Column {
-            not_null: true,
-            ..new_column(number, name, SqlType::new(type_oid))
-        };
-        Ok(Relation {
-            columns: vec![
-                column(1, "last_value", oid::INT8),
-                column(2, "log_cnt", oid::INT8),
-                column(3, "is_called", oid::BOOL),
-            ],
-            sequence: Some(sequence),
-            ..new_relation(oid, schema, name, owner, RelationKind::Sequence)
-        })
-    }
-
-    /// The sequence of a serial or identity column, put into the catalog.
-    pub fn column_sequence(
-        &mut self,
-        table: &Relation,
-        column: &str,
-        number: AttributeNumber,
-        type_oid: Oid,
-        options: &[SequenceOption],
-    ) -> SqlResult<Relation> {
-        let mut chosen = self.chosen(options, true)?;
-        chosen.type_oid.get_or_insert(type_oid);
-        let name = match &chosen.name {
-            Some(name) => {
-                self.require_free(table.schema, name.name())?;
-                name.name().to_owned()
+            SequenceOption::Increment(text) => {
+                set_once(&mut parsed.increment, parse_bigint(text)?)?
             }
-            None => self.choose_relation_name(
-                table.schema,
-                Some(table),
-                &table.name,
-                column,
-                "seq",
-                false,
-            ),
-        };
-        let mut relation = self.built_sequence(table.schema, &name, table.owner, &chosen)?;
-        if let Some(sequence) = &mut relation.sequence {
-            sequence.owned_by = Some((table.oid, number));
+            SequenceOption::MinValue(text) => {
+                set_once(&mut parsed.minimum, text.as_deref().map(parse_bigint).transpose()?)?;
+            }
+            SequenceOption::MaxValue(text) => {
+                set_once(&mut parsed.maximum, text.as_deref().map(parse_bigint).transpose()?)?;
+            }
+            SequenceOption::Start(text) => set_once(&mut parsed.start, parse_bigint(text)?)?,
+            SequenceOption::Restart(text) => {
+                set_once(&mut parsed.restart, text.as_deref().map(parse_bigint).transpose()?)?;
+            }
+            SequenceOption::Cache(text) => set_once(&mut parsed.cache, parse_bigint(text)?)?,
+            SequenceOption::Cycle(cycle) => set_once(&mut parsed.cycle, *cycle)?,
+            SequenceOption::OwnedBy(name) => set_once(&mut parsed.owned_by, name.clone())?,
+            SequenceOption::SequenceName(name) => set_once(&mut parsed.name, name.clone())?,
+            SequenceOption::Logged(logged) => set_once(&mut parsed.logged, *logged)?,
         }
-        relation.marks.unlogged = chosen.logged.map_or(table.marks.unlogged, |logged| !logged);
-        self.put_relation(relation.clone());
-        Ok(relation)
     }
+    Ok(parsed)
+}
 
-    pub fn create_sequence(&mut self, create: &CreateSequence) -> SqlResult<()> {
-        self.tag("CREATE SEQUENCE");
-        let schema = self.relation_schema(&create.name, create.persistence)?;
-        let name = create.name.name();
-        if create.if_not_exists && self.catalog.relation_name_taken(schema, name) {
-            self.notice(
-                sqlstate::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists, skipping"),
+/// A new sequence's descriptor, not yet in the catalog.
+fn build_sequence(
+    scope: &Scope<'_>,
+    schema: Oid,
+    name: &str,
+    owner: Oid,
+    parsed: &ParsedOptions,
+) -> SqlResult<Relation> {
+    let mut sequence = Sequence {
+        type_oid: oid::INT8,
+        start: 0,
+        increment: 1,
+        minimum: 0,
+        maximum: 0,
+        cache: 1,
+        cycle: false,
+        owned_by: None,
+        generation: 0,
+    };
+    apply_options(
+        &mut sequence,
+        parsed,
+        true,
+        &display::type_name(scope, parsed.type_oid.unwrap_or(oid::INT8)),
+    )?;
+    let oid = scope.allocate_oid()?;
+    let column = |number, name: &str, type_oid| Column {
+        not_null: true,
+        ..new_column(number, name, SqlType::new(type_oid))
+    };
+    Ok(Relation {
+        columns: vec![
+            column(1, "last_value", oid::INT8),
+            column(2, "log_cnt", oid::INT8),
+            column(3, "is_called", oid::BOOL),
+        ],
+        sequence: Some(sequence),
+        ..new_relation(oid, schema, name, owner, RelationKind::Sequence)
+    })
+}
+
+/// Creates the sequence of a serial or identity column.
+pub(crate) fn create_column_sequence(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    column: &str,
+    number: AttributeNumber,
+    type_oid: Oid,
+    options: &[SequenceOption],
+) -> SqlResult<Relation> {
+    let mut parsed = parse_options(ddl.scope(), options, true)?;
+    parsed.type_oid.get_or_insert(type_oid);
+    let name = match &parsed.name {
+        Some(name) => {
+            names::require_free(ddl.catalog(), table.schema, name.name())?;
+            name.name().to_owned()
+        }
+        None => names::choose_relation_name(
+            ddl.catalog(),
+            table.schema,
+            Some(table),
+            &table.name,
+            column,
+            "seq",
+            false,
+        ),
+    };
+    let mut relation = build_sequence(ddl.scope(), table.schema, &name, table.owner, &parsed)?;
+    if let Some(sequence) = &mut relation.sequence {
+        sequence.owned_by = Some((table.oid, number));
+    }
+    relation.marks.unlogged = parsed.logged.map_or(table.marks.unlogged, |logged| !logged);
+    ddl.put_relation(relation.clone());
+    Ok(relation)
+}
+
+pub(crate) fn create_sequence(ddl: &mut DdlContext<'_>, create: &CreateSequence) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE SEQUENCE");
+    let schema = lookup::relation_creation_schema(ddl.scope(), &create.name, create.persistence)?;
+    let name = create.name.name();
+    if create.if_not_exists && ddl.catalog().relation_name_taken(schema, name) {
+        ddl.effects_mut().notice(
+            sqlstate::DUPLICATE_TABLE,
+            format!("relation \"{name}\" already exists, skipping"),
+        );
+        return Ok(());
+    }
+    names::require_free(ddl.catalog(), schema, name)?;
+    let parsed = parse_options(ddl.scope(), &create.options, false)?;
+    let mut relation = build_sequence(ddl.scope(), schema, name, ddl.role(), &parsed)?;
+    relation.marks = table::persistence_marks(create.persistence);
+    if let Some(owner) = &parsed.owned_by {
+        set_owned_by(ddl.scope(), &mut relation, owner)?;
+    }
+    let oid = relation.oid;
+    ddl.put_relation(relation);
+    match parsed.restart.flatten() {
+        Some(next) => {
+            set_sequence_options(ddl, oid, &[SequenceOption::Restart(Some(next.to_string()))])
+        }
+        None => Ok(()),
+    }
+}
+
+/// The sequences that belong to columns of the table.
+pub(crate) fn owned_sequences(catalog: &Catalog, table: Oid) -> Vec<Oid> {
+    let owned = catalog.relations().filter_map(|relation| {
+        (relation.sequence.as_ref()?.owned_by?.0 == table).then_some(relation.oid)
+    });
+    owned.collect()
+}
+
+fn set_owned_by(scope: &Scope<'_>, relation: &mut Relation, owner: &ObjectName) -> SqlResult<()> {
+    let owned_by = if owner.parts.len() == 1 {
+        if owner.name() != "none" {
+            return Err(error(sqlstate::SYNTAX_ERROR, "invalid OWNED BY option")
+                .hint("Specify OWNED BY table.column or OWNED BY NONE."));
+        }
+        None
+    } else {
+        let mut parts = owner.parts.clone();
+        let column = parts.pop().unwrap_or_default();
+        let table =
+            lookup::resolve_relation(scope, &ObjectName { parts, location: owner.location })?;
+        if matches!(table.kind, RelationKind::Sequence | RelationKind::MaterializedView) {
+            return Err(error(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("sequence cannot be owned by relation \"{}\"", table.name),
+            ));
+        }
+        let wrong_state =
+            |message: &str| Err(error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        if table.owner != relation.owner {
+            return wrong_state("sequence must have same owner as table it is linked to");
+        }
+        if table.schema != relation.schema {
+            return wrong_state("sequence must be in same schema as table it is linked to");
+        }
+        let column = table.column(&column).ok_or_else(|| {
+            error(
+                sqlstate::UNDEFINED_COLUMN,
+                format!("column \"{column}\" of relation \"{}\" does not exist", table.name),
+            )
+        })?;
+        Some((table.oid, column.number))
+    };
+    let Some(sequence) = &mut relation.sequence else {
+        return Ok(());
+    };
+    if let Some((table, number)) = sequence.owned_by {
+        let table = lookup::relation_by_oid(scope.catalog(), table)?;
+        let is_identity = table.column_by_number(number).is_some_and(|column| {
+            column.owned_sequence == Some(relation.oid) && is_identity(column)
+        });
+        if is_identity {
+            return Err(unsupported("cannot change ownership of identity sequence").detail(
+                format!("Sequence \"{}\" is linked to table \"{}\".", relation.name, table.name),
+            ));
+        }
+    }
+    sequence.owned_by = owned_by;
+    Ok(())
+}
+
+pub(crate) fn alter_sequence(ddl: &mut DdlContext<'_>, alter: &AlterSequence) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("ALTER SEQUENCE");
+    let relation = match lookup::find_relation_or_index(ddl.scope(), &alter.name)? {
+        Some(RelationOrIndex::Relation(relation)) if relation.kind == RelationKind::Sequence => {
+            relation
+        }
+        Some(_) => {
+            return Err(error(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not a sequence", alter.name.name()),
+            ));
+        }
+        None if alter.if_exists => {
+            ddl.effects_mut().notice(
+                sqlstate::SUCCESSFUL_COMPLETION,
+                format!("relation \"{}\" does not exist, skipping", dotted_name(&alter.name)),
             );
             return Ok(());
         }
-        self.require_free(schema, name)?;
-        let chosen = self.chosen(&create.options, false)?;
-        let mut relation = self.built_sequence(schema, name, self.role(), &chosen)?;
-        relation.marks = crate::table::marks(create.persistence);
-        if let Some(owner) = &chosen.owned_by {
-            self.set_owned_by(&mut relation, owner)?;
-        }
-        let oid = relation.oid;
-        self.put_relation(relation);
-        match chosen.restart.flatten() {
-            Some(next) => {
-                self.set_sequence_options(oid, &[SequenceOption::Restart(Some(next.to_string()))])
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// The sequences that belong to columns of the table.
-    pub fn owned_sequences(&self, table: Oid) -> Vec<Oid> {
-        let owned = self.catalog.relations().filter_map(|relation| {
-            (relation.sequence.as_ref()?.owned_by?.0 == table).then_some(relation.oid)
-        });
-        owned.collect()
-    }
-
-    fn set_owned_by(&mut self, relation: &mut Relation, owner: &ObjectName) -> SqlResult<()> {
-        let owned_by = if owner.parts.len() == 1 {
-            if owner.name() != "none" {
-                return Err(error(sqlstate::SYNTAX_ERROR, "invalid OWNED BY option")
-                    .hint("Specify OWNED BY table.column or OWNED BY NONE."));
-            }
-            None
-        } else {
-            let mut parts = owner.parts.clone();
-            let column = parts.pop().unwrap_or_default();
-            let table = self.relation(&ObjectName { parts, location: owner.location })?;
-            if matches!(table.kind, RelationKind::Sequence | RelationKind::MaterializedView) {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("sequence cannot be owned by relation \"{}\"", table.name),
-                ));
-            }
-            let not_ready =
-                |message: &str| Err(error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-            if table.owner != relation.owner {
-                return not_ready("sequence must have same owner as table it is linked to");
-            }
-            if table.schema != relation.schema {
-                return not_ready("sequence must be in same schema as table it is linked to");
-            }
-            let column = table.column(&column).ok_or_else(|| {
-                error(
-                    sqlstate::UNDEFINED_COLUMN,
-                    format!("column \"{column}\" of relation \"{}\" does not exist", table.name),
-                )
-            })?;
-            Some((table.oid, column.number))
-        };
-        let Some(sequence) = &mut relation.sequence else {
-            return Ok(());
-        };
-        if let Some((table, number)) = sequence.owned_by {
-            let table = self.known_relation(table)?;
-            let is_identity = table.column_by_number(number).is_some_and(|column| {
-                column.owned_sequence == Some(relation.oid) && is_identity(column)
-            });
-            if is_identity {
-                return Err(unsupported("cannot change ownership of identity sequence").detail(
-                    format!(
-                        "Sequence \"{}\" is linked to table \"{}\".",
-                        relation.name, table.name
-                    ),
-                ));
-            }
-        }
-        sequence.owned_by = owned_by;
-        Ok(())
-    }
-
-    pub fn alter_sequence(&mut self, alter: &AlterSequence) -> SqlResult<()> {
-        self.tag("ALTER SEQUENCE");
-        let relation = match self.find(&alter.name)? {
-            Some(Found::Relation(relation)) if relation.kind == RelationKind::Sequence => relation,
-            Some(_) => {
-                return Err(error(
-                    sqlstate::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a sequence", alter.name.name()),
-                ));
-            }
-            None if alter.if_exists => {
-                self.notice(
-                    sqlstate::SUCCESSFUL_COMPLETION,
-                    format!("relation \"{}\" does not exist, skipping", written(&alter.name)),
-                );
-                return Ok(());
-            }
-            None => return Err(crate::names::undefined_relation(&alter.name)),
-        };
-        self.require_relation_owner(&relation)?;
-        self.set_sequence_options(relation.oid, &alter.options)
-    }
-
-    /// Changes a sequence in place.
-    pub fn set_sequence_options(
-        &mut self,
-        sequence: Oid,
-        options: &[SequenceOption],
-    ) -> SqlResult<()> {
-        let mut relation = (*self.known_relation(sequence)?).clone();
-        let chosen = self.chosen(options, false)?;
-        if let Some(owner) = &chosen.owned_by {
-            self.set_owned_by(&mut relation, owner)?;
-        }
-        relation.marks.unlogged = chosen.logged.map_or(relation.marks.unlogged, |logged| !logged);
-        let Some(descriptor) = &mut relation.sequence else {
-            return Ok(());
-        };
-        let type_name = self.type_name(chosen.type_oid.unwrap_or(descriptor.type_oid));
-        fill(descriptor, &chosen, false, &type_name)?;
-        if let Some(restart) = chosen.restart {
-            let next = restart.unwrap_or(descriptor.start);
-            if next < descriptor.minimum {
-                return invalid(format!(
-                    "RESTART value ({next}) cannot be less than MINVALUE ({})",
-                    descriptor.minimum
-                ));
-            }
-            if next > descriptor.maximum {
-                return invalid(format!(
-                    "RESTART value ({next}) cannot be greater than MAXVALUE ({})",
-                    descriptor.maximum
-                ));
-            }
-            self.done.work.push(Work::SetSequence { sequence, next });
-        }
-        descriptor.generation += 1;
-        self.put_relation(relation);
-        self.changes_definition(sequence, false);
-        Ok(())
-    }
+        None => return Err(undefined_relation(&alter.name)),
+    };
+    privileges::require_relation_owner(ddl.scope(), &relation)?;
+    set_sequence_options(ddl, relation.oid, &alter.options)
 }
 
-pub(crate) fn is_identity(column: &Column) -> bool {
-    matches!(column.generated, Generated::IdentityAlways | Generated::IdentityByDefault)
+/// Changes a sequence in place.
+pub(crate) fn set_sequence_options(
+    ddl: &mut DdlContext<'_>,
+    sequence: Oid,
+    options: &[SequenceOption],
+) -> SqlResult<()> {
+    let mut relation = (*lookup::relation_by_oid(ddl.catalog(), sequence)?).clone();
+    let parsed = parse_options(ddl.scope(), options, false)?;
+    if let Some(owner) = &parsed.owned_by {
+        set_owned_by(ddl.scope(), &mut relation, owner)?;
+    }
+    relation.marks.unlogged = parsed.logged.map_or(relation.marks.unlogged, |logged| !logged);
+    let Some(descriptor) = &mut relation.sequence else {
+        return Ok(());
+    };
+    let type_name = display::type_name(ddl.scope(), parsed.type_oid.unwrap_or(descriptor.type_oid));
+    apply_options(descriptor, &parsed, false, &type_name)?;
+    if let Some(restart) = parsed.restart {
+        let next = restart.unwrap_or(descriptor.start);
+        if next < descriptor.minimum {
+            return invalid(format!(
+                "RESTART value ({next}) cannot be less than MINVALUE ({})",
+                descriptor.minimum
+            ));
+        }
+        if next > descriptor.maximum {
+            return invalid(format!(
+                "RESTART value ({next}) cannot be greater than MAXVALUE ({})",
+                descriptor.maximum
+            ));
+        }
+        ddl.effects_mut().schedule(Work::SetSequence { sequence, next });
+    }
+    descriptor.generation += 1;
+    ddl.put_relation(relation);
+    ddl.effects_mut().record_schema_change(sequence, Rows::Unaffected);
+    Ok(())
 }
 
-fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str) -> SqlResult<()> {
-    let old_range = range(sequence.type_oid);
-    if let Some(ty) = chosen.type_oid {
+fn apply_options(
+    sequence: &mut Sequence,
+    parsed: &ParsedOptions,
+    is_new: bool,
+    type_name: &str,
+) -> SqlResult<()> {
+    let old_range = type_range(sequence.type_oid);
+    if let Some(ty) = parsed.type_oid {
         sequence.type_oid = ty;
     }
-    let (low, high) = range(sequence.type_oid);
-    let retyped = chosen.type_oid.is_some() && !is_new;
-    if let Some(increment) = chosen.increment {
+    let (low, high) = type_range(sequence.type_oid);
+    let retyped = parsed.type_oid.is_some() && !is_new;
+    if let Some(increment) = parsed.increment {
         sequence.increment = increment;
     }
     if sequence.increment == 0 {
@@ -332,7 +343,7 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
     }
     let ascending = sequence.increment > 0;
     let keeps_maximum = !(is_new || retyped && sequence.maximum == old_range.1);
-    match chosen.maximum {
+    match parsed.maximum {
         Some(Some(maximum)) => sequence.maximum = maximum,
         None if keeps_maximum => {}
         None if retyped => sequence.maximum = high,
@@ -345,7 +356,7 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
         ));
     }
     let keeps_minimum = !(is_new || retyped && sequence.minimum == old_range.0);
-    match chosen.minimum {
+    match parsed.minimum {
         Some(Some(minimum)) => sequence.minimum = minimum,
         None if keeps_minimum => {}
         None if retyped => sequence.minimum = low,
@@ -363,7 +374,7 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
             sequence.minimum, sequence.maximum
         ));
     }
-    match chosen.start {
+    match parsed.start {
         Some(start) => sequence.start = start,
         None if is_new => {
             sequence.start = if ascending { sequence.minimum } else { sequence.maximum };
@@ -382,104 +393,14 @@ fn fill(sequence: &mut Sequence, chosen: &Chosen, is_new: bool, type_name: &str)
             sequence.start, sequence.maximum
         ));
     }
-    if let Some(cache) = chosen.cache {
+    if let Some(cache) = parsed.cache {
         if cache <= 0 {
             return invalid(format!("CACHE ({cache}) must be greater than zero"));
         }
         sequence.cache = cache;
     }
-    if let Some(cycle) = chosen.cycle {
+    if let Some(cycle) = parsed.cycle {
         sequence.cycle = cycle;
     }
     Ok(())
-}
-
-/// A column without any property but its type.
-pub(crate) fn new_column(number: AttributeNumber, name: &str, ty: SqlType) -> Column {
-    Column {
-        number,
-        name: name.to_owned(),
-        type_oid: ty.oid,
-        modifier: ty.modifier,
-        not_null: false,
-        dropped: false,
-        default: None,
-        missing: None,
-        generated: Generated::No,
-        owned_sequence: None,
-        collation: None,
-        grants: None,
-        comment: None,
-        storage: None,
-        statistics_target: None,
-        options: Vec::new(),
-    }
-}
-
-/// A relation without columns; its rows are under its own number.
-pub(crate) fn new_relation(
-    oid: Oid,
-    schema: Oid,
-    name: &str,
-    owner: Oid,
-    kind: RelationKind,
-) -> Relation {
-    Relation {
-        oid,
-        type_oid: 0,
-        array_type_oid: 0,
-        name: name.to_owned(),
-        schema,
-        owner,
-        kind,
-        table_id: TableId(oid),
-        columns: Vec::new(),
-        indexes: Vec::new(),
-        next_index: protocol::key::PRIMARY_INDEX + 1,
-        constraints: Vec::new(),
-        view: None,
-        sequence: None,
-        grants: None,
-        comment: None,
-        options: Vec::new(),
-        referenced_by: Vec::new(),
-        triggers: Vec::new(),
-        on_commit: catalog::OnCommit::default(),
-        partitioning: None,
-        partition: None,
-        partitions: Vec::new(),
-        writers_wait_until: 0,
-        marks: catalog::Marks::default(),
-        inheritance: catalog::inheritance::Inheritance::default(),
-        of_type: 0,
-        index_statistics: Vec::new(),
-        index_builds: Vec::new(),
-        foreign_keys_disabled: false,
-    }
-}
-
-/// Options as text for descriptors.
-pub(crate) fn option_text(options: &[syntax::ast::OptionItem]) -> Vec<(String, String)> {
-    use syntax::ast::OptionValue;
-    fn shown(value: &OptionValue) -> String {
-        match value {
-            OptionValue::Word(text) | OptionValue::String(text) | OptionValue::Number(text) => {
-                text.clone()
-            }
-            OptionValue::Star => "*".to_owned(),
-            OptionValue::List(values) => values.iter().map(shown).collect::<Vec<_>>().join(","),
-            OptionValue::Type(name) => name.to_string(),
-            OptionValue::Operator(name) => written(name),
-        }
-    }
-    options
-        .iter()
-        .map(|option| {
-            let name = match &option.namespace {
-                Some(namespace) => format!("{namespace}.{}", option.name),
-                None => option.name.clone(),
-            };
-            (name, option.value.as_ref().map_or_else(|| "true".to_owned(), shown))
-        })
-        .collect()
 }

@@ -7,12 +7,15 @@ use syntax::ast::{
 };
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::run::{Run, error, unsupported};
+use crate::context::DdlContext;
+use crate::errors::{error, must_be_owner, unsupported};
+use crate::role::membership;
+use crate::{DefinitionContext, lookup, privileges};
 
 type Settings = Vec<(String, String)>;
 
-pub(crate) fn change(
-    run: &Run<'_>,
+pub(crate) fn apply_setting(
+    environment: &dyn DefinitionContext,
     settings: &mut Settings,
     setting: &SetVariable,
 ) -> SqlResult<()> {
@@ -22,7 +25,7 @@ pub(crate) fn change(
             settings.retain(|(name, _)| !name.eq_ignore_ascii_case(&setting.name));
         }
         SetValue::FromCurrent => {
-            let Some(value) = run.context.evaluation().setting(&setting.name)? else {
+            let Some(value) = environment.evaluation().setting(&setting.name)? else {
                 let message = format!("unrecognized configuration parameter \"{}\"", setting.name);
                 return Err(error(sqlstate::UNDEFINED_OBJECT, message));
             };
@@ -53,114 +56,131 @@ pub(crate) fn change(
     Ok(())
 }
 
-impl Run<'_> {
-    /// Fails if a session could not have one of the settings; their names become those that are shown.
-    pub fn check_settings(&self, settings: &mut Settings) -> SqlResult<()> {
-        for (name, value) in settings {
-            *name = self.context.check_setting(name, value)?;
-        }
-        Ok(())
+/// Validates the settings, and replaces their names with the canonical ones.
+pub(crate) fn check_settings(
+    environment: &dyn DefinitionContext,
+    settings: &mut Settings,
+) -> SqlResult<()> {
+    for (name, value) in settings {
+        *name = environment.check_setting(name, value)?;
     }
+    Ok(())
+}
 
-    /// Changes the defaults of a role or a database. What only a superuser can set, such as `log_statement`, only a
-    /// superuser can reset.
-    fn change_defaults(&mut self, settings: &mut Settings, setting: &SetVariable) -> SqlResult<()> {
-        let denial = |(name, value): &(String, String)| {
-            self.context
-                .check_setting(name, value)
-                .err()
-                .filter(|error| error.sqlstate() == sqlstate::INSUFFICIENT_PRIVILEGE)
-        };
-        if setting.value == SetValue::ResetAll {
-            settings.retain(|stored| denial(stored).is_some());
-            return Ok(());
-        }
-        let is_named = |name: &str| name.eq_ignore_ascii_case(&setting.name);
-        if let Some(error) = settings.iter().filter(|(name, _)| is_named(name)).find_map(denial) {
-            return Err(error);
-        }
-        change(self, settings, setting)?;
-        for (name, value) in settings.iter_mut().filter(|(name, _)| is_named(name)) {
-            *name = match name.eq_ignore_ascii_case("role") {
-                true => {
-                    self.note_unusable_role(value);
-                    "role".to_owned()
-                }
-                false => self.context.check_setting(name, value)?,
-            };
-        }
-        Ok(())
+/// Changes the default settings of a role or a database. A setting that only a superuser can set,
+/// such as `log_statement`, can be reset only by a superuser.
+fn change_defaults(
+    ddl: &mut DdlContext<'_>,
+    settings: &mut Settings,
+    setting: &SetVariable,
+) -> SqlResult<()> {
+    let denial = |(name, value): &(String, String)| {
+        ddl.environment()
+            .check_setting(name, value)
+            .err()
+            .filter(|error| error.sqlstate() == sqlstate::INSUFFICIENT_PRIVILEGE)
+    };
+    if setting.value == SetValue::ResetAll {
+        settings.retain(|stored| denial(stored).is_some());
+        return Ok(());
     }
-
-    /// A default role is checked at each login, so it need not be usable yet.
-    fn note_unusable_role(&mut self, name: &str) {
-        let user = self.role_named(&RoleName::SessionUser).unwrap_or_else(|_| self.role());
-        match self.catalog.role_by_name(name).map(|role| role.oid) {
-            None if name.eq_ignore_ascii_case("none") => {}
-            None => {
-                self.notice(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+    let is_named = |name: &str| name.eq_ignore_ascii_case(&setting.name);
+    if let Some(error) = settings.iter().filter(|(name, _)| is_named(name)).find_map(denial) {
+        return Err(error);
+    }
+    apply_setting(ddl.environment(), settings, setting)?;
+    for (name, value) in settings.iter_mut().filter(|(name, _)| is_named(name)) {
+        *name = match name.eq_ignore_ascii_case("role") {
+            true => {
+                report_unusable_role(ddl, value);
+                "role".to_owned()
             }
-            Some(role) if can_set_role(&self.catalog, user, role) => {}
-            Some(_) => {
-                let message = format!("permission will be denied to set role \"{name}\"");
-                self.notice(sqlstate::INSUFFICIENT_PRIVILEGE, message);
-            }
-        }
+            false => ddl.environment().check_setting(name, value)?,
+        };
     }
+    Ok(())
+}
 
-    pub fn alter_role_setting(&mut self, alter: &AlterRoleSetting) -> SqlResult<()> {
-        self.tag("ALTER ROLE");
-        let Some(role) = &alter.role else {
-            return Err(unsupported("ALTER ROLE ALL SET is not supported"));
-        };
-        let oid = self.role_named(role)?;
-        let Some(mut role) = self.catalog.role(oid).map(|role| (**role).clone()) else {
-            return Ok(());
-        };
-        if oid != self.role() && !self.administers(oid) {
-            return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied to alter role"));
+/// Raises a notice if a default `role` setting is not usable yet. This is no error, because the
+/// setting is checked at each login.
+fn report_unusable_role(ddl: &mut DdlContext<'_>, name: &str) {
+    let user =
+        lookup::resolve_role(ddl.scope(), &RoleName::SessionUser).unwrap_or_else(|_| ddl.role());
+    match ddl.catalog().role_by_name(name).map(|role| role.oid) {
+        None if name.eq_ignore_ascii_case("none") => {}
+        None => ddl
+            .effects_mut()
+            .notice(sqlstate::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")),
+        Some(role) if can_set_role(ddl.catalog(), user, role) => {}
+        Some(_) => {
+            let message = format!("permission will be denied to set role \"{name}\"");
+            ddl.effects_mut().notice(sqlstate::INSUFFICIENT_PRIVILEGE, message);
         }
-        if let Some(name) = &alter.database {
-            return self.set_in_database(name, oid, &alter.setting);
-        }
-        self.change_defaults(&mut role.settings, &alter.setting)?;
-        self.put(Descriptor::Role(role));
-        Ok(())
     }
+}
 
-    fn set_in_database(&mut self, name: &str, role: Oid, setting: &SetVariable) -> SqlResult<()> {
-        let Some(mut database) = self.catalog.database_by_name(name).map(|one| (**one).clone())
-        else {
-            return Err(error(
-                sqlstate::INVALID_CATALOG_NAME,
-                format!("database \"{name}\" does not exist"),
-            ));
-        };
-        let known = database.role_settings.iter().position(|(one, _)| *one == role);
-        let mut settings = known.map_or(Vec::new(), |at| database.role_settings.remove(at).1);
-        self.change_defaults(&mut settings, setting)?;
-        if !settings.is_empty() {
-            database.role_settings.push((role, settings));
-        }
-        self.put(Descriptor::Database(database));
-        Ok(())
+pub(crate) fn alter_role_setting(
+    ddl: &mut DdlContext<'_>,
+    alter: &AlterRoleSetting,
+) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("ALTER ROLE");
+    let Some(role) = &alter.role else {
+        return Err(unsupported("ALTER ROLE ALL SET is not supported"));
+    };
+    let oid = lookup::resolve_role(ddl.scope(), role)?;
+    let Some(mut role) = ddl.catalog().role(oid).map(|role| (**role).clone()) else {
+        return Ok(());
+    };
+    if oid != ddl.role() && !membership::can_administer(ddl.scope(), oid) {
+        return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, "permission denied to alter role"));
     }
+    if let Some(name) = &alter.database {
+        return set_in_database(ddl, name, oid, &alter.setting);
+    }
+    change_defaults(ddl, &mut role.settings, &alter.setting)?;
+    ddl.put(Descriptor::Role(role));
+    Ok(())
+}
 
-    pub fn alter_database_setting(&mut self, alter: &AlterDatabaseSetting) -> SqlResult<()> {
-        self.tag("ALTER DATABASE");
-        let name = &alter.name.name;
-        let Some(found) = self.catalog.database_by_name(name).cloned() else {
-            return Err(error(
-                sqlstate::INVALID_CATALOG_NAME,
-                format!("database \"{name}\" does not exist"),
-            ));
-        };
-        if !self.owns(found.owner) {
-            return Err(crate::privileges::must_be_owner("database", name));
-        }
-        let mut database = (*found).clone();
-        self.change_defaults(&mut database.settings, &alter.setting)?;
-        self.put(Descriptor::Database(database));
-        Ok(())
+fn set_in_database(
+    ddl: &mut DdlContext<'_>,
+    name: &str,
+    role: Oid,
+    setting: &SetVariable,
+) -> SqlResult<()> {
+    let Some(mut database) = ddl.catalog().database_by_name(name).map(|one| (**one).clone()) else {
+        return Err(error(
+            sqlstate::INVALID_CATALOG_NAME,
+            format!("database \"{name}\" does not exist"),
+        ));
+    };
+    let known = database.role_settings.iter().position(|(one, _)| *one == role);
+    let mut settings = known.map_or(Vec::new(), |at| database.role_settings.remove(at).1);
+    change_defaults(ddl, &mut settings, setting)?;
+    if !settings.is_empty() {
+        database.role_settings.push((role, settings));
     }
+    ddl.put(Descriptor::Database(database));
+    Ok(())
+}
+
+pub(crate) fn alter_database_setting(
+    ddl: &mut DdlContext<'_>,
+    alter: &AlterDatabaseSetting,
+) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("ALTER DATABASE");
+    let name = &alter.name.name;
+    let Some(found) = ddl.catalog().database_by_name(name).cloned() else {
+        return Err(error(
+            sqlstate::INVALID_CATALOG_NAME,
+            format!("database \"{name}\" does not exist"),
+        ));
+    };
+    if !privileges::has_rights_of(ddl.scope(), found.owner) {
+        return Err(must_be_owner("database", name));
+    }
+    let mut database = (*found).clone();
+    change_defaults(ddl, &mut database.settings, &alter.setting)?;
+    ddl.put(Descriptor::Database(database));
+    Ok(())
 }

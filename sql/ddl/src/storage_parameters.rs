@@ -1,81 +1,85 @@
-//! `WITH (…)` of tables and views: PostgreSQL's parameters are looked at, kept and shown. None of them changes how rows are
-//! kept here, as there is no heap and no VACUUM; `home_region` says which region's journal has the table's commits.
+//! The `WITH (…)` parameters of tables and views.
+//!
+//! PostgreSQL's storage parameters are validated, stored and displayed, but have no effect, since
+//! Quorate has no heap and no VACUUM. `home_region` selects the region whose journal holds the
+//! table's commits.
 
 use syntax::ast::OptionItem;
 use types::{SqlResult, sqlstate};
 
-use crate::run::error;
-use crate::sequence::option_text;
+use crate::errors::{error, unsupported};
+use crate::option_values::{option_text, parse_boolean};
 
-/// What a parameter may be; both ends belong to it.
+/// The valid values of a parameter. Ranges are inclusive.
 #[derive(Clone, Copy)]
-pub(crate) enum Domain {
+pub(crate) enum ValidValues {
     Boolean,
     Integer(i64, i64),
     Real(f64, f64),
     Word(&'static [&'static str]),
-    /// Looked at where the table gets its place.
+    /// A home region, which is validated when the table id is allocated.
     Region,
 }
 
-const COUNT: Domain = Domain::Integer(0, i32::MAX as i64);
-const SCALE: Domain = Domain::Real(0.0, 100.0);
+const COUNT: ValidValues = ValidValues::Integer(0, i32::MAX as i64);
 
-/// Of `reloptions.c`, for heaps, and our own.
-const OF_TABLES: &[(&str, Domain)] = &[
-    ("home_region", Domain::Region),
-    ("fillfactor", Domain::Integer(10, 100)),
-    ("toast_tuple_target", Domain::Integer(128, 8_160)),
-    ("parallel_workers", Domain::Integer(0, 1_024)),
-    ("user_catalog_table", Domain::Boolean),
-    ("vacuum_truncate", Domain::Boolean),
-    ("vacuum_index_cleanup", Domain::Word(&["on", "off", "auto"])),
-    ("autovacuum_enabled", Domain::Boolean),
+const SCALE: ValidValues = ValidValues::Real(0.0, 100.0);
+
+/// PostgreSQL's heap parameters (see its `reloptions.c`), and `home_region`.
+const TABLE_PARAMETERS: &[(&str, ValidValues)] = &[
+    ("home_region", ValidValues::Region),
+    ("fillfactor", ValidValues::Integer(10, 100)),
+    ("toast_tuple_target", ValidValues::Integer(128, 8_160)),
+    ("parallel_workers", ValidValues::Integer(0, 1_024)),
+    ("user_catalog_table", ValidValues::Boolean),
+    ("vacuum_truncate", ValidValues::Boolean),
+    ("vacuum_index_cleanup", ValidValues::Word(&["on", "off", "auto"])),
+    ("autovacuum_enabled", ValidValues::Boolean),
     ("autovacuum_vacuum_threshold", COUNT),
-    ("autovacuum_vacuum_insert_threshold", Domain::Integer(-1, i32::MAX as i64)),
+    ("autovacuum_vacuum_insert_threshold", ValidValues::Integer(-1, i32::MAX as i64)),
     ("autovacuum_analyze_threshold", COUNT),
     ("autovacuum_vacuum_scale_factor", SCALE),
     ("autovacuum_vacuum_insert_scale_factor", SCALE),
     ("autovacuum_analyze_scale_factor", SCALE),
     ("autovacuum_vacuum_cost_delay", SCALE),
-    ("autovacuum_vacuum_cost_limit", Domain::Integer(1, 10_000)),
-    ("autovacuum_freeze_min_age", Domain::Integer(0, 1_000_000_000)),
-    ("autovacuum_freeze_max_age", Domain::Integer(100_000, 2_000_000_000)),
-    ("autovacuum_freeze_table_age", Domain::Integer(0, 2_000_000_000)),
-    ("autovacuum_multixact_freeze_min_age", Domain::Integer(0, 1_000_000_000)),
-    ("autovacuum_multixact_freeze_max_age", Domain::Integer(10_000, 2_000_000_000)),
-    ("autovacuum_multixact_freeze_table_age", Domain::Integer(0, 2_000_000_000)),
-    ("log_autovacuum_min_duration", Domain::Integer(-1, i32::MAX as i64)),
+    ("autovacuum_vacuum_cost_limit", ValidValues::Integer(1, 10_000)),
+    ("autovacuum_freeze_min_age", ValidValues::Integer(0, 1_000_000_000)),
+    ("autovacuum_freeze_max_age", ValidValues::Integer(100_000, 2_000_000_000)),
+    ("autovacuum_freeze_table_age", ValidValues::Integer(0, 2_000_000_000)),
+    ("autovacuum_multixact_freeze_min_age", ValidValues::Integer(0, 1_000_000_000)),
+    ("autovacuum_multixact_freeze_max_age", ValidValues::Integer(10_000, 2_000_000_000)),
+    ("autovacuum_multixact_freeze_table_age", ValidValues::Integer(0, 2_000_000_000)),
+    ("log_autovacuum_min_duration", ValidValues::Integer(-1, i32::MAX as i64)),
 ];
 
-const OF_VIEWS: &[(&str, Domain)] = &[
-    ("security_barrier", Domain::Boolean),
-    ("security_invoker", Domain::Boolean),
-    ("check_option", Domain::Word(&["local", "cascaded"])),
+const VIEW_PARAMETERS: &[(&str, ValidValues)] = &[
+    ("security_barrier", ValidValues::Boolean),
+    ("security_invoker", ValidValues::Boolean),
+    ("check_option", ValidValues::Word(&["local", "cascaded"])),
 ];
 
-/// Whether the parameter changes no stored data, so that writers need not know of a change.
+/// Whether the parameter affects no stored data, so that changing it need not exclude writers.
 pub(crate) fn has_no_effect(option: &OptionItem) -> bool {
-    let found = OF_TABLES.iter().find(|(name, _)| *name == option.name);
-    found.is_some_and(|(_, domain)| !matches!(domain, Domain::Region))
+    let found = TABLE_PARAMETERS.iter().find(|(name, _)| *name == option.name);
+    found.is_some_and(|(_, valid_values)| !matches!(valid_values, ValidValues::Region))
 }
 
-/// The parameters as text, if a table (or a view) may have them.
-pub(crate) fn checked(options: &[OptionItem], is_view: bool) -> SqlResult<Vec<(String, String)>> {
+/// Validates the parameters of a table or view, and returns them as strings.
+pub(crate) fn validate(options: &[OptionItem], is_view: bool) -> SqlResult<Vec<(String, String)>> {
     for option in options.iter().filter(|option| option.name == "oids") {
-        if crate::attributes::flag_of(option)? {
-            return Err(crate::run::unsupported("tables declared WITH OIDS are not supported"));
+        if parse_boolean(option)? {
+            return Err(unsupported("tables declared WITH OIDS are not supported"));
         }
     }
     let mut texts = option_text(options);
     texts.retain(|(name, _)| name != "oids");
     for (name, value) in &texts {
-        check(if is_view { OF_VIEWS } else { OF_TABLES }, name, value)?;
+        check_parameter(if is_view { VIEW_PARAMETERS } else { TABLE_PARAMETERS }, name, value)?;
     }
     Ok(texts)
 }
 
-fn check(known: &[(&str, Domain)], name: &str, value: &str) -> SqlResult<()> {
+fn check_parameter(known: &[(&str, ValidValues)], name: &str, value: &str) -> SqlResult<()> {
     let invalid = |message: String| error(sqlstate::INVALID_PARAMETER_VALUE, message);
     let own = match name.split_once('.') {
         Some(("toast", own)) => own,
@@ -85,12 +89,12 @@ fn check(known: &[(&str, Domain)], name: &str, value: &str) -> SqlResult<()> {
         None => name,
     };
     match known.iter().find(|(known, _)| *known == own) {
-        Some((_, domain)) => domain.check(own, value),
+        Some((_, valid_values)) => valid_values.check(own, value),
         None => Err(invalid(format!("unrecognized parameter \"{own}\""))),
     }
 }
 
-impl Domain {
+impl ValidValues {
     pub fn check(self, name: &str, value: &str) -> SqlResult<()> {
         let invalid = |message: String| error(sqlstate::INVALID_PARAMETER_VALUE, message);
         let not_a =
@@ -100,28 +104,28 @@ impl Domain {
                 .detail(format!("Valid values are between \"{low}\" and \"{high}\"."))
         };
         match self {
-            Domain::Region => Ok(()),
-            Domain::Boolean => {
+            ValidValues::Region => Ok(()),
+            ValidValues::Boolean => {
                 let word = value.to_ascii_lowercase();
                 let is_known =
                     ["true", "false", "on", "off", "yes", "no", "1", "0"].contains(&word.as_str());
                 if is_known { Ok(()) } else { Err(not_a("boolean")) }
             }
-            Domain::Integer(low, high) => {
+            ValidValues::Integer(low, high) => {
                 let number = value.parse::<i64>().map_err(|_| not_a("integer"))?;
                 match (low..=high).contains(&number) {
                     true => Ok(()),
                     false => Err(outside(low.to_string(), high.to_string())),
                 }
             }
-            Domain::Real(low, high) => {
+            ValidValues::Real(low, high) => {
                 let number = value.parse::<f64>().map_err(|_| not_a("floating point"))?;
                 match (low..=high).contains(&number) {
                     true => Ok(()),
                     false => Err(outside(format!("{low:.6}"), format!("{high:.6}"))),
                 }
             }
-            Domain::Word(words) => {
+            ValidValues::Word(words) => {
                 if words.contains(&value.to_ascii_lowercase().as_str()) {
                     return Ok(());
                 }

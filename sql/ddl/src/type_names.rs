@@ -1,220 +1,190 @@
-//! What a type name means in a definition.
+//! Resolves type names and type modifiers.
 
-use catalog::UserTypeKind;
+use catalog::{Catalog, UserTypeKind};
 use functions::type_catalog::{array_type, builtin_type_by_name};
-use functions::{TypeCatalog, TypeKind};
+use functions::{CastContext, CastPath, TypeCatalog, TypeKind};
 use syntax::ast::{Expr, IntervalFields, Literal, LiteralValue, ObjectName, TypeName};
-use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
-use crate::run::{Run, error};
+use crate::context::Scope;
+use crate::display;
+use crate::errors::{error, undefined_type};
+use crate::lookup::{self, RelationOrIndex};
 
-impl Run<'_> {
-    /// The type with its modifier. A user's type is qualified in place, so that the text can be stored.
-    pub fn resolve_type(&self, name: &mut TypeName) -> SqlResult<SqlType> {
-        let location = name.location;
-        let resolved = self.resolve_unplaced(name);
-        resolved.map_err(|failure| failure.at(location))
+/// Resolves a type and its modifier. Qualifies the name of a user-defined type in place, so that it
+/// can be stored as text.
+pub(crate) fn resolve_type(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult<SqlType> {
+    let location = name.location;
+    let resolved = resolve_without_position(scope, name);
+    resolved.map_err(|failure| failure.at(location))
+}
+
+fn resolve_without_position(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult<SqlType> {
+    if name.percent_type {
+        return type_of_column(scope, name);
     }
-
-    fn resolve_unplaced(&self, name: &mut TypeName) -> SqlResult<SqlType> {
-        if name.percent_type {
-            return self.type_of_column(name);
+    let (schema, last) = match name.names.as_slice() {
+        [] => return Err(error(sqlstate::SYNTAX_ERROR, "a type needs a name")),
+        [last] => (None, last.clone()),
+        [.., schema, last] => (Some(schema.clone()), last.clone()),
+    };
+    let builtin = builtin_type_by_name(&last).filter(|found| match schema.as_deref() {
+        None | Some("pg_catalog") => functions::extensions::is_usable(
+            scope.catalog(),
+            functions::extensions::of_type(*found),
+        ),
+        Some(schema) => functions::extensions::of_type(*found)
+            .is_some_and(|extension| scope.catalog().has_extension(schema, extension)),
+    });
+    let mut ty = match builtin {
+        Some(builtin) => {
+            // Drop the extension's schema from the stored name, because the schema may be renamed.
+            if functions::extensions::of_type(builtin).is_some() {
+                name.names = vec![last.clone()];
+            }
+            SqlType::with_modifier(builtin, encode_modifier(builtin, name)?)
         }
-        let (schema, last) = match name.names.as_slice() {
-            [] => return Err(error(sqlstate::SYNTAX_ERROR, "a type needs a name")),
-            [last] => (None, last.clone()),
-            [.., schema, last] => (Some(schema.clone()), last.clone()),
-        };
-        let builtin = builtin_type_by_name(&last).filter(|found| match schema.as_deref() {
-            None | Some("pg_catalog") => functions::extensions::is_usable(
-                &self.catalog,
-                functions::extensions::of_type(*found),
-            ),
-            Some(schema) => functions::extensions::of_type(*found)
-                .is_some_and(|extension| self.catalog.has_extension(schema, extension)),
-        });
-        let mut ty = match builtin {
-            Some(builtin) => {
-                // Stored text says it without the extension's schema, which may be renamed.
-                if functions::extensions::of_type(builtin).is_some() {
-                    name.names = vec![last.clone()];
-                }
-                SqlType::with_modifier(builtin, modifier(builtin, name)?)
-            }
-            None => {
-                let found = self.named_type(schema.as_deref(), &last)?;
-                let Some((oid, schema)) = found else {
-                    return Err(undefined_type(&name.names.join(".")));
-                };
-                if !name.modifiers.is_empty() {
-                    return Err(error(
-                        sqlstate::SYNTAX_ERROR,
-                        format!("type modifier is not allowed for type \"{last}\""),
-                    ));
-                }
-                name.names = vec![self.schema_name(schema), last.clone()];
-                SqlType::new(oid)
-            }
-        };
-        if !name.array_bounds.is_empty() {
-            let array = array_type(&self.catalog, ty.oid);
-            if array == 0 {
+        None => {
+            let found = find_named_type(scope, schema.as_deref(), &last)?;
+            let Some((oid, schema)) = found else {
+                return Err(undefined_type(&name.names.join(".")));
+            };
+            if !name.modifiers.is_empty() {
                 return Err(error(
-                    sqlstate::UNDEFINED_OBJECT,
-                    format!("could not find array type for data type {last}"),
+                    sqlstate::SYNTAX_ERROR,
+                    format!("type modifier is not allowed for type \"{last}\""),
                 ));
             }
-            ty.oid = array;
+            name.names = vec![display::schema_name(scope.catalog(), schema), last.clone()];
+            SqlType::new(oid)
         }
-        if matches!(ty.oid, oid::BPCHAR) && ty.modifier == -1 && name.name() == "bpchar" {
-            return Ok(ty);
+    };
+    if !name.array_bounds.is_empty() {
+        let array = array_type(scope.catalog(), ty.oid);
+        if array == 0 {
+            return Err(error(
+                sqlstate::UNDEFINED_OBJECT,
+                format!("could not find array type for data type {last}"),
+            ));
         }
-        Ok(ty)
+        ty.oid = array;
     }
+    Ok(ty)
+}
 
-    /// A user's type or a relation's row type, with its schema.
-    fn named_type(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<(Oid, Oid)>> {
-        if let Some(found) = self.user_type(schema, name)? {
-            return Ok(Some((found.oid, found.schema)));
-        }
-        let parts = schema.into_iter().chain(Some(name)).map(str::to_owned).collect();
-        let name = ObjectName { parts, location: 0 };
-        Ok(match self.find(&name)? {
-            Some(crate::names::Found::Relation(relation)) if relation.type_oid != 0 => {
-                Some((relation.type_oid, relation.schema))
-            }
-            _ => None,
-        })
+/// The OID and schema of a user-defined type or of a relation's row type.
+fn find_named_type(
+    scope: &Scope<'_>,
+    schema: Option<&str>,
+    name: &str,
+) -> SqlResult<Option<(Oid, Oid)>> {
+    if let Some(found) = lookup::find_user_type(scope, schema, name)? {
+        return Ok(Some((found.oid, found.schema)));
     }
+    let parts = schema.into_iter().chain(Some(name)).map(str::to_owned).collect();
+    let name = ObjectName { parts, location: 0 };
+    Ok(match lookup::find_relation_or_index(scope, &name)? {
+        Some(RelationOrIndex::Relation(relation)) if relation.type_oid != 0 => {
+            Some((relation.type_oid, relation.schema))
+        }
+        _ => None,
+    })
+}
 
-    fn type_of_column(&self, name: &TypeName) -> SqlResult<SqlType> {
-        let Some((column, table)) = name.names.split_last().filter(|(_, rest)| !rest.is_empty())
-        else {
-            return Err(error(sqlstate::SYNTAX_ERROR, "improper %TYPE reference"));
+fn type_of_column(scope: &Scope<'_>, name: &TypeName) -> SqlResult<SqlType> {
+    let Some((column, table)) = name.names.split_last().filter(|(_, rest)| !rest.is_empty()) else {
+        return Err(error(sqlstate::SYNTAX_ERROR, "improper %TYPE reference"));
+    };
+    let relation = lookup::resolve_relation(
+        scope,
+        &ObjectName { parts: table.to_vec(), location: name.location },
+    )?;
+    let found = relation.column(column).ok_or_else(|| {
+        error(
+            sqlstate::UNDEFINED_COLUMN,
+            format!("column \"{column}\" of relation \"{}\" does not exist", relation.name),
+        )
+    })?;
+    Ok(SqlType::with_modifier(found.type_oid, found.modifier))
+}
+
+/// Resolves a column's type. Rejects pseudo-types, and checks the USAGE privilege.
+pub(crate) fn resolve_column_type(
+    scope: &Scope<'_>,
+    name: &mut TypeName,
+    column: &str,
+) -> SqlResult<SqlType> {
+    let ty = resolve_type(scope, name)?;
+    if name.set_of {
+        return Err(error(
+            sqlstate::INVALID_TABLE_DEFINITION,
+            format!("column \"{column}\" cannot be declared SETOF"),
+        ));
+    }
+    require_storable(scope, ty.oid, column)?;
+    require_usage(scope, ty.oid)?;
+    Ok(ty)
+}
+
+/// Fails unless the current role has the USAGE privilege on the type, or on an array's element
+/// type.
+pub(crate) fn require_usage(scope: &Scope<'_>, ty: Oid) -> SqlResult<()> {
+    let element = functions::type_catalog::element_type(scope.catalog(), ty);
+    let of = if element == 0 { ty } else { element };
+    let denied = scope.catalog().user_type(of).filter(|user_type| {
+        !catalog::privileges::has_type_privilege(scope.catalog(), scope.role(), user_type, false)
+    });
+    match denied {
+        None => Ok(()),
+        Some(_) => Err(error(
+            sqlstate::INSUFFICIENT_PRIVILEGE,
+            format!("permission denied for type {}", display::type_name(scope, of)),
+        )),
+    }
+}
+
+pub(crate) fn require_storable(scope: &Scope<'_>, ty: Oid, column: &str) -> SqlResult<()> {
+    let facts = scope.catalog().facts(ty);
+    if facts.is_some_and(|facts| facts.kind == TypeKind::Pseudo) {
+        return Err(error(
+            sqlstate::INVALID_TABLE_DEFINITION,
+            format!("column \"{column}\" has pseudo-type {}", display::type_name(scope, ty)),
+        ));
+    }
+    Ok(())
+}
+
+/// Whether changing a column from `old` to `new` needs no table rewrite.
+pub(crate) fn is_same_on_disk(old: SqlType, new: SqlType) -> bool {
+    if old.oid == new.oid {
+        return old.modifier == new.modifier
+            || new.modifier == -1
+            || (old.oid == oid::VARCHAR && old.modifier != -1 && old.modifier <= new.modifier);
+    }
+    old.oid == oid::VARCHAR && new.oid == oid::TEXT
+        || old.oid == oid::TEXT && new.oid == oid::VARCHAR && new.modifier == -1
+}
+
+/// The fields of a composite type.
+pub(crate) fn composite_fields(catalog: &Catalog, ty: Oid) -> Option<Vec<(String, SqlType)>> {
+    if let Some(relation) = catalog.relation_of_row_type(ty) {
+        let field = |column: &catalog::Column| {
+            (column.name.clone(), SqlType::with_modifier(column.type_oid, column.modifier))
         };
-        let relation =
-            self.relation(&ObjectName { parts: table.to_vec(), location: name.location })?;
-        let found = relation.column(column).ok_or_else(|| {
-            error(
-                sqlstate::UNDEFINED_COLUMN,
-                format!("column \"{column}\" of relation \"{}\" does not exist", relation.name),
-            )
-        })?;
-        Ok(SqlType::with_modifier(found.type_oid, found.modifier))
+        return Some(relation.live_columns().map(field).collect());
     }
-
-    /// A type for a column: not a pseudo-type.
-    pub fn column_type(&self, name: &mut TypeName, column: &str) -> SqlResult<SqlType> {
-        let ty = self.resolve_type(name)?;
-        if name.set_of {
-            return Err(error(
-                sqlstate::INVALID_TABLE_DEFINITION,
-                format!("column \"{column}\" cannot be declared SETOF"),
-            ));
-        }
-        self.require_storable(ty.oid, column)?;
-        self.require_usage(ty.oid)?;
-        Ok(ty)
-    }
-
-    /// Fails unless the session may make something of the type.
-    pub fn require_usage(&self, ty: Oid) -> SqlResult<()> {
-        let element = functions::type_catalog::element_type(&self.catalog, ty);
-        let of = if element == 0 { ty } else { element };
-        let denied = self.catalog.user_type(of).filter(|user_type| {
-            !catalog::privileges::has_type_privilege(&self.catalog, self.role(), user_type, false)
-        });
-        match denied {
-            None => Ok(()),
-            Some(_) => Err(error(
-                sqlstate::INSUFFICIENT_PRIVILEGE,
-                format!("permission denied for type {}", self.type_name(of)),
-            )),
-        }
-    }
-
-    pub fn require_storable(&self, ty: Oid, column: &str) -> SqlResult<()> {
-        let facts = self.catalog.facts(ty);
-        if facts.is_some_and(|facts| facts.kind == TypeKind::Pseudo) {
-            return Err(error(
-                sqlstate::INVALID_TABLE_DEFINITION,
-                format!("column \"{column}\" has pseudo-type {}", self.type_name(ty)),
-            ));
-        }
-        Ok(())
-    }
-
-    /// The type's name with modifier, as SQL text that any search path understands.
-    pub fn type_text(&self, ty: SqlType) -> String {
-        let element = functions::type_catalog::element_type(&self.catalog, ty.oid);
-        if element != 0 && ty.oid != oid::OIDVECTOR && ty.oid != oid::INT2VECTOR {
-            return format!("{}[]", self.type_text(SqlType::with_modifier(element, ty.modifier)));
-        }
-        if let Some(user) = self.catalog.user_type(ty.oid) {
-            return self.qualified(user.schema, &user.name);
-        }
-        if let Some(relation) = self.catalog.relation_of_row_type(ty.oid) {
-            return self.qualified(relation.schema, &relation.name);
-        }
-        let name = self.type_name(ty.oid);
-        let modifier = ty.modifier;
-        if modifier < 0 {
-            return name;
-        }
-        match ty.oid {
-            oid::VARCHAR | oid::BPCHAR => format!("{name}({})", modifier - 4),
-            oid::NUMERIC => {
-                let packed = modifier - 4;
-                let scale = ((packed & 0x7ff) ^ 1024) - 1024;
-                format!("{name}({},{scale})", (packed >> 16) & 0xffff)
-            }
-            oid::BIT | oid::VARBIT | oid::VECTOR => format!("{name}({modifier})"),
-            oid::TIME => format!("time({modifier}) without time zone"),
-            oid::TIMETZ => format!("time({modifier}) with time zone"),
-            oid::TIMESTAMP => format!("timestamp({modifier}) without time zone"),
-            oid::TIMESTAMPTZ => format!("timestamp({modifier}) with time zone"),
-            _ => name,
-        }
-    }
-
-    /// Whether rows of the old type can stay as they are.
-    pub fn is_same_on_disk(&self, old: SqlType, new: SqlType) -> bool {
-        if old.oid == new.oid {
-            return old.modifier == new.modifier
-                || new.modifier == -1
-                || (old.oid == oid::VARCHAR && old.modifier != -1 && old.modifier <= new.modifier);
-        }
-        old.oid == oid::VARCHAR && new.oid == oid::TEXT
-            || old.oid == oid::TEXT && new.oid == oid::VARCHAR && new.modifier == -1
-    }
-
-    /// The fields of a composite type.
-    pub fn composite_fields(&self, ty: Oid) -> Option<Vec<(String, SqlType)>> {
-        if let Some(relation) = self.catalog.relation_of_row_type(ty) {
-            let field = |column: &catalog::Column| {
-                (column.name.clone(), SqlType::with_modifier(column.type_oid, column.modifier))
-            };
-            return Some(relation.live_columns().map(field).collect());
-        }
-        match &self.catalog.user_type(ty)?.kind {
-            UserTypeKind::Composite(fields) => Some(
-                fields
-                    .iter()
-                    .map(|(name, ty, modifier)| {
-                        (name.clone(), SqlType::with_modifier(*ty, *modifier))
-                    })
-                    .collect(),
-            ),
-            _ => None,
-        }
+    match &catalog.user_type(ty)?.kind {
+        UserTypeKind::Composite(fields) => Some(
+            fields
+                .iter()
+                .map(|(name, ty, modifier)| (name.clone(), SqlType::with_modifier(*ty, *modifier)))
+                .collect(),
+        ),
+        _ => None,
     }
 }
 
-pub(crate) fn undefined_type(name: &str) -> SqlError {
-    error(sqlstate::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
-}
-
-fn numbers(name: &TypeName) -> SqlResult<Vec<i32>> {
+fn modifier_values(name: &TypeName) -> SqlResult<Vec<i32>> {
     fn number(expr: &Expr) -> Option<i32> {
         match expr {
             Expr::Literal(Literal { value: LiteralValue::Integer(number), .. }) => Some(*number),
@@ -237,12 +207,12 @@ fn numbers(name: &TypeName) -> SqlResult<Vec<i32>> {
     name.modifiers.iter().map(|modifier| number(modifier).ok_or_else(bad)).collect()
 }
 
-fn modifier(ty: Oid, name: &TypeName) -> SqlResult<i32> {
+fn encode_modifier(ty: Oid, name: &TypeName) -> SqlResult<i32> {
     if name.modifiers.is_empty() && name.interval_fields.is_none() {
         return Ok(-1);
     }
     let invalid = |message: String| Err(error(sqlstate::INVALID_PARAMETER_VALUE, message));
-    let given = numbers(name)?;
+    let given = modifier_values(name)?;
     match (ty, given.as_slice()) {
         (oid::VARCHAR | oid::BPCHAR, [length]) => {
             let word = if ty == oid::VARCHAR { "varchar" } else { "char" };
@@ -321,4 +291,14 @@ fn interval_mask(fields: IntervalFields) -> i32 {
         IntervalFields::HourToSecond => HOUR | MINUTE | SECOND,
         IntervalFields::MinuteToSecond => MINUTE | SECOND,
     }
+}
+
+/// Whether `source` can be converted to `target` without changing its representation.
+pub(crate) fn is_binary_coercible(catalog: &Catalog, source: Oid, target: Oid) -> bool {
+    source == target
+        || target == oid::ANY
+        || matches!(
+            functions::find_cast(catalog, source, target, CastContext::Implicit),
+            Some(CastPath::Relabel { .. })
+        )
 }

@@ -1,24 +1,27 @@
-//! Which stored definitions use an object, and what else uses a function, an operator or a cast.
+//! Finds the stored definitions that reference an object, and the other users of functions,
+//! operators and types.
 
 use std::collections::BTreeMap;
 
+use catalog::Catalog;
 use catalog::bound::{self, Owner, Reference, Site, Stored, Tree, Usage};
 use planner::bind::stored::{Context, Input};
 use types::{Oid, SqlResult};
 
+use crate::context::Scope;
 use crate::dependents::Object;
-use crate::run::Run;
-use crate::table::constraints::constraint_index;
+use crate::descriptors::constraint_index;
+use crate::stored;
 
 /// For each referenced object, its users and whether each is dropped with it automatically.
-pub(crate) type Uses = BTreeMap<Reference, Vec<(Object, bool)>>;
+pub(crate) type UsageIndex = BTreeMap<Reference, Vec<(Object, bool)>>;
 
-fn unasked(objects: Vec<Object>) -> Vec<(Object, bool)> {
+fn needing_cascade(objects: Vec<Object>) -> Vec<(Object, bool)> {
     objects.into_iter().map(|object| (object, false)).collect()
 }
 
-/// What has to go if the definition cannot stay.
-fn holder(stored: &Stored<'_>) -> Object {
+/// The object to drop when something that the stored definition references is dropped.
+fn owning_object(stored: &Stored<'_>) -> Object {
     let table = stored.owner.relation();
     let oid = table.map_or(stored.descriptor, |table| table.oid);
     match stored.site {
@@ -40,8 +43,8 @@ fn holder(stored: &Stored<'_>) -> Object {
     }
 }
 
-fn all_uses(context: Context<'_>) -> Uses {
-    let mut uses = Uses::new();
+fn build_usage_index(context: Context<'_>) -> UsageIndex {
+    let mut uses = UsageIndex::new();
     for stored in bound::all_stored(context.catalog) {
         let unbound =
             Context { owner: stored.owner, usage: stored.usage, input: Input::Stored, ..context };
@@ -50,32 +53,35 @@ fn all_uses(context: Context<'_>) -> Uses {
         let own = table.map_or(stored.descriptor, |table| table.oid);
         for reference in tree.iter().flat_map(|tree| tree.dependencies(context.catalog, table)) {
             let is_own_column = matches!(reference, Reference::Column(table, _) if table == own);
-            // Dropping a partition key column is refused elsewhere.
+            // `inheritance` handles the columns of a partition key.
             if reference != Reference::Relation(own)
                 && !(is_own_column && stored.site == Site::PartitionKey)
             {
                 let is_automatic = is_own_column
                     && matches!(stored.site, Site::Check(_) | Site::Index(_) | Site::Statistics);
-                uses.entry(reference).or_default().push((holder(&stored), is_automatic));
+                uses.entry(reference).or_default().push((owning_object(&stored), is_automatic));
             }
         }
     }
     uses
 }
 
-impl Run<'_> {
-    /// The objects whose stored definitions have this reference.
-    pub fn users_of(&self, reference: Reference) -> Vec<(Object, bool)> {
-        let uses = self.uses.get_or_init(|| {
-            self.with_binder(Owner::None, Usage::Query, |context| Ok(all_uses(context)))
-                .unwrap_or_default()
-        });
-        uses.get(&reference).cloned().unwrap_or_default()
-    }
+/// The objects whose stored definitions have this reference.
+pub(crate) fn users_of(scope: &Scope<'_>, reference: Reference) -> Vec<(Object, bool)> {
+    let uses = scope.usage_index(|| {
+        stored::with_binder(scope, Owner::None, Usage::Query, |context| {
+            Ok(build_usage_index(context))
+        })
+        .unwrap_or_default()
+    });
+    uses.get(&reference).cloned().unwrap_or_default()
+}
 
-    /// The objects whose stored definitions use this one.
-    pub fn definitions_using(&self, object: Object) -> Vec<(Object, bool)> {
-        self.users_of(match object {
+/// The objects whose stored definitions use this one.
+pub(crate) fn definitions_using(scope: &Scope<'_>, object: Object) -> Vec<(Object, bool)> {
+    users_of(
+        scope,
+        match object {
             Object::Relation(oid) | Object::Index(_, oid) => Reference::Relation(oid),
             Object::Column(table, number) => Reference::Column(table, number),
             Object::Constraint(_, oid) => Reference::Constraint(oid),
@@ -92,60 +98,58 @@ impl Run<'_> {
             | Object::Trigger(..)
             | Object::Policy(..)
             | Object::Statistics(_) => return Vec::new(),
-        })
-    }
+        },
+    )
+}
 
-    /// Views that read the relation, even if their query no longer binds.
-    pub fn views_of(&self, relation: Oid) -> Vec<Oid> {
-        let reads = |view: &catalog::View| view.depends_on.contains(&relation);
-        self.catalog
-            .relations()
-            .filter(|one| one.view.as_ref().is_some_and(reads))
-            .map(|view| view.oid)
-            .collect()
-    }
+/// Views that read the relation, even if their query no longer binds.
+pub(crate) fn views_of(catalog: &Catalog, relation: Oid) -> Vec<Oid> {
+    let reads = |view: &catalog::View| view.depends_on.contains(&relation);
+    catalog
+        .relations()
+        .filter(|one| one.view.as_ref().is_some_and(reads))
+        .map(|view| view.oid)
+        .collect()
+}
 
-    /// What uses the routine outside of expressions.
-    pub fn on_routine(&self, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
-        let mut found = Vec::new();
-        for relation in self.catalog.relations() {
-            let triggers = relation.triggers.iter().filter(|known| known.function == oid);
-            found.extend(triggers.map(|trigger| Object::Trigger(relation.oid, trigger.oid)));
+/// The triggers, routines, operators and casts that reference the routine outside stored
+/// expressions.
+pub(crate) fn routine_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
+    let mut found = Vec::new();
+    for relation in catalog.relations() {
+        let triggers = relation.triggers.iter().filter(|known| known.function == oid);
+        found.extend(triggers.map(|trigger| Object::Trigger(relation.oid, trigger.oid)));
+    }
+    for other in catalog.routines() {
+        let in_aggregate = other.aggregate.iter().any(|parts| parts.functions().any(|f| f == oid));
+        if in_aggregate || other.depends_on.contains(&oid) {
+            found.push(Object::Routine(other.oid));
         }
-        for other in self.catalog.routines() {
-            let in_aggregate =
-                other.aggregate.iter().any(|parts| parts.functions().any(|f| f == oid));
-            if in_aggregate || other.depends_on.contains(&oid) {
-                found.push(Object::Routine(other.oid));
-            }
-        }
-        let operators = self.catalog.operators().filter(|known| known.function == oid);
-        found.extend(operators.map(|operator| Object::Operator(operator.oid)));
-        let casts = self.catalog.casts().filter(|known| known.function == oid);
-        found.extend(casts.map(|cast| Object::Cast(cast.oid)));
-        Ok(unasked(found))
     }
+    let operators = catalog.operators().filter(|known| known.function == oid);
+    found.extend(operators.map(|operator| Object::Operator(operator.oid)));
+    let casts = catalog.casts().filter(|known| known.function == oid);
+    found.extend(casts.map(|cast| Object::Cast(cast.oid)));
+    Ok(needing_cascade(found))
+}
 
-    /// Aggregates that sort by the operator.
-    pub fn on_operator(&self, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
-        let sorted = |parts: &catalog::AggregateParts| parts.sort_operator == oid;
-        let aggregates =
-            self.catalog.routines().filter(|known| known.aggregate.as_deref().is_some_and(sorted));
-        Ok(unasked(aggregates.map(|aggregate| Object::Routine(aggregate.oid)).collect()))
-    }
+/// Aggregates that sort by the operator.
+pub(crate) fn operator_dependents(catalog: &Catalog, oid: Oid) -> SqlResult<Vec<(Object, bool)>> {
+    let sorted = |parts: &catalog::AggregateParts| parts.sort_operator == oid;
+    let aggregates =
+        catalog.routines().filter(|known| known.aggregate.as_deref().is_some_and(sorted));
+    Ok(needing_cascade(aggregates.map(|aggregate| Object::Routine(aggregate.oid)).collect()))
+}
 
-    /// Operators and casts of the types.
-    pub fn operators_of_type(&self, types: &[Oid]) -> Vec<(Object, bool)> {
-        let operators = self.catalog.operators().filter(|known| {
-            [known.left, known.right, known.result].iter().any(|ty| types.contains(ty))
-        });
-        let mut found: Vec<Object> =
-            operators.map(|operator| Object::Operator(operator.oid)).collect();
-        let casts = self
-            .catalog
-            .casts()
-            .filter(|known| types.contains(&known.source) || types.contains(&known.target));
-        found.extend(casts.map(|cast| Object::Cast(cast.oid)));
-        unasked(found)
-    }
+/// The operators and casts that take or return one of the types.
+pub(crate) fn operators_and_casts_of_type(catalog: &Catalog, types: &[Oid]) -> Vec<(Object, bool)> {
+    let operators = catalog.operators().filter(|known| {
+        [known.left, known.right, known.result].iter().any(|ty| types.contains(ty))
+    });
+    let mut found: Vec<Object> = operators.map(|operator| Object::Operator(operator.oid)).collect();
+    let casts = catalog
+        .casts()
+        .filter(|known| types.contains(&known.source) || types.contains(&known.target));
+    found.extend(casts.map(|cast| Object::Cast(cast.oid)));
+    needing_cascade(found)
 }

@@ -1,9 +1,10 @@
-//! Looks into the expressions of a statement before they are bound.
+//! Inspects the expressions of a statement before they are bound.
 
-pub(crate) use planner::syntax_walk::{Place, expression};
 use syntax::ast::Expr;
 
-/// The last name of each column reference.
+pub(crate) use planner::syntax_walk::{Place, expression};
+
+/// The distinct column names that an expression references, without qualifiers.
 pub(crate) fn columns_of(expr: &Expr) -> Vec<String> {
     let mut names = Vec::new();
     let mut copy = expr.clone();

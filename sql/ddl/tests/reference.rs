@@ -1,6 +1,7 @@
-//! `docs/reference/sql` says what is supported: it is made from the tables that the code uses, and this test holds it to them.
+//! Checks that the pages in `docs/reference/sql` match the built-in tables from which they are
+//! generated.
 //!
-//! `cargo xtask docs-sql` writes the pages anew.
+//! `cargo xtask docs-sql` regenerates the pages.
 
 #[path = "reference/functions.rs"]
 mod functions_page;
@@ -21,15 +22,15 @@ fn type_name(type_oid: types::Oid) -> String {
     types::builtin::type_name(type_oid)
 }
 
-/// Text between backquotes in a cell of a table.
+/// Formats text as inline code for a Markdown table cell.
 fn code(text: &str) -> String {
-    // A bar would end the cell; it is the only character that needs help.
+    // A bar would end the cell; no other character needs escaping.
     let text = text.replace('|', "\\|");
     if text.contains('`') { format!("`` {text} ``") } else { format!("`{text}`") }
 }
 
 #[test]
-fn the_pages_say_what_the_tables_hold() {
+fn sql_reference_pages_are_up_to_date() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/sql");
     let pages = [
         ("statements.md", statements_page::page()),

@@ -1,6 +1,7 @@
-//! Scripts of definitions with what each statement did: lines after `> ` are statements, the rest is what they answer.
+//! Golden tests of DDL. In each script, a line that starts with `> ` is a statement, and the lines
+//! after it are its expected effects.
 //!
-//! `UPDATE_SCRIPTS=1 cargo test -p ddl` writes the answers anew.
+//! `UPDATE_SCRIPTS=1 cargo test -p ddl` regenerates the expected output.
 
 mod lowering;
 mod session;
@@ -25,7 +26,7 @@ fn answers(script: &str) -> String {
 }
 
 #[test]
-fn scripts_answer_as_written() {
+fn ddl_scripts_match_golden_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut names: Vec<_> = std::fs::read_dir(&folder)
         .expect("the scripts are beside this file")

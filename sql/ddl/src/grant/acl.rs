@@ -8,48 +8,50 @@ use catalog::privileges::{granted, has_privileges_of, reachable_roles};
 use syntax::ast::{self, DropBehavior};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use super::{INVALID_GRANT_OPERATION, ordered};
-use crate::run::{Run, error};
+use crate::context::{EffectLog, Scope};
+use crate::errors::error;
+use crate::grant::{self, INVALID_GRANT_OPERATION};
+use crate::{default_privileges, privileges};
 
 const WARNING_NOT_GRANTED: &str = "01007";
+
 const WARNING_NOT_REVOKED: &str = "01006";
 
-pub fn dependent_privileges() -> SqlError {
+pub(crate) fn dependent_privileges() -> SqlError {
     error(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
         .hint("Use CASCADE to revoke them too.")
 }
 
 /// The object that a list protects.
 #[derive(Clone, Copy)]
-pub struct Protected<'a> {
+pub struct AclObject<'a> {
     pub kind: &'a str,
     pub name: &'a str,
     pub owner: Oid,
-    /// For a column, the list of its table.
+    /// For a column, the ACL of its table.
     pub inherited: &'a [Grant],
 }
 
 /// A change of one grantor's entries.
-pub struct Change<'g> {
+pub struct AclChange<'g> {
     pub grant: &'g ast::Grant,
     pub grantees: &'g [Oid],
     pub letters: String,
     pub grantor: Oid,
 }
 
-impl Change<'_> {
+impl AclChange<'_> {
     pub fn apply(&self, list: &mut Vec<Grant>) {
         let (is_grant, grant_option, grantor) =
             (self.grant.is_grant, self.grant.grant_option, self.grantor);
-        let changed =
-            |held: &str| {
-                ordered(|letter| {
-                    if self.letters.contains(letter) { is_grant } else { held.contains(letter) }
-                })
-            };
+        let changed = |held: &str| {
+            grant::letters_in_order(|letter| {
+                if self.letters.contains(letter) { is_grant } else { held.contains(letter) }
+            })
+        };
         for &grantee in self.grantees {
-            let is_meant = |entry: &Grant| (entry.grantee, entry.grantor) == (grantee, grantor);
-            if !list.iter().any(is_meant) {
+            let is_match = |entry: &Grant| (entry.grantee, entry.grantor) == (grantee, grantor);
+            if !list.iter().any(is_match) {
                 list.push(Grant {
                     grantee,
                     grantor,
@@ -57,7 +59,7 @@ impl Change<'_> {
                     grantable: String::new(),
                 });
             }
-            for entry in list.iter_mut().filter(|entry| is_meant(entry)) {
+            for entry in list.iter_mut().filter(|entry| is_match(entry)) {
                 if is_grant || !grant_option {
                     entry.privileges = changed(&entry.privileges);
                 }
@@ -70,7 +72,8 @@ impl Change<'_> {
     }
 }
 
-/// Removes the privileges whose grantor could grant them `before`, but no longer can. Returns whether there were any.
+/// Removes the privileges whose grantor could grant them `before`, but no longer can. Returns
+/// whether there were any.
 fn remove_abandoned(
     list: &mut Vec<Grant>,
     before: &[Grant],
@@ -101,7 +104,7 @@ fn holds_option(list: &[Grant], role: Oid, letter: char) -> bool {
 }
 
 /// Removes a role's privileges and all grants that depend on them.
-pub fn remove_role(list: &mut Vec<Grant>, owner: Oid, role: Oid) {
+pub(crate) fn remove_role(list: &mut Vec<Grant>, owner: Oid, role: Oid) {
     let before = list.clone();
     list.retain(|entry| entry.grantee != role && entry.grantor != role);
     remove_abandoned(list, &before, |list, role, letter| {
@@ -109,111 +112,122 @@ pub fn remove_role(list: &mut Vec<Grant>, owner: Oid, role: Oid) {
     });
 }
 
-impl Run<'_> {
-    /// The role that the session grants as, and which of the wanted privileges that role may grant.
-    fn best_grantor(
-        &self,
-        object: Protected<'_>,
-        list: &[Grant],
-        wanted: &str,
-    ) -> SqlResult<(Oid, String)> {
-        if self.owns(object.owner) {
-            return Ok((object.owner, wanted.to_owned()));
-        }
-        let roles = reachable_roles(&self.catalog, self.role(), |one| one.inherit);
-        let list = [list, object.inherited].concat();
-        if !list.iter().any(|entry| entry.grantee == 0 || roles.contains(&entry.grantee)) {
-            let message = format!("permission denied for {} {}", object.kind, object.name);
-            return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-        }
-        let grantable = |role| {
-            (
-                role,
-                wanted
-                    .chars()
-                    .filter(|letter| holds_option(&list, role, *letter))
-                    .collect::<String>(),
-            )
-        };
-        Ok(roles
-            .into_iter()
-            .rev()
-            .map(grantable)
-            .max_by_key(|(_, letters)| letters.len())
-            .unwrap_or_default())
+/// Chooses the role to record as grantor, and returns it with the subset of `wanted` that it may
+/// grant.
+fn choose_grantor(
+    scope: &Scope<'_>,
+    object: AclObject<'_>,
+    list: &[Grant],
+    wanted: &str,
+) -> SqlResult<(Oid, String)> {
+    if privileges::has_rights_of(scope, object.owner) {
+        return Ok((object.owner, wanted.to_owned()));
     }
+    let roles = reachable_roles(scope.catalog(), scope.role(), |one| one.inherit);
+    let list = [list, object.inherited].concat();
+    if !list.iter().any(|entry| entry.grantee == 0 || roles.contains(&entry.grantee)) {
+        let message = format!("permission denied for {} {}", object.kind, object.name);
+        return Err(error(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    }
+    let grantable = |role| {
+        (
+            role,
+            wanted.chars().filter(|letter| holds_option(&list, role, *letter)).collect::<String>(),
+        )
+    };
+    Ok(roles
+        .into_iter()
+        .rev()
+        .map(grantable)
+        .max_by_key(|(_, letters)| letters.len())
+        .unwrap_or_default())
+}
 
-    /// Grants or revokes as much of `wanted` as the session may, and returns how many privileges that is.
-    pub(super) fn change_acl(
-        &self,
-        grant: &ast::Grant,
-        grantees: &[Oid],
-        object: Protected<'_>,
-        list: &mut Vec<Grant>,
-        wanted: &str,
-    ) -> SqlResult<usize> {
-        let (grantor, letters) = self.best_grantor(object, list, wanted)?;
-        let can_grant = |list: &[Grant], role, letter| {
-            has_privileges_of(&self.catalog, role, object.owner)
-                || [list, object.inherited]
-                    .iter()
-                    .any(|list| granted(&self.catalog, role, list, letter, true))
+/// Grants or revokes as much of `wanted` as the session may, and returns how many privileges that
+/// is.
+pub(crate) fn change_acl(
+    scope: &Scope<'_>,
+    grant: &ast::Grant,
+    grantees: &[Oid],
+    object: AclObject<'_>,
+    list: &mut Vec<Grant>,
+    wanted: &str,
+) -> SqlResult<usize> {
+    let (grantor, letters) = choose_grantor(scope, object, list, wanted)?;
+    let can_grant = |list: &[Grant], role, letter| {
+        has_privileges_of(scope.catalog(), role, object.owner)
+            || [list, object.inherited]
+                .iter()
+                .any(|list| granted(scope.catalog(), role, list, letter, true))
+    };
+    for grantee in grantees.iter().filter(|_| grant.is_grant && grant.grant_option) {
+        let mut others: Vec<Grant> =
+            list.iter().filter(|entry| entry.grantee != *grantee).cloned().collect();
+        remove_abandoned(&mut others, list, can_grant);
+        if !letters.chars().all(|letter| can_grant(&others, grantor, letter)) {
+            let message = "grant options cannot be granted back to your own grantor";
+            return Err(error(INVALID_GRANT_OPERATION, message));
+        }
+    }
+    let before = list.clone();
+    AclChange { grant, grantees, letters: letters.clone(), grantor }.apply(list);
+    if grant.is_grant {
+        return Ok(letters.len());
+    }
+    // The first release kept grants whose grantor had lost the option. Only the owner can still
+    // revoke them.
+    for entry in
+        before.iter().filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
+    {
+        let is_orphan = |letter: &char| {
+            !holds_option(&before, entry.grantor, *letter)
+                && !holds_option(object.inherited, entry.grantor, *letter)
         };
-        for grantee in grantees.iter().filter(|_| grant.is_grant && grant.grant_option) {
-            let mut others: Vec<Grant> =
-                list.iter().filter(|entry| entry.grantee != *grantee).cloned().collect();
-            remove_abandoned(&mut others, list, can_grant);
-            if !letters.chars().all(|letter| can_grant(&others, grantor, letter)) {
-                let message = "grant options cannot be granted back to your own grantor";
-                return Err(error(INVALID_GRANT_OPERATION, message));
+        AclChange {
+            grant,
+            grantees,
+            letters: letters.chars().filter(is_orphan).collect(),
+            grantor: entry.grantor,
+        }
+        .apply(list);
+    }
+    if remove_abandoned(list, &before, can_grant) && grant.behavior != DropBehavior::Cascade {
+        return Err(dependent_privileges());
+    }
+    Ok(letters.len())
+}
+
+/// Warns if fewer privileges were granted or revoked than the statement lists.
+pub(crate) fn warn_if_partial(
+    effects: &mut EffectLog,
+    grant: &ast::Grant,
+    object: &str,
+    applied: usize,
+    wanted: usize,
+) {
+    let amount = match applied {
+        0 => "no",
+        _ if applied < wanted && !grant.privileges.is_empty() => "not all",
+        _ => return,
+    };
+    let (state, verb) = if grant.is_grant {
+        (WARNING_NOT_GRANTED, "were granted")
+    } else {
+        (WARNING_NOT_REVOKED, "could be revoked")
+    };
+    effects.warning(state, format!("{amount} privileges {verb} for {object}"));
+}
+
+/// Replaces the old owner with the new one in an ACL, as grantee and as grantor.
+pub(crate) fn transfer_ownership(grants: &mut Option<Vec<Grant>>, old: Oid, new: Oid) {
+    for grant in grants.iter_mut().flatten() {
+        for role in [&mut grant.grantee, &mut grant.grantor] {
+            if *role == old {
+                *role = new;
             }
         }
-        let before = list.clone();
-        Change { grant, grantees, letters: letters.clone(), grantor }.apply(list);
-        if grant.is_grant {
-            return Ok(letters.len());
-        }
-        // The first release kept grants whose grantor had lost the option. Only the owner can still revoke them.
-        for entry in before
-            .iter()
-            .filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
-        {
-            let is_orphan = |letter: &char| {
-                !holds_option(&before, entry.grantor, *letter)
-                    && !holds_option(object.inherited, entry.grantor, *letter)
-            };
-            Change {
-                grant,
-                grantees,
-                letters: letters.chars().filter(is_orphan).collect(),
-                grantor: entry.grantor,
-            }
-            .apply(list);
-        }
-        if remove_abandoned(list, &before, can_grant) && grant.behavior != DropBehavior::Cascade {
-            return Err(dependent_privileges());
-        }
-        Ok(letters.len())
     }
-
-    /// Warns if fewer privileges were granted or revoked than the statement lists.
-    pub(super) fn warn_if_partial(
-        &mut self,
-        grant: &ast::Grant,
-        object: &str,
-        done: usize,
-        wanted: usize,
-    ) {
-        let amount = match done {
-            0 => "no",
-            _ if done < wanted && !grant.privileges.is_empty() => "not all",
-            _ => return,
-        };
-        let (state, verb) = if grant.is_grant {
-            (WARNING_NOT_GRANTED, "were granted")
-        } else {
-            (WARNING_NOT_REVOKED, "could be revoked")
-        };
-        self.warning(state, format!("{amount} privileges {verb} for {object}"));
+    if let Some(list) = grants {
+        *list = default_privileges::merge_acls(Vec::new(), list);
     }
 }

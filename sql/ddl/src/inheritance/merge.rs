@@ -4,13 +4,15 @@ use catalog::pg_catalog::classes::type_layout;
 use catalog::{AttributeNumber, Column, Constraint, ConstraintKind, Generated, Relation};
 use types::{SqlResult, SqlType, sqlstate};
 
-use super::mismatch;
-use crate::partition::{numbers, renumbered};
-use crate::run::{Run, error};
-use crate::sequence::is_identity;
-use crate::table::{MAXIMUM_COLUMNS, NewColumn, too_many_columns};
+use crate::context::{DdlContext, Scope};
+use crate::descriptors::is_identity;
+use crate::errors::{error, mismatch};
+use crate::table::columns::NewColumn;
+use crate::table::{self, MAXIMUM_COLUMNS};
+use crate::{display, partition, stored};
 
-/// The number that a column definition gets: that of an inherited column that it merges with, or the next one.
+/// The number that a column definition gets: that of an inherited column that it merges with, or
+/// the next one.
 pub(crate) fn column_number(table: &Relation, name: &str) -> SqlResult<AttributeNumber> {
     match table.column(name) {
         Some(column) if table.inheritance.columns.contains(&column.number) => Ok(column.number),
@@ -18,13 +20,13 @@ pub(crate) fn column_number(table: &Relation, name: &str) -> SqlResult<Attribute
             sqlstate::DUPLICATE_COLUMN,
             format!("column \"{name}\" specified more than once"),
         )),
-        None if table.columns.len() >= MAXIMUM_COLUMNS => Err(too_many_columns()),
-        None => i16::try_from(table.columns.len() + 1).map_err(|_| too_many_columns()),
+        None if table.columns.len() >= MAXIMUM_COLUMNS => Err(table::too_many_columns()),
+        None => i16::try_from(table.columns.len() + 1).map_err(|_| table::too_many_columns()),
     }
 }
 
-/// Identity, privileges and comments are not inherited.
-pub(super) fn inherited_column(column: &Column, number: AttributeNumber) -> Column {
+/// A child's copy of a parent's column. Identity, privileges and comments are not inherited.
+pub(crate) fn inherited_column(column: &Column, number: AttributeNumber) -> Column {
     Column {
         number,
         generated: if is_identity(column) { Generated::No } else { column.generated },
@@ -57,10 +59,15 @@ pub(crate) fn require_resolved_defaults(
     Ok(())
 }
 
-fn same_condition(run: &Run<'_>, table: &Relation, left: &Constraint, right: &Constraint) -> bool {
+fn is_same_check(
+    scope: &Scope<'_>,
+    table: &Relation,
+    left: &Constraint,
+    right: &Constraint,
+) -> bool {
     match (&left.kind, &right.kind) {
         (ConstraintKind::Check { sql: left, .. }, ConstraintKind::Check { sql: right, .. }) => {
-            run.is_same_expression(table, left, right)
+            stored::is_same_expression(scope, table, left, right)
         }
         _ => false,
     }
@@ -80,7 +87,7 @@ fn require_as_strong(own: &Constraint, of_parent: &Constraint, table: &str) -> S
     Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message))
 }
 
-pub(super) fn require_same_type(table: &Relation, own: &Column, column: &Column) -> SqlResult<()> {
+pub(crate) fn require_same_type(table: &Relation, own: &Column, column: &Column) -> SqlResult<()> {
     let (state, what) = if (own.type_oid, own.modifier) != (column.type_oid, column.modifier) {
         (sqlstate::DATATYPE_MISMATCH, "type")
     } else if own.collation != column.collation {
@@ -97,7 +104,11 @@ fn generation(column: &Column) -> Option<Generated> {
 }
 
 /// Fails unless an existing table has the columns and checks of `parent`.
-pub(super) fn require_members(run: &Run<'_>, parent: &Relation, table: &Relation) -> SqlResult<()> {
+pub(crate) fn require_members(
+    scope: &Scope<'_>,
+    parent: &Relation,
+    table: &Relation,
+) -> SqlResult<()> {
     for column in parent.live_columns() {
         let name = &column.name;
         let Some(own) = table.column(name) else {
@@ -120,7 +131,7 @@ pub(super) fn require_members(run: &Run<'_>, parent: &Relation, table: &Relation
         let Some(own) = table.constraint(name) else {
             return Err(mismatch(format!("child table is missing constraint \"{name}\"")));
         };
-        if !same_condition(run, table, own, check) {
+        if !is_same_check(scope, table, own, check) {
             let message =
                 format!("{child} has different definition for check constraint \"{name}\"");
             return Err(mismatch(message));
@@ -130,174 +141,178 @@ pub(super) fn require_members(run: &Run<'_>, parent: &Relation, table: &Relation
     Ok(())
 }
 
-impl Run<'_> {
-    /// Gives a new table the columns and checks of one more parent.
-    pub(super) fn merge_parent(
-        &mut self,
-        table: &mut Relation,
-        parent: &Relation,
-        conflicts: &mut Vec<String>,
-    ) -> SqlResult<()> {
-        for column in parent.live_columns() {
-            let (name, number) = (&column.name, column_number(table, &column.name)?);
-            let Some(known) = table.columns.get_mut(number as usize - 1) else {
-                let column = inherited_column(column, number);
-                let options = Vec::new();
-                table.columns.push(Column {
-                    missing: None,
-                    statistics_target: None,
-                    options,
-                    ..column
-                });
-                table.inheritance.columns.push(number);
-                continue;
-            };
-            let message = format!("merging multiple inherited definitions of column \"{name}\"");
-            self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-            self.require_mergeable("inherited column", known, column)?;
-            if generation(known) != generation(column) {
-                return Err(mismatch(format!(
-                    "inherited column \"{name}\" has a generation conflict"
-                )));
-            }
-            known.not_null |= column.not_null;
-            if known.default.is_some()
-                && column.default.is_some()
-                && known.default != column.default
-            {
-                conflicts.push(name.clone());
-            }
-            let default = known.default.take().or(column.default.clone());
-            known.default = default.filter(|_| !conflicts.contains(name));
-        }
-        for check in parent.constraints.iter().filter(|one| one.is_inheritable_check()) {
-            match table.constraint(&check.name) {
-                Some(known) if same_condition(self, table, known, check) => {}
-                Some(_) => {
-                    let message = format!(
-                        "check constraint name \"{}\" appears multiple times but with different \
-                         expressions",
-                        check.name
-                    );
-                    return Err(error(sqlstate::DUPLICATE_OBJECT, message));
-                }
-                None => {
-                    let check = Constraint { validated: true, ..check.clone() };
-                    self.inherit_check(parent, table, &check)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn require_mergeable(&self, what: &str, known: &Column, other: &Column) -> SqlResult<()> {
-        let type_of = |column: &Column| SqlType::with_modifier(column.type_oid, column.modifier);
-        let storage = |column: &Column| {
-            column.storage.unwrap_or(type_layout(&self.catalog, column.type_oid).3)
+/// Merges one parent's columns and checks into a new table. Adds columns whose defaults disagree to
+/// `conflicts`.
+pub(crate) fn merge_parent(
+    ddl: &mut DdlContext<'_>,
+    table: &mut Relation,
+    parent: &Relation,
+    conflicts: &mut Vec<String>,
+) -> SqlResult<()> {
+    for column in parent.live_columns() {
+        let (name, number) = (&column.name, column_number(table, &column.name)?);
+        let Some(known) = table.columns.get_mut(number as usize - 1) else {
+            let column = inherited_column(column, number);
+            let options = Vec::new();
+            table.columns.push(Column {
+                missing: None,
+                statistics_target: None,
+                options,
+                ..column
+            });
+            table.inheritance.columns.push(number);
+            continue;
         };
-        let conflict = |kind: &str| format!("{what} \"{}\" has a {kind} conflict", known.name);
-        if (known.type_oid, known.modifier) != (other.type_oid, other.modifier) {
-            let [left, right] = [known, other].map(|column| self.type_text(type_of(column)));
-            return Err(mismatch(conflict("type")).detail(format!("{left} versus {right}")));
+        let message = format!("merging multiple inherited definitions of column \"{name}\"");
+        ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+        require_mergeable(ddl.scope(), "inherited column", known, column)?;
+        if generation(known) != generation(column) {
+            return Err(mismatch(format!("inherited column \"{name}\" has a generation conflict")));
         }
-        if known.collation != other.collation {
-            return Err(error(sqlstate::COLLATION_MISMATCH, conflict("collation")));
+        known.not_null |= column.not_null;
+        if known.default.is_some() && column.default.is_some() && known.default != column.default {
+            conflicts.push(name.clone());
         }
-        if storage(known) != storage(other) {
-            return Err(mismatch(conflict("storage parameter")));
-        }
-        Ok(())
+        let default = known.default.take().or(column.default.clone());
+        known.default = default.filter(|_| !conflicts.contains(name));
     }
-
-    /// Adds a locally defined column at its [`column_number`].
-    pub fn place_column(&mut self, table: &mut Relation, new: &NewColumn) -> SqlResult<()> {
-        let mut column = new.column.clone();
-        let Some(known) = table.columns.get_mut(column.number as usize - 1) else {
-            table.columns.push(column);
-            return Ok(());
-        };
-        let message = format!("merging column \"{}\" with inherited definition", column.name);
-        self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-        column.storage = column.storage.or(known.storage);
-        self.require_mergeable("column", known, &column)?;
-        if column.generated != Generated::No || new.default.is_some() || column.default.is_some() {
-            self.require_overridable(known, column.generated)?;
-        } else {
-            (column.generated, column.default) = (known.generated, known.default.take());
-        }
-        column.not_null |= known.not_null;
-        table.inheritance.columns.retain(|number| *number != column.number);
-        *known = column;
-        Ok(())
-    }
-
-    /// Fails unless a child may give an inherited column this source of values; `Generated::No` is a default.
-    pub fn require_overridable(&self, inherited: &Column, own: Generated) -> SqlResult<()> {
-        let name = &inherited.name;
-        let invalid = |message: String| error(sqlstate::INVALID_COLUMN_DEFINITION, message);
-        let specifies = match own {
-            Generated::Stored | Generated::Virtual if own == inherited.generated => return Ok(()),
-            Generated::Stored | Generated::Virtual => {
-                return Err(invalid(format!(
-                    "child column \"{name}\" specifies generation expression"
-                ))
-                .hint("A child table column cannot be generated unless its parent column is."));
+    for check in parent.constraints.iter().filter(|one| one.is_inheritable_check()) {
+        match table.constraint(&check.name) {
+            Some(known) if is_same_check(ddl.scope(), table, known, check) => {}
+            Some(_) => {
+                let message = format!(
+                    "check constraint name \"{}\" appears multiple times but with different \
+                     expressions",
+                    check.name
+                );
+                return Err(error(sqlstate::DUPLICATE_OBJECT, message));
             }
-            _ if !inherited.is_generated() => return Ok(()),
-            Generated::No => "default",
-            Generated::IdentityAlways | Generated::IdentityByDefault => "identity",
-        };
-        Err(invalid(format!(
-            "column \"{name}\" inherits from generated column but specifies {specifies}"
-        )))
-    }
-
-    /// Gives a child or partition its parent's check, unless it has an equal one.
-    pub fn inherit_check(
-        &mut self,
-        parent: &Relation,
-        table: &mut Relation,
-        check: &Constraint,
-    ) -> SqlResult<()> {
-        let own = if let Some(own) = table.constraint(&check.name) {
-            self.merge_checks(table, own, check)?;
-            own.oid
-        } else {
-            let oid = self.allocate()?;
-            let mut own = Constraint { oid, comment: None, ..check.clone() };
-            if let ConstraintKind::Check { columns, .. } = &mut own.kind {
-                *columns = renumbered(columns, &numbers(parent, table));
+            None => {
+                let check = Constraint { validated: true, ..check.clone() };
+                inherit_check(ddl, parent, table, &check)?;
             }
-            table.constraints.push(own);
-            table.inheritance.checks.extend(table.partition.is_none().then_some(oid));
-            oid
-        };
-        if let Some(link) = &mut table.partition {
-            link.inherited.push((own, check.oid));
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Accepts `new` as another definition of the table's constraint `own`.
-    pub fn merge_checks(
-        &mut self,
-        table: &Relation,
-        own: &Constraint,
-        new: &Constraint,
-    ) -> SqlResult<()> {
-        let (name, relation) = (&new.name, format!("relation \"{}\"", table.name));
-        if !same_condition(self, table, own, new) {
-            let message = format!("constraint \"{name}\" for {relation} already exists");
-            return Err(error(sqlstate::DUPLICATE_OBJECT, message));
-        }
-        require_as_strong(own, new, &relation)?;
-        if !new.is_inheritable_check() {
-            let message =
-                format!("constraint \"{name}\" conflicts with inherited constraint on {relation}");
-            return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
-        }
-        let message = format!("merging constraint \"{name}\" with inherited definition");
-        self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-        Ok(())
+fn require_mergeable(
+    scope: &Scope<'_>,
+    what: &str,
+    known: &Column,
+    other: &Column,
+) -> SqlResult<()> {
+    let type_of = |column: &Column| SqlType::with_modifier(column.type_oid, column.modifier);
+    let storage =
+        |column: &Column| column.storage.unwrap_or(type_layout(scope.catalog(), column.type_oid).3);
+    let conflict = |kind: &str| format!("{what} \"{}\" has a {kind} conflict", known.name);
+    if (known.type_oid, known.modifier) != (other.type_oid, other.modifier) {
+        let [left, right] =
+            [known, other].map(|column| display::type_with_modifier(scope, type_of(column)));
+        return Err(mismatch(conflict("type")).detail(format!("{left} versus {right}")));
     }
+    if known.collation != other.collation {
+        return Err(error(sqlstate::COLLATION_MISMATCH, conflict("collation")));
+    }
+    if storage(known) != storage(other) {
+        return Err(mismatch(conflict("storage parameter")));
+    }
+    Ok(())
+}
+
+/// Adds a locally defined column at its [`column_number`].
+pub(crate) fn add_local_column(
+    ddl: &mut DdlContext<'_>,
+    table: &mut Relation,
+    new: &NewColumn,
+) -> SqlResult<()> {
+    let mut column = new.column.clone();
+    let Some(known) = table.columns.get_mut(column.number as usize - 1) else {
+        table.columns.push(column);
+        return Ok(());
+    };
+    let message = format!("merging column \"{}\" with inherited definition", column.name);
+    ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+    column.storage = column.storage.or(known.storage);
+    require_mergeable(ddl.scope(), "column", known, &column)?;
+    if column.generated != Generated::No || new.default.is_some() || column.default.is_some() {
+        require_overridable(known, column.generated)?;
+    } else {
+        (column.generated, column.default) = (known.generated, known.default.take());
+    }
+    column.not_null |= known.not_null;
+    table.inheritance.columns.retain(|number| *number != column.number);
+    *known = column;
+    Ok(())
+}
+
+/// Fails unless a child may override the default or generation of an inherited column. `own` is
+/// `Generated::No` for a plain default.
+pub(crate) fn require_overridable(inherited: &Column, own: Generated) -> SqlResult<()> {
+    let name = &inherited.name;
+    let invalid = |message: String| error(sqlstate::INVALID_COLUMN_DEFINITION, message);
+    let specifies = match own {
+        Generated::Stored | Generated::Virtual if own == inherited.generated => return Ok(()),
+        Generated::Stored | Generated::Virtual => {
+            return Err(invalid(format!(
+                "child column \"{name}\" specifies generation expression"
+            ))
+            .hint("A child table column cannot be generated unless its parent column is."));
+        }
+        _ if !inherited.is_generated() => return Ok(()),
+        Generated::No => "default",
+        Generated::IdentityAlways | Generated::IdentityByDefault => "identity",
+    };
+    Err(invalid(format!(
+        "column \"{name}\" inherits from generated column but specifies {specifies}"
+    )))
+}
+
+/// Gives a child or partition its parent's check, unless it has an equal one.
+pub(crate) fn inherit_check(
+    ddl: &mut DdlContext<'_>,
+    parent: &Relation,
+    table: &mut Relation,
+    check: &Constraint,
+) -> SqlResult<()> {
+    let own = if let Some(own) = table.constraint(&check.name) {
+        merge_checks(ddl, table, own, check)?;
+        own.oid
+    } else {
+        let oid = ddl.allocate_oid()?;
+        let mut own = Constraint { oid, comment: None, ..check.clone() };
+        if let ConstraintKind::Check { columns, .. } = &mut own.kind {
+            *columns = partition::map_columns(columns, &partition::column_map(parent, table));
+        }
+        table.constraints.push(own);
+        table.inheritance.checks.extend(table.partition.is_none().then_some(oid));
+        oid
+    };
+    if let Some(link) = &mut table.partition {
+        link.inherited.push((own, check.oid));
+    }
+    Ok(())
+}
+
+/// Fails unless the check `new` can be merged with the table's check `own` of the same name.
+pub(crate) fn merge_checks(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    own: &Constraint,
+    new: &Constraint,
+) -> SqlResult<()> {
+    let (name, relation) = (&new.name, format!("relation \"{}\"", table.name));
+    if !is_same_check(ddl.scope(), table, own, new) {
+        let message = format!("constraint \"{name}\" for {relation} already exists");
+        return Err(error(sqlstate::DUPLICATE_OBJECT, message));
+    }
+    require_as_strong(own, new, &relation)?;
+    if !new.is_inheritable_check() {
+        let message =
+            format!("constraint \"{name}\" conflicts with inherited constraint on {relation}");
+        return Err(error(sqlstate::INVALID_OBJECT_DEFINITION, message));
+    }
+    let message = format!("merging constraint \"{name}\" with inherited definition");
+    ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+    Ok(())
 }

@@ -6,232 +6,239 @@ use catalog::{Column, Relation};
 use syntax::ast::{AlterColumnAction, AlterTableAction, TriggerSelector};
 use types::{Oid, SqlResult, sqlstate};
 
-use super::merge::{column_number, inherited_column, require_same_type};
-use crate::Work;
-use crate::locks::{action_mode, excludes_writers};
-use crate::partition::Reason;
-use crate::run::Run;
+use crate::context::{DdlContext, Rows};
+use crate::inheritance::{merge, restrictions};
+use crate::partition::{self, InheritReason, indexes};
+use crate::table::{retype, rewrite};
+use crate::{Work, alter, alter_column, locks, lookup};
 
-impl Run<'_> {
-    pub fn alter_hierarchy(
-        &mut self,
-        oid: Oid,
-        action: &AlterTableAction,
-        only: bool,
-    ) -> SqlResult<()> {
-        let before = self.known_relation(oid)?;
-        let only = only && before.has_children();
-        self.require_alterable(&before, action, only)?;
-        if only {
-            self.keep_in_children(&before, action)?;
+pub(crate) fn alter_hierarchy(
+    ddl: &mut DdlContext<'_>,
+    oid: Oid,
+    action: &AlterTableAction,
+    only: bool,
+) -> SqlResult<()> {
+    let before = lookup::relation_by_oid(ddl.catalog(), oid)?;
+    let only = only && before.has_children();
+    restrictions::require_alterable(ddl.catalog(), &before, action, only)?;
+    if only {
+        keep_in_children(ddl, &before, action)?;
+    }
+    alter_table_alone(ddl, oid, action)?;
+    match action {
+        AlterTableAction::AlterConstraint { name, .. }
+        | AlterTableAction::ValidateConstraint(name) => propagate_constraint_state(ddl, oid, name),
+        _ if only => indexes::invalidate_new_indexes(ddl, &before),
+        AlterTableAction::AddColumn { column, .. } if before.column(&column.name).is_none() => {
+            propagate_column(ddl, oid, &column.name)?;
+            propagate_new_objects(ddl, &before)
         }
-        self.alter_table_alone(oid, action)?;
+        AlterTableAction::AddConstraint(_) => {
+            propagate_not_null(ddl, &before)?;
+            propagate_new_objects(ddl, &before)
+        }
+        AlterTableAction::AlterColumn { action: of_column, .. } if recurses(&before, of_column) => {
+            for descendant in ddl.catalog().with_descendants(oid).into_iter().skip(1) {
+                alter_table_alone(ddl, descendant, action)?;
+            }
+            Ok(())
+        }
+        AlterTableAction::Trigger { target, .. } => {
+            let selected = before.triggers.iter().filter(|trigger| match target {
+                TriggerSelector::Name(name) => trigger.name == *name,
+                TriggerSelector::All | TriggerSelector::User => true,
+            });
+            selected
+                .into_iter()
+                .try_for_each(|trigger| propagate_firing_mode(ddl, oid, trigger.oid))
+        }
+        // DROP reaches the children's objects as dependents. The other actions affect only this
+        // table.
+        _ => Ok(()),
+    }
+}
+
+/// Applies the action to one table, and orders it against that table's writers if its lock mode
+/// excludes them.
+fn alter_table_alone(
+    ddl: &mut DdlContext<'_>,
+    oid: Oid,
+    action: &AlterTableAction,
+) -> SqlResult<()> {
+    alter::apply_action(ddl, oid, action)?;
+    match locks::excludes_writers(locks::action_mode(action)) {
+        true => ddl.effects_mut().record_schema_change(oid, Rows::Unaffected),
+        false => ddl.effects_mut().record_schema_use(oid),
+    }
+    Ok(())
+}
+
+/// Marks a column or check as local in the children when it is dropped from ONLY the parent.
+fn keep_in_children(
+    ddl: &mut DdlContext<'_>,
+    parent: &Relation,
+    action: &AlterTableAction,
+) -> SqlResult<()> {
+    for child in parent.inheritance.children() {
+        let mut table = (*lookup::relation_by_oid(ddl.catalog(), *child)?).clone();
         match action {
-            AlterTableAction::AlterConstraint { name, .. }
-            | AlterTableAction::ValidateConstraint(name) => self.pass_constraint_state(oid, name),
-            _ if only => self.await_parts(&before),
-            AlterTableAction::AddColumn { column, .. } if before.column(&column.name).is_none() => {
-                self.pass_column(oid, &column.name)?;
-                self.pass_on(&before)
+            AlterTableAction::DropColumn { name, .. } => {
+                let own = parent.column(name).and(table.column(name)).map(|own| own.number);
+                table.inheritance.columns.retain(|number| Some(*number) != own);
             }
-            AlterTableAction::AddConstraint(_) => {
-                self.pass_not_null(&before)?;
-                self.pass_on(&before)
+            AlterTableAction::DropConstraint { name, .. } => {
+                let own = parent.constraint(name).and_then(|of| table.copy_of(of));
+                let own = own.map(|own| own.oid);
+                table.inheritance.checks.retain(|oid| Some(*oid) != own);
             }
-            AlterTableAction::AlterColumn { action: of_column, .. }
-                if recurses(&before, of_column) =>
-            {
-                for descendant in self.catalog.with_descendants(oid).into_iter().skip(1) {
-                    self.alter_table_alone(descendant, action)?;
-                }
-                Ok(())
-            }
-            AlterTableAction::Trigger { target, .. } => {
-                let selected = before.triggers.iter().filter(|trigger| match target {
-                    TriggerSelector::Name(name) => trigger.name == *name,
-                    TriggerSelector::All | TriggerSelector::User => true,
-                });
-                selected.into_iter().try_for_each(|trigger| self.pass_firing(oid, trigger.oid))
-            }
-            // DROP finds the children's objects as dependents. The other actions concern one table.
-            _ => Ok(()),
+            _ => return Ok(()),
         }
+        ddl.put_relation(table);
     }
+    Ok(())
+}
 
-    /// Applies the action to one table, and orders it against that table's writers if its lock mode excludes them.
-    fn alter_table_alone(&mut self, oid: Oid, action: &AlterTableAction) -> SqlResult<()> {
-        self.alter_action(oid, action)?;
-        match excludes_writers(action_mode(action)) {
-            true => self.changes_definition(oid, false),
-            false => self.uses_definition(oid),
-        }
-        Ok(())
-    }
-
-    /// What is dropped from ONLY a parent becomes local in its children.
-    fn keep_in_children(&mut self, parent: &Relation, action: &AlterTableAction) -> SqlResult<()> {
-        for child in parent.inheritance.children() {
-            let mut table = (*self.known_relation(*child)?).clone();
-            match action {
-                AlterTableAction::DropColumn { name, .. } => {
-                    let own = parent.column(name).and(table.column(name)).map(|own| own.number);
-                    table.inheritance.columns.retain(|number| Some(*number) != own);
-                }
-                AlterTableAction::DropConstraint { name, .. } => {
-                    let own = parent.constraint(name).and_then(|of| table.copy_of(of));
-                    let own = own.map(|own| own.oid);
-                    table.inheritance.checks.retain(|oid| Some(*oid) != own);
-                }
-                _ => return Ok(()),
-            }
-            self.put_relation(table);
-        }
-        Ok(())
-    }
-
-    /// Copies a constraint's timing and validity to the children's constraints.
-    fn pass_constraint_state(&mut self, parent: Oid, name: &str) -> SqlResult<()> {
-        limits::check();
-        let parent = self.known_relation(parent)?;
-        let Some(constraint) = parent.constraint(name) else { return Ok(()) };
-        for child in parent.children() {
-            let table = self.known_relation(child)?;
-            let Some(own) = table.copy_of(constraint) else { continue };
-            let (name, deferrable) = (own.name.clone(), constraint.deferrable);
-            let initially_deferred = constraint.initially_deferred;
-            let action = if constraint.validated && !own.validated {
-                AlterTableAction::ValidateConstraint(name)
-            } else if (own.deferrable, own.initially_deferred) != (deferrable, initially_deferred) {
-                AlterTableAction::AlterConstraint { name, deferrable, initially_deferred }
-            } else {
-                continue;
-            };
-            self.alter_table_alone(child, &action)?;
-            self.pass_constraint_state(child, &own.name)?;
-        }
-        Ok(())
-    }
-
-    /// Enables or disables the partitions' copies of a trigger.
-    fn pass_firing(&mut self, parent: Oid, trigger: Oid) -> SqlResult<()> {
-        limits::check();
-        let parent = self.known_relation(parent)?;
-        let Some(trigger) = parent.triggers.iter().find(|one| one.oid == trigger) else {
-            return Ok(());
+/// Copies a constraint's deferrability and validity to the children's constraints.
+fn propagate_constraint_state(ddl: &mut DdlContext<'_>, parent: Oid, name: &str) -> SqlResult<()> {
+    limits::check();
+    let parent = lookup::relation_by_oid(ddl.catalog(), parent)?;
+    let Some(constraint) = parent.constraint(name) else { return Ok(()) };
+    for child in parent.children() {
+        let table = lookup::relation_by_oid(ddl.catalog(), child)?;
+        let Some(own) = table.copy_of(constraint) else { continue };
+        let (name, deferrable) = (own.name.clone(), constraint.deferrable);
+        let initially_deferred = constraint.initially_deferred;
+        let action = if constraint.validated && !own.validated {
+            AlterTableAction::ValidateConstraint(name)
+        } else if (own.deferrable, own.initially_deferred) != (deferrable, initially_deferred) {
+            AlterTableAction::AlterConstraint { name, deferrable, initially_deferred }
+        } else {
+            continue;
         };
-        for &partition in &parent.partitions {
-            let Some(own) = self.known_relation(partition)?.child_object(trigger.oid) else {
-                continue;
-            };
-            self.alter(partition, |table| {
-                for copy in table.triggers.iter_mut().filter(|copy| copy.oid == own) {
-                    copy.enabled = trigger.enabled;
-                }
-            })?;
-            self.changes_definition(partition, false);
-            self.pass_firing(partition, own)?;
-        }
-        Ok(())
+        alter_table_alone(ddl, child, &action)?;
+        propagate_constraint_state(ddl, child, &own.name)?;
     }
+    Ok(())
+}
 
-    /// A primary key makes its columns NOT NULL in all descendants.
-    fn pass_not_null(&mut self, before: &Relation) -> SqlResult<()> {
-        let after = self.known_relation(before.oid)?;
-        let pairs = before.columns.iter().zip(&after.columns);
-        for (_, column) in pairs.filter(|(old, new)| new.not_null && !old.not_null) {
-            for oid in self.catalog.with_descendants(before.oid).into_iter().skip(1) {
-                let table = (*self.known_relation(oid)?).clone();
-                self.alter_column(table, &column.name, &AlterColumnAction::SetNotNull)?;
+/// Enables or disables the partitions' copies of a trigger.
+fn propagate_firing_mode(ddl: &mut DdlContext<'_>, parent: Oid, trigger: Oid) -> SqlResult<()> {
+    limits::check();
+    let parent = lookup::relation_by_oid(ddl.catalog(), parent)?;
+    let Some(trigger) = parent.triggers.iter().find(|one| one.oid == trigger) else {
+        return Ok(());
+    };
+    for &partition in &parent.partitions {
+        let Some(own) =
+            lookup::relation_by_oid(ddl.catalog(), partition)?.child_object(trigger.oid)
+        else {
+            continue;
+        };
+        ddl.update_relation(partition, |table| {
+            for copy in table.triggers.iter_mut().filter(|copy| copy.oid == own) {
+                copy.enabled = trigger.enabled;
             }
-        }
-        Ok(())
+        })?;
+        ddl.effects_mut().record_schema_change(partition, Rows::Unaffected);
+        propagate_firing_mode(ddl, partition, own)?;
     }
+    Ok(())
+}
 
-    /// Adds the parent's new column to its descendants.
-    fn pass_column(&mut self, parent: Oid, name: &str) -> SqlResult<()> {
-        limits::check();
-        let parent = self.known_relation(parent)?;
-        let Some(column) = parent.column(name) else { return Ok(()) };
-        // A default that is not constant is written into each row.
-        let written = self.done.work.iter().find_map(|work| match work {
-            Work::Rewrite { table, columns, .. } if *table == parent.oid => {
-                columns.get(column.number as usize - 1).cloned().flatten()
-            }
-            _ => None,
-        });
-        for child in parent.children() {
-            let old = (*self.known_relation(child)?).clone();
-            if let Some(own) = old.column(name) {
-                require_same_type(&old, own, column)?;
-                let message =
-                    format!("merging definition of column \"{name}\" for child \"{}\"", old.name);
-                self.notice(sqlstate::SUCCESSFUL_COMPLETION, message);
-                continue;
-            }
-            self.add_inherited_column(old, column, written.as_ref())?;
-            self.pass_column(child, name)?;
+/// A primary key makes its columns NOT NULL in all descendants.
+fn propagate_not_null(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
+    let after = lookup::relation_by_oid(ddl.catalog(), before.oid)?;
+    let pairs = before.columns.iter().zip(&after.columns);
+    for (_, column) in pairs.filter(|(old, new)| new.not_null && !old.not_null) {
+        for oid in ddl.catalog().with_descendants(before.oid).into_iter().skip(1) {
+            let table = (*lookup::relation_by_oid(ddl.catalog(), oid)?).clone();
+            alter_column::alter_column(ddl, table, &column.name, &AlterColumnAction::SetNotNull)?;
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    fn add_inherited_column(
-        &mut self,
-        old: Relation,
-        column: &Column,
-        value: Option<&String>,
-    ) -> SqlResult<()> {
-        self.require_not_member_of_itself(&old, column.type_oid)?;
-        let mut table = old.clone();
-        let number = column_number(&table, &column.name)?;
-        table.columns.push(inherited_column(column, number));
-        let depends_on_rows = column.not_null && column.missing.is_none() && value.is_none();
-        if table.partition.is_none() {
-            table.inheritance.columns.push(number);
-            if depends_on_rows {
-                self.work(Work::ValidateNotNull { table: table.oid, column: number });
-            }
+/// Adds the parent's new column to its descendants.
+fn propagate_column(ddl: &mut DdlContext<'_>, parent: Oid, name: &str) -> SqlResult<()> {
+    limits::check();
+    let parent = lookup::relation_by_oid(ddl.catalog(), parent)?;
+    let Some(column) = parent.column(name) else { return Ok(()) };
+    // A default that is not constant is written into each row.
+    let rewritten = ddl.effects().rewrite_columns(parent.oid);
+    let value = rewritten.and_then(|columns| columns.get(column.number as usize - 1)?.clone());
+    for child in parent.children() {
+        let old = (*lookup::relation_by_oid(ddl.catalog(), child)?).clone();
+        if let Some(own) = old.column(name) {
+            merge::require_same_type(&old, own, column)?;
+            let message =
+                format!("merging definition of column \"{name}\" for child \"{}\"", old.name);
+            ddl.effects_mut().notice(sqlstate::SUCCESSFUL_COMPLETION, message);
+            continue;
         }
-        if value.is_some() {
-            let mut columns = vec![None; table.columns.len()];
-            columns[number as usize - 1] = value.cloned();
-            self.rewrite(&mut table, old, columns)?;
-        }
-        self.changes_definition(table.oid, depends_on_rows);
-        self.put_relation(table);
-        Ok(())
+        add_inherited_column(ddl, old, column, value.as_ref())?;
+        propagate_column(ddl, child, name)?;
     }
+    Ok(())
+}
 
-    /// Gives descendants what the table has gained since `before`. Inheritance children get only its checks.
-    pub fn pass_on(&mut self, before: &Relation) -> SqlResult<()> {
-        limits::check();
-        let after = self.known_relation(before.oid)?;
-        let mut added = (*after).clone();
-        added.constraints.retain(|new| before.constraints.iter().all(|old| old.oid != new.oid));
-        added.indexes.retain(|new| before.index_by_oid(new.oid).is_none());
-        added.triggers.retain(|new| before.triggers.iter().all(|old| old.oid != new.oid));
-        for child in after.children() {
-            let old = self.known_relation(child)?;
-            let mut table = (*old).clone();
-            if after.is_partitioned() {
-                self.inherit_objects(&added, &mut table, Reason::Altered)?;
-            } else {
-                for check in added.constraints.iter().filter(|one| one.is_inheritable_check()) {
-                    self.inherit_check(&after, &mut table, check)?;
-                }
-                for new in
-                    table.constraints[old.constraints.len()..].iter().filter(|new| new.validated)
-                {
-                    self.work(Work::ValidateCheck { table: child, constraint: new.oid });
-                }
+fn add_inherited_column(
+    ddl: &mut DdlContext<'_>,
+    old: Relation,
+    column: &Column,
+    value: Option<&String>,
+) -> SqlResult<()> {
+    retype::require_not_member_of_itself(ddl.scope(), &old, column.type_oid)?;
+    let mut table = old.clone();
+    let number = merge::column_number(&table, &column.name)?;
+    table.columns.push(merge::inherited_column(column, number));
+    let depends_on_rows = column.not_null && column.missing.is_none() && value.is_none();
+    if table.partition.is_none() {
+        table.inheritance.columns.push(number);
+        if depends_on_rows {
+            ddl.effects_mut().schedule(Work::ValidateNotNull { table: table.oid, column: number });
+        }
+    }
+    if value.is_some() {
+        let mut columns = vec![None; table.columns.len()];
+        columns[number as usize - 1] = value.cloned();
+        rewrite::rewrite_table(ddl, &mut table, old, columns)?;
+    }
+    ddl.effects_mut().record_schema_change(table.oid, Rows::affected_if(depends_on_rows));
+    ddl.put_relation(table);
+    Ok(())
+}
+
+/// Gives descendants the constraints, indexes and triggers that the table has gained since
+/// `before`. Inheritance children get only the checks.
+pub(crate) fn propagate_new_objects(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
+    limits::check();
+    let after = lookup::relation_by_oid(ddl.catalog(), before.oid)?;
+    let mut added = (*after).clone();
+    added.constraints.retain(|new| before.constraints.iter().all(|old| old.oid != new.oid));
+    added.indexes.retain(|new| before.index_by_oid(new.oid).is_none());
+    added.triggers.retain(|new| before.triggers.iter().all(|old| old.oid != new.oid));
+    for child in after.children() {
+        let old = lookup::relation_by_oid(ddl.catalog(), child)?;
+        let mut table = (*old).clone();
+        if after.is_partitioned() {
+            partition::inherit_objects(ddl, &added, &mut table, InheritReason::Altered)?;
+        } else {
+            for check in added.constraints.iter().filter(|one| one.is_inheritable_check()) {
+                merge::inherit_check(ddl, &after, &mut table, check)?;
             }
-            if table != *old {
-                self.changes_definition(child, true);
-                self.put_relation(table);
-                self.pass_on(&old)?;
+            for new in table.constraints[old.constraints.len()..].iter().filter(|new| new.validated)
+            {
+                ddl.effects_mut()
+                    .schedule(Work::ValidateCheck { table: child, constraint: new.oid });
             }
         }
-        Ok(())
+        if table != *old {
+            ddl.effects_mut().record_schema_change(child, Rows::Affected);
+            ddl.put_relation(table);
+            propagate_new_objects(ddl, &old)?;
+        }
     }
+    Ok(())
 }
 
 fn recurses(table: &Relation, action: &AlterColumnAction) -> bool {

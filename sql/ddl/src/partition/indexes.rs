@@ -4,10 +4,13 @@ use catalog::{Constraint, Index, IndexKey, IndexState, Relation};
 use syntax::ast::ObjectName;
 use types::{Oid, SqlResult, sqlstate};
 
-use super::{Reason, note, numbers, renumbered};
-use crate::names::{Found, undefined_relation};
-use crate::run::{Run, error};
-use crate::table::constraints::constraint_index;
+use crate::context::{DdlContext, Rows, Scope};
+use crate::descriptors::constraint_index;
+use crate::errors::{error, undefined_relation};
+use crate::lookup::{self, RelationOrIndex};
+use crate::partition::{self, InheritReason};
+use crate::stored;
+use crate::table::like;
 
 fn constraint_of(table: &Relation, index: Oid) -> Option<&Constraint> {
     table.constraints.iter().find(|known| constraint_index(known) == Some(index))
@@ -15,20 +18,21 @@ fn constraint_of(table: &Relation, index: Oid) -> Option<&Constraint> {
 
 /// The parent's index over the partition's column numbers.
 fn for_partition(parent: &Relation, index: &Index, partition: &Relation) -> Index {
-    let numbers = numbers(parent, partition);
+    let numbers = partition::column_map(parent, partition);
     let mut index = Index { comment: None, ..index.clone() };
     for column in &mut index.columns {
         if let IndexKey::Column(number) = &mut column.key {
             *number = numbers.get(number).copied().unwrap_or(*number);
         }
     }
-    index.include = renumbered(&index.include, &numbers);
+    index.include = partition::map_columns(&index.include, &numbers);
     index
 }
 
-/// Whether the partition's index `own` has the entries and the uniqueness that the parent's `index` needs.
-fn matches(
-    run: &Run<'_>,
+/// Whether the partition's index `own` has the entries and the uniqueness that the parent's `index`
+/// needs.
+fn is_matching_index(
+    scope: &Scope<'_>,
     (parent, index): (&Relation, &Index),
     (table, own): (&Relation, &Index),
 ) -> bool {
@@ -42,7 +46,7 @@ fn matches(
         }
     });
     for (wanted, own) in keys.chain(wanted.predicate.iter_mut().zip(&own.predicate)) {
-        if run.is_same_expression(table, wanted, own) {
+        if stored::is_same_expression(scope, table, wanted, own) {
             wanted.clone_from(own);
         }
     }
@@ -52,145 +56,137 @@ fn matches(
         && table.is_key(own) == parent.is_key(index)
 }
 
-fn link(parent: &Relation, index: Oid, table: &mut Relation, own: Oid) {
+fn link_index(parent: &Relation, index: Oid, table: &mut Relation, own: Oid) {
     let pair = constraint_of(table, own).zip(constraint_of(parent, index));
     if let Some((own, of_parent)) = pair.map(|(own, of_parent)| (own.oid, of_parent.oid)) {
-        note(table, own, of_parent);
+        partition::record_inherited(table, own, of_parent);
     }
     if let Some(partition) = &mut table.partition {
         partition.indexes.push((own, index));
     }
 }
 
-impl Run<'_> {
-    /// Attaches a matching index of the partition, or creates one.
-    pub(super) fn inherit_index(
-        &mut self,
-        parent: &Relation,
-        table: &mut Relation,
-        index: &Index,
-        reason: Reason,
-    ) -> SqlResult<()> {
-        let constraint = constraint_of(parent, index.oid);
-        // CREATE INDEX adopts an incomplete partitioned index, unless that would leave a key unenforced.
-        let may_wait = reason == Reason::Altered && table.is_partitioned() && !parent.is_key(index);
-        let existing = table.indexes.iter().find(|own| {
-            (own.state == IndexState::Valid || may_wait)
-                && table.parent_object(own.oid).is_none()
-                && matches(self, (parent, index), (table, own))
-                && (constraint.is_none() || constraint_of(table, own.oid).is_some())
-        });
-        let own = match existing {
-            Some(own) if own.state == IndexState::Valid => own.oid,
-            Some(own) => {
-                self.set_state_upwards(index.oid, IndexState::Invalid).map(|()| own.oid)?
-            }
-            None => {
-                let wanted = for_partition(parent, index, table);
-                let constraint = constraint.map(|of| Constraint { comment: None, ..of.clone() });
-                self.add_inherited_index(table, wanted, constraint, reason == Reason::New)?
-            }
-        };
-        link(parent, index.oid, table, own);
-        Ok(())
-    }
+/// Attaches a matching index of the partition, or creates one.
+pub(crate) fn inherit_index(
+    ddl: &mut DdlContext<'_>,
+    parent: &Relation,
+    table: &mut Relation,
+    index: &Index,
+    reason: InheritReason,
+) -> SqlResult<()> {
+    let constraint = constraint_of(parent, index.oid);
+    // CREATE INDEX adopts an incomplete partitioned index, unless that would leave a key
+    // unenforced.
+    let may_wait =
+        reason == InheritReason::Altered && table.is_partitioned() && !parent.is_key(index);
+    let existing = table.indexes.iter().find(|own| {
+        (own.state == IndexState::Valid || may_wait)
+            && table.parent_object(own.oid).is_none()
+            && is_matching_index(ddl.scope(), (parent, index), (table, own))
+            && (constraint.is_none() || constraint_of(table, own.oid).is_some())
+    });
+    let own = match existing {
+        Some(own) if own.state == IndexState::Valid => own.oid,
+        Some(own) => set_state_upwards(ddl, index.oid, IndexState::Invalid).map(|()| own.oid)?,
+        None => {
+            let wanted = for_partition(parent, index, table);
+            let constraint = constraint.map(|of| Constraint { comment: None, ..of.clone() });
+            like::add_inherited_index(ddl, table, wanted, constraint, reason == InheritReason::New)?
+        }
+    };
+    link_index(parent, index.oid, table, own);
+    Ok(())
+}
 
-    /// An index created on ONLY a partitioned table is invalid until every partition has one attached.
-    pub fn await_parts(&mut self, before: &Relation) -> SqlResult<()> {
-        if before.partitions.is_empty() {
-            return Ok(());
-        }
-        self.alter(before.oid, |table| {
-            for index in
-                table.indexes.iter_mut().filter(|new| before.index_by_oid(new.oid).is_none())
-            {
-                index.state = IndexState::Invalid;
-            }
-        })
+/// An index created on ONLY a partitioned table is invalid until every partition has one attached.
+pub(crate) fn invalidate_new_indexes(ddl: &mut DdlContext<'_>, before: &Relation) -> SqlResult<()> {
+    if before.partitions.is_empty() {
+        return Ok(());
     }
+    ddl.update_relation(before.oid, |table| {
+        for index in table.indexes.iter_mut().filter(|new| before.index_by_oid(new.oid).is_none()) {
+            index.state = IndexState::Invalid;
+        }
+    })
+}
 
-    /// `ALTER INDEX … ATTACH PARTITION`.
-    pub fn attach_index(
-        &mut self,
-        table: &Relation,
-        index: &Index,
-        name: &ObjectName,
-    ) -> SqlResult<()> {
-        const STATE: &str = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
-        const INVALID: &str = sqlstate::INVALID_OBJECT_DEFINITION;
-        let part = name.name();
-        let Found::Index(partition, own) =
-            self.find(name)?.ok_or_else(|| undefined_relation(name))?
-        else {
-            return Err(error(INVALID, format!("\"{part}\" is not an index")));
-        };
-        let cannot = |state, detail: String| {
-            let message = format!(
-                "cannot attach index \"{part}\" as a partition of index \"{}\"",
-                index.name
-            );
-            Err(error(state, message).detail(detail))
-        };
-        if partition.parent_object(own) == Some(index.oid) {
-            return Ok(());
-        }
-        if partition.child_object(index.oid).is_some() {
-            let name = &partition.name;
-            return cannot(
-                STATE,
-                format!("Another index is already attached for partition \"{name}\"."),
-            );
-        }
-        if partition.parent_object(own).is_some() {
-            return cannot(
-                STATE,
-                format!("Index \"{part}\" is already attached to another index."),
-            );
-        }
-        if !table.partitions.contains(&partition.oid) {
-            let name = &table.name;
-            return cannot(
-                STATE,
-                format!("Index \"{part}\" is not an index on any partition of table \"{name}\"."),
-            );
-        }
-        if !partition
-            .index_by_oid(own)
-            .is_some_and(|own| matches(self, (table, index), (&partition, own)))
-        {
-            return cannot(INVALID, "The index definitions do not match.".to_owned());
-        }
-        if constraint_of(table, index.oid).is_some() && constraint_of(&partition, own).is_none() {
-            let detail = format!(
-                "The index \"{}\" belongs to a constraint in table \"{}\" but no constraint exists \
-                 for index \"{part}\".",
-                index.name, table.name
-            );
-            return cannot(INVALID, detail);
-        }
-        self.alter(partition.oid, |partition| link(table, index.oid, partition, own))?;
-        self.changes_definition(table.oid, false);
-        self.set_state_upwards(index.oid, IndexState::Valid)
+/// `ALTER INDEX … ATTACH PARTITION`.
+pub(crate) fn attach_index(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    index: &Index,
+    name: &ObjectName,
+) -> SqlResult<()> {
+    const STATE: &str = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    const INVALID: &str = sqlstate::INVALID_OBJECT_DEFINITION;
+    let part = name.name();
+    let RelationOrIndex::Index(partition, own) = lookup::find_relation_or_index(ddl.scope(), name)?
+        .ok_or_else(|| undefined_relation(name))?
+    else {
+        return Err(error(INVALID, format!("\"{part}\" is not an index")));
+    };
+    let cannot = |state, detail: String| {
+        let message =
+            format!("cannot attach index \"{part}\" as a partition of index \"{}\"", index.name);
+        Err(error(state, message).detail(detail))
+    };
+    if partition.parent_object(own) == Some(index.oid) {
+        return Ok(());
     }
+    if partition.child_object(index.oid).is_some() {
+        let name = &partition.name;
+        return cannot(
+            STATE,
+            format!("Another index is already attached for partition \"{name}\"."),
+        );
+    }
+    if partition.parent_object(own).is_some() {
+        return cannot(STATE, format!("Index \"{part}\" is already attached to another index."));
+    }
+    if !table.partitions.contains(&partition.oid) {
+        let name = &table.name;
+        return cannot(
+            STATE,
+            format!("Index \"{part}\" is not an index on any partition of table \"{name}\"."),
+        );
+    }
+    if !partition
+        .index_by_oid(own)
+        .is_some_and(|own| is_matching_index(ddl.scope(), (table, index), (&partition, own)))
+    {
+        return cannot(INVALID, "The index definitions do not match.".to_owned());
+    }
+    if constraint_of(table, index.oid).is_some() && constraint_of(&partition, own).is_none() {
+        let detail = format!(
+            "The index \"{}\" belongs to a constraint in table \"{}\" but no constraint exists \
+             for index \"{part}\".",
+            index.name, table.name
+        );
+        return cannot(INVALID, detail);
+    }
+    ddl.update_relation(partition.oid, |partition| link_index(table, index.oid, partition, own))?;
+    ddl.effects_mut().record_schema_change(table.oid, Rows::Unaffected);
+    set_state_upwards(ddl, index.oid, IndexState::Valid)
+}
 
-    /// Sets the state of a partitioned index and of those above it. Each is valid only once all of its parts are.
-    fn set_state_upwards(&mut self, index: Oid, state: IndexState) -> SqlResult<()> {
-        limits::check();
-        let Some(table) = self.catalog.table_of_index(index).cloned() else { return Ok(()) };
-        let is_complete = table.partitions.iter().all(|oid| {
-            let partition = self.catalog.relation(*oid);
-            let part = partition.and_then(|of| of.index_by_oid(of.child_object(index)?));
-            part.is_some_and(|part| part.state == IndexState::Valid)
-        });
-        if state == IndexState::Valid && !is_complete {
-            return Ok(());
-        }
-        self.alter(table.oid, |table| {
-            for known in table.indexes.iter_mut().filter(|known| known.oid == index) {
-                known.state = state;
-            }
-        })?;
-        self.changes_definition(table.oid, false);
-        table.parent_object(index).map_or(Ok(()), |above| self.set_state_upwards(above, state))
+/// Sets the state of a partitioned index and of those above it. Each is valid only once all of its
+/// parts are.
+fn set_state_upwards(ddl: &mut DdlContext<'_>, index: Oid, state: IndexState) -> SqlResult<()> {
+    limits::check();
+    let Some(table) = ddl.catalog().table_of_index(index).cloned() else { return Ok(()) };
+    let is_complete = table.partitions.iter().all(|oid| {
+        let partition = ddl.catalog().relation(*oid);
+        let part = partition.and_then(|of| of.index_by_oid(of.child_object(index)?));
+        part.is_some_and(|part| part.state == IndexState::Valid)
+    });
+    if state == IndexState::Valid && !is_complete {
+        return Ok(());
     }
+    ddl.update_relation(table.oid, |table| {
+        for known in table.indexes.iter_mut().filter(|known| known.oid == index) {
+            known.state = state;
+        }
+    })?;
+    ddl.effects_mut().record_schema_change(table.oid, Rows::Unaffected);
+    table.parent_object(index).map_or(Ok(()), |above| set_state_upwards(ddl, above, state))
 }

@@ -1,4 +1,4 @@
-//! Tells which indexes may no longer match their definition.
+//! Finds indexes whose entries may no longer match their definition.
 
 use catalog::bound::{self, IndexBuild, Site, Stored, Tree};
 use catalog::{Catalog, Index, IndexKey, Relation};
@@ -7,9 +7,9 @@ use functions::type_catalog::base_type;
 use planner::bind::stored::{BoundDefinition, Input};
 use types::{Oid, oid};
 
-use super::context_of;
 use crate::DefinitionContext;
-use crate::run::Run;
+use crate::context::Scope;
+use crate::stored::{context_of, immutability};
 
 /// An index whose entries may differ from what its definition computes today.
 pub struct StaleIndex {
@@ -19,14 +19,14 @@ pub struct StaleIndex {
 }
 
 pub fn stale_indexes(session: &dyn DefinitionContext) -> Vec<StaleIndex> {
-    let run = Run::new(session);
+    let scope = Scope::new(session);
     let mut stale = Vec::new();
     for table in session.catalog().relations() {
         for index in &table.indexes {
             let recorded = table.index_builds.iter().find(|build| build.index == index.oid);
             let reason = recorded
                 .and_then(IndexBuild::reindex_reason)
-                .or_else(|| run.suspicion(table, index));
+                .or_else(|| stale_reason(&scope, table, index));
             stale.extend(reason.map(|reason| StaleIndex {
                 table: table.oid,
                 index: index.name.clone(),
@@ -43,8 +43,9 @@ fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = S
         .filter(|stored| stored.site == Site::Index(index.oid))
 }
 
-/// Whether the entries of an index depend on Unicode data. Collations do not order entries, so they matter only in expressions.
-pub(super) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
+/// Whether the entries of an index depend on Unicode data. Collations do not order entries, so they
+/// matter only in expressions.
+pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
     let folds_case = index.columns.iter().any(|part| {
         let ty = match part.key {
             IndexKey::Column(number) => {
@@ -59,7 +60,7 @@ pub(super) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
     !table.is_partitioned() && (folds_case || trees.any(|tree| tree.uses_unicode))
 }
 
-/// Whether the first release gave other results for some arguments.
+/// Whether the function returned other results for some arguments in the first release.
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
@@ -74,71 +75,75 @@ fn has_changed(function: &FunctionDef) -> bool {
     }
 }
 
-impl Run<'_> {
-    /// Why an index with unbound expressions may have been maintained inconsistently.
-    pub(super) fn suspicion(&self, table: &Relation, index: &Index) -> Option<String> {
-        let mut unbound = expressions(table, index)
-            .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));
-        unbound.find_map(|stored| {
-            match context_of(self.context, &stored, Input::Stored).text(stored.text) {
-                Ok(bound) => self.doubt(&bound, index.oid),
-                Err(failure) => Some(format!("its expression is invalid: {}", failure.message())),
-            }
-        })
-    }
-
-    fn doubt(&self, bound: &BoundDefinition, index: Oid) -> Option<String> {
-        if bound.properties.has_ambiguous_constant {
-            return Some(
-                "a constant was read with each session's TimeZone, DateStyle or IntervalStyle"
-                    .to_owned(),
-            );
-        } else if !self.is_immutable(bound) {
-            return Some("its expression is not immutable; replace the index".to_owned());
-        } else if bound.properties.converts_time_zone {
-            return Some("some results of AT TIME ZONE changed in this release".to_owned());
-        } else if bound.properties.uses_ascii_locale {
-            return Some("the collation C now changes the case of ASCII letters only".to_owned());
+/// Why an index with unbound expressions may have been maintained inconsistently.
+pub(crate) fn stale_reason(scope: &Scope<'_>, table: &Relation, index: &Index) -> Option<String> {
+    let mut unbound = expressions(table, index)
+        .filter(|one| !table.is_partitioned() && !bound::is_bound(one.text));
+    unbound.find_map(|stored| {
+        match context_of(scope.environment(), &stored, Input::Stored).text(stored.text) {
+            Ok(bound) => expression_stale_reason(scope, &bound, index.oid),
+            Err(failure) => Some(format!("its expression is invalid: {}", failure.message())),
         }
-        let operators = self.catalog.operators();
-        let mut operators = operators
-            .filter(|one| bound.tree.references.contains(&bound::Reference::Operator(one.oid)));
-        if let Some(operator) = operators.find(|operator| operator.oid > index) {
-            return Some(format!("operator {} may be newer than the index", operator.name));
-        }
-        bound.properties.functions.iter().find_map(|function| {
-            let name = &*function.name;
-            let overloads = self.catalog.routine(function.oid).map_or(0, |routine| {
-                self.catalog.routines_named(routine.schema, name).len()
-                    + functions::tables::functions_named(name).len()
-            });
-            match (overloads > 1, has_changed(function)) {
-                (true, _) => {
-                    Some(format!("another overload of {name} may have computed its entries"))
-                }
-                (_, true) => Some(format!("some results of {name} changed in this release")),
-                (false, false) => None,
-            }
-        })
-    }
+    })
+}
 
-    /// Records the Unicode version of the indexes that this statement builds, and forgets what it knew of their old entries.
-    pub(super) fn record_index_builds(&self, table: &mut Relation) {
-        let old =
-            self.context.catalog().relation(table.oid).filter(|old| old.table_id == table.table_id);
-        let builds = table.indexes.iter().filter_map(|index| {
-            if old
-                .and_then(|old| old.index_by_oid(index.oid))
-                .is_some_and(|old| old.number == index.number)
-            {
-                return table.index_builds.iter().find(|build| build.index == index.oid).cloned();
-            }
-            uses_unicode(&self.catalog, table, index).then(|| IndexBuild {
-                index: index.oid,
-                unicode_version: Some(bound::unicode_version()),
-                suspicion: None,
-            })
+fn expression_stale_reason(
+    scope: &Scope<'_>,
+    bound: &BoundDefinition,
+    index: Oid,
+) -> Option<String> {
+    if bound.properties.has_ambiguous_constant {
+        return Some(
+            "a constant was read with each session's TimeZone, DateStyle or IntervalStyle"
+                .to_owned(),
+        );
+    } else if !immutability::is_immutable(scope, bound) {
+        return Some("its expression is not immutable; replace the index".to_owned());
+    } else if bound.properties.converts_time_zone {
+        return Some("some results of AT TIME ZONE changed in this release".to_owned());
+    } else if bound.properties.uses_ascii_locale {
+        return Some("the collation C now changes the case of ASCII letters only".to_owned());
+    }
+    let operators = scope.catalog().operators();
+    let mut operators = operators
+        .filter(|one| bound.tree.references.contains(&bound::Reference::Operator(one.oid)));
+    if let Some(operator) = operators.find(|operator| operator.oid > index) {
+        return Some(format!("operator {} may be newer than the index", operator.name));
+    }
+    bound.properties.functions.iter().find_map(|function| {
+        let name = &*function.name;
+        let overloads = scope.catalog().routine(function.oid).map_or(0, |routine| {
+            scope.catalog().routines_named(routine.schema, name).len()
+                + functions::tables::functions_named(name).len()
         });
-        table.index_builds = builds.collect();
-    }
+        match (overloads > 1, has_changed(function)) {
+            (true, _) => Some(format!("another overload of {name} may have computed its entries")),
+            (_, true) => Some(format!("some results of {name} changed in this release")),
+            (false, false) => None,
+        }
+    })
+}
+
+/// Records the Unicode version of the indexes that this statement builds, replacing the build
+/// records of their old entries.
+pub(crate) fn record_index_builds(scope: &Scope<'_>, table: &mut Relation) {
+    let old = scope
+        .environment()
+        .catalog()
+        .relation(table.oid)
+        .filter(|old| old.table_id == table.table_id);
+    let builds = table.indexes.iter().filter_map(|index| {
+        if old
+            .and_then(|old| old.index_by_oid(index.oid))
+            .is_some_and(|old| old.number == index.number)
+        {
+            return table.index_builds.iter().find(|build| build.index == index.oid).cloned();
+        }
+        uses_unicode(scope.catalog(), table, index).then(|| IndexBuild {
+            index: index.oid,
+            unicode_version: Some(bound::unicode_version()),
+            suspicion: None,
+        })
+    });
+    table.index_builds = builds.collect();
 }

@@ -7,10 +7,9 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use planner::bind::stored::Input;
 use types::{Oid, SqlError, sqlstate};
 
-use super::indexes::uses_unicode;
-use super::{checked_text, context_of};
 use crate::DefinitionContext;
-use crate::run::Run;
+use crate::context::Scope;
+use crate::stored::{self, context_of, indexes};
 
 #[derive(Default)]
 pub struct Migration {
@@ -35,16 +34,17 @@ pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
             .indexes
             .iter()
             .filter(|index| table.index_builds.iter().all(|build| build.index != index.oid));
-        if unrecorded.any(|index| uses_unicode(catalog, table, index)) {
+        if unrecorded.any(|index| indexes::uses_unicode(catalog, table, index)) {
             pending.entry(table.owner).or_default().insert(table.oid);
         }
     }
     pending
 }
 
-/// Binds the definitions of some descriptors. Ambiguous constants are read with the session's settings.
+/// Binds the definitions of some descriptors. Ambiguous constants are read with the session's
+/// settings.
 pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migration {
-    let (run, catalog) = (Run::new(session), session.catalog());
+    let (scope, catalog) = (Scope::new(session), session.catalog());
     let mut migration = Migration::default();
     for old in descriptors.iter().filter_map(|oid| catalog.descriptor(*oid)) {
         let mut new = old.clone();
@@ -52,7 +52,8 @@ pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migratio
             bound::stored_in(catalog, old.oid()).into_iter().zip(bound::texts_mut(&mut new));
         for (stored, text) in definitions.filter(|(stored, _)| !bound::is_bound(stored.text)) {
             let context = context_of(session, &stored, Input::Migration);
-            match limits::catch(|| checked_text(context, &context.text(stored.text)?, true)) {
+            match limits::catch(|| stored::checked_text(context, &context.text(stored.text)?, true))
+            {
                 Ok(bound) => *text = bound,
                 // Some function bodies are always text.
                 Err(failure)
@@ -62,30 +63,27 @@ pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migratio
             }
         }
         if let (Descriptor::Relation(old), Descriptor::Relation(new)) = (&old, &mut new) {
-            new.index_builds = run.migrated_builds(old, new);
+            new.index_builds = migrated_builds(&scope, old, new);
         }
         migration.changes.extend((new != old).then_some(DescriptorChange::Put(new)));
     }
     migration
 }
 
-impl Run<'_> {
-    /// The first release recorded no Unicode version; its indexes are taken to have the current one.
-    fn migrated_builds(&self, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
-        let builds = old.indexes.iter().map(|index| {
-            let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();
-            let (version, suspicion) =
-                known.map_or((None, None), |known| (known.unicode_version, known.suspicion));
-            IndexBuild {
-                index: index.oid,
-                unicode_version: version.or_else(|| {
-                    uses_unicode(&self.catalog, new, index).then(bound::unicode_version)
-                }),
-                suspicion: suspicion.or_else(|| self.suspicion(old, index)),
-            }
-        });
-        builds
-            .filter(|build| build.unicode_version.is_some() || build.suspicion.is_some())
-            .collect()
-    }
+/// The build records of a migrated table's indexes. The first release recorded no Unicode version,
+/// so the current one is assumed.
+fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
+    let builds = old.indexes.iter().map(|index| {
+        let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();
+        let (version, suspicion) =
+            known.map_or((None, None), |known| (known.unicode_version, known.suspicion));
+        IndexBuild {
+            index: index.oid,
+            unicode_version: version.or_else(|| {
+                indexes::uses_unicode(scope.catalog(), new, index).then(bound::unicode_version)
+            }),
+            suspicion: suspicion.or_else(|| indexes::stale_reason(scope, old, index)),
+        }
+    });
+    builds.filter(|build| build.unicode_version.is_some() || build.suspicion.is_some()).collect()
 }

@@ -1,24 +1,27 @@
 //! Column definitions: types, defaults, generation, serial and identity.
 
 use catalog::{Column, Generated, Relation};
-use functions::TypeCatalog;
-use syntax::ast::{ColumnDefinition, Constraint, ConstraintKind, Expr, ObjectName, SequenceOption};
+use syntax::ast::{ColumnDefinition, Constraint, ConstraintKind, Expr, SequenceOption};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
-use crate::run::{Run, error, unsupported};
-use crate::sequence::new_column;
-use crate::table::constraints::require_stored;
+use crate::context::{DdlContext, Scope};
+use crate::descriptors::{is_identity, new_column};
+use crate::errors::{error, unsupported};
+use crate::inheritance::merge;
+use crate::stored::expressions;
+use crate::table::constraints;
+use crate::{collation, column_options, display, sequence, type_names};
 
-/// A column as defined, with what can be settled only once all columns are known.
+/// A column definition, with the parts that can be bound only once all columns are known.
 pub(crate) struct NewColumn {
     pub column: Column,
     pub default: Option<Expr>,
     pub generated: Option<Expr>,
-    /// Table constraints made of the column's.
+    /// The column's constraints, rewritten as table constraints.
     pub constraints: Vec<Constraint>,
 }
 
-/// Names that PostgreSQL attaches to any attribute.
+/// The names of PostgreSQL's system columns.
 pub(crate) const SYSTEM_COLUMNS: &[&str] = &["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 /// The integer type behind a serial type's name.
@@ -36,234 +39,212 @@ fn serial_type(definition: &ColumnDefinition) -> Option<(Oid, &'static str)> {
     }
 }
 
-impl Run<'_> {
-    /// The next column of the table. Sequences are made; defaults wait for [`Run::complete_column`].
-    pub fn column_definition(
-        &mut self,
-        table: &Relation,
-        definition: &ColumnDefinition,
-    ) -> SqlResult<NewColumn> {
-        let name = &definition.name;
-        if SYSTEM_COLUMNS.contains(&name.as_str()) {
-            return Err(error(
-                sqlstate::DUPLICATE_COLUMN,
-                format!("column name \"{name}\" conflicts with a system column name"),
-            ));
+/// Builds the table's next column, and creates its sequence if it needs one. [`complete_column`]
+/// binds its default later.
+pub(crate) fn define_column(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    definition: &ColumnDefinition,
+) -> SqlResult<NewColumn> {
+    let name = &definition.name;
+    if SYSTEM_COLUMNS.contains(&name.as_str()) {
+        return Err(error(
+            sqlstate::DUPLICATE_COLUMN,
+            format!("column name \"{name}\" conflicts with a system column name"),
+        ));
+    }
+    let number = merge::column_number(table, name)?;
+    let serial = serial_type(definition);
+    let mut type_name = definition
+        .type_name
+        .clone()
+        .ok_or_else(|| error(sqlstate::SYNTAX_ERROR, format!("column \"{name}\" has no type")))?;
+    let ty = match serial {
+        Some(_) if !type_name.array_bounds.is_empty() => {
+            return Err(unsupported("array of serial is not implemented").at(type_name.location));
         }
-        let number = crate::inheritance::column_number(table, name)?;
-        let serial = serial_type(definition);
-        let mut type_name = definition.type_name.clone().ok_or_else(|| {
-            error(sqlstate::SYNTAX_ERROR, format!("column \"{name}\" has no type"))
-        })?;
-        let ty = match serial {
-            Some(_) if !type_name.array_bounds.is_empty() => {
+        Some((ty, _)) => SqlType::new(ty),
+        None => type_names::resolve_column_type(ddl.scope(), &mut type_name, name)?,
+    };
+    let mut column = new_column(number, name, ty);
+    column.collation =
+        collation::resolve_for_type(ddl.scope(), definition.collation.as_ref(), ty.oid)?;
+    if let Some(storage) = &definition.storage {
+        column.storage = storage_letter(storage)?;
+    }
+    column_options::set(&mut column, &definition.options)?;
+    let mut new = NewColumn { column, default: None, generated: None, constraints: Vec::new() };
+    let mut declared_null = None;
+    for constraint in &definition.constraints {
+        apply_column_constraint(ddl, table, &mut new, constraint, &mut declared_null)?;
+    }
+    if new.column.not_null {
+        constraints::require_stored(&new.column, "not-null constraints")?;
+    }
+    if let Some((ty, _)) = serial {
+        if new.default.is_some() || new.column.generated != Generated::No {
+            return Err(repeated_clause_error(table, name, "default values"));
+        }
+        let sequence = sequence::create_column_sequence(ddl, table, name, number, ty, &[])?;
+        let text = display::qualified_name(ddl.catalog(), sequence.schema, &sequence.name);
+        new.column.default = Some(nextval_call(&text));
+        new.column.owned_sequence = Some(sequence.oid);
+        new.column.not_null = true;
+        if declared_null == Some(true) {
+            return Err(conflicting_null(table, name));
+        }
+    }
+    Ok(new)
+}
+
+fn repeated_clause_error(table: &Relation, column: &str, what: &str) -> types::SqlError {
+    error(
+        sqlstate::SYNTAX_ERROR,
+        format!("multiple {what} specified for column \"{column}\" of table \"{}\"", table.name),
+    )
+}
+
+fn apply_column_constraint(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    new: &mut NewColumn,
+    constraint: &Constraint,
+    declared_null: &mut Option<bool>,
+) -> SqlResult<()> {
+    let name = new.column.name.clone();
+    let both = |what: &str| {
+        Err(error(
+            sqlstate::SYNTAX_ERROR,
+            format!("both {what} specified for column \"{name}\" of table \"{}\"", table.name),
+        )
+        .at(constraint.location))
+    };
+    let is_identity = is_identity(&new.column);
+    match &constraint.kind {
+        ConstraintKind::Null => {
+            if new.column.not_null {
+                return Err(conflicting_null(table, &name).at(constraint.location));
+            }
+            *declared_null = Some(true);
+        }
+        ConstraintKind::NotNull { .. } => {
+            if *declared_null == Some(true) {
+                return Err(conflicting_null(table, &name).at(constraint.location));
+            }
+            new.column.not_null = true;
+        }
+        ConstraintKind::Default(expr) => {
+            if new.default.is_some() {
                 return Err(
-                    unsupported("array of serial is not implemented").at(type_name.location)
+                    repeated_clause_error(table, &name, "default values").at(constraint.location)
                 );
             }
-            Some((ty, _)) => SqlType::new(ty),
-            None => self.column_type(&mut type_name, name)?,
-        };
-        let mut column = new_column(number, name, ty);
-        column.collation = self.collation(definition.collation.as_ref(), ty.oid)?;
-        if let Some(storage) = &definition.storage {
-            column.storage = storage_letter(storage)?;
-        }
-        crate::column_options::set(&mut column, &definition.options)?;
-        let mut new = NewColumn { column, default: None, generated: None, constraints: Vec::new() };
-        let mut says_null = None;
-        for constraint in &definition.constraints {
-            self.column_constraint(table, &mut new, constraint, &mut says_null)?;
-        }
-        if new.column.not_null {
-            require_stored(&new.column, "not-null constraints")?;
-        }
-        if let Some((ty, _)) = serial {
-            if new.default.is_some() || new.column.generated != Generated::No {
-                return Err(self.twice(table, name, "default values"));
+            if is_identity {
+                return both("default and identity");
             }
-            let sequence = self.column_sequence(table, name, number, ty, &[])?;
-            let text = self.qualified(sequence.schema, &sequence.name);
-            new.column.default = Some(next_value(&text));
-            new.column.owned_sequence = Some(sequence.oid);
-            new.column.not_null = true;
-            if says_null == Some(true) {
-                return Err(conflicting_null(table, name));
+            if new.generated.is_some() {
+                return both("default and generation expression");
             }
+            new.default = Some(expr.clone());
         }
-        Ok(new)
+        ConstraintKind::Generated { expr, stored } => {
+            if new.generated.is_some() {
+                return Err(repeated_clause_error(table, &name, "generation clauses")
+                    .at(constraint.location));
+            }
+            if new.default.is_some() {
+                return both("default and generation expression");
+            }
+            if is_identity {
+                return both("identity and generation expression");
+            }
+            new.column.generated = if *stored { Generated::Stored } else { Generated::Virtual };
+            new.generated = Some(expr.clone());
+        }
+        ConstraintKind::Identity { always, options } => {
+            if is_identity {
+                return Err(repeated_clause_error(table, &name, "identity specifications")
+                    .at(constraint.location));
+            }
+            if new.default.is_some() {
+                return both("default and identity");
+            }
+            if new.generated.is_some() {
+                return both("identity and generation expression");
+            }
+            if *declared_null == Some(true) {
+                return Err(conflicting_null(table, &name).at(constraint.location));
+            }
+            make_identity(ddl, table, &mut new.column, *always, options)?;
+        }
+        ConstraintKind::Check(_) | ConstraintKind::Exclude(_) => {
+            new.constraints.push(constraint.clone());
+        }
+        ConstraintKind::PrimaryKey(key) => {
+            let mut key = key.clone();
+            key.columns = vec![name];
+            let kind = ConstraintKind::PrimaryKey(key);
+            new.constraints.push(Constraint { kind, ..constraint.clone() });
+        }
+        ConstraintKind::Unique { nulls_not_distinct, key } => {
+            let mut key = key.clone();
+            key.columns = vec![name];
+            let kind = ConstraintKind::Unique { nulls_not_distinct: *nulls_not_distinct, key };
+            new.constraints.push(Constraint { kind, ..constraint.clone() });
+        }
+        ConstraintKind::ForeignKey(key) => {
+            let mut key = key.clone();
+            key.columns = vec![name];
+            let kind = ConstraintKind::ForeignKey(key);
+            new.constraints.push(Constraint { kind, ..constraint.clone() });
+        }
     }
+    Ok(())
+}
 
-    fn twice(&self, table: &Relation, column: &str, what: &str) -> types::SqlError {
-        error(
-            sqlstate::SYNTAX_ERROR,
-            format!(
-                "multiple {what} specified for column \"{column}\" of table \"{}\"",
-                table.name
-            ),
-        )
-    }
+/// Makes the column an identity column, and creates its sequence.
+pub(crate) fn make_identity(
+    ddl: &mut DdlContext<'_>,
+    table: &Relation,
+    column: &mut Column,
+    always: bool,
+    options: &[SequenceOption],
+) -> SqlResult<()> {
+    require_identity_type(column.type_oid)?;
+    let name = column.name.clone();
+    let sequence = sequence::create_column_sequence(
+        ddl,
+        table,
+        &name,
+        column.number,
+        column.type_oid,
+        options,
+    )?;
+    column.generated =
+        if always { Generated::IdentityAlways } else { Generated::IdentityByDefault };
+    column.owned_sequence = Some(sequence.oid);
+    column.not_null = true;
+    Ok(())
+}
 
-    fn column_constraint(
-        &mut self,
-        table: &Relation,
-        new: &mut NewColumn,
-        constraint: &Constraint,
-        says_null: &mut Option<bool>,
-    ) -> SqlResult<()> {
-        let name = new.column.name.clone();
-        let both = |what: &str| {
-            Err(error(
-                sqlstate::SYNTAX_ERROR,
-                format!("both {what} specified for column \"{name}\" of table \"{}\"", table.name),
-            )
-            .at(constraint.location))
-        };
-        let is_identity = crate::sequence::is_identity(&new.column);
-        match &constraint.kind {
-            ConstraintKind::Null => {
-                if new.column.not_null {
-                    return Err(conflicting_null(table, &name).at(constraint.location));
-                }
-                *says_null = Some(true);
-            }
-            ConstraintKind::NotNull { .. } => {
-                if *says_null == Some(true) {
-                    return Err(conflicting_null(table, &name).at(constraint.location));
-                }
-                new.column.not_null = true;
-            }
-            ConstraintKind::Default(expr) => {
-                if new.default.is_some() {
-                    return Err(self.twice(table, &name, "default values").at(constraint.location));
-                }
-                if is_identity {
-                    return both("default and identity");
-                }
-                if new.generated.is_some() {
-                    return both("default and generation expression");
-                }
-                new.default = Some(expr.clone());
-            }
-            ConstraintKind::Generated { expr, stored } => {
-                if new.generated.is_some() {
-                    return Err(self
-                        .twice(table, &name, "generation clauses")
-                        .at(constraint.location));
-                }
-                if new.default.is_some() {
-                    return both("default and generation expression");
-                }
-                if is_identity {
-                    return both("identity and generation expression");
-                }
-                new.column.generated = if *stored { Generated::Stored } else { Generated::Virtual };
-                new.generated = Some(expr.clone());
-            }
-            ConstraintKind::Identity { always, options } => {
-                if is_identity {
-                    return Err(self
-                        .twice(table, &name, "identity specifications")
-                        .at(constraint.location));
-                }
-                if new.default.is_some() {
-                    return both("default and identity");
-                }
-                if new.generated.is_some() {
-                    return both("identity and generation expression");
-                }
-                if *says_null == Some(true) {
-                    return Err(conflicting_null(table, &name).at(constraint.location));
-                }
-                self.make_identity(table, &mut new.column, *always, options)?;
-            }
-            ConstraintKind::Check(_) | ConstraintKind::Exclude(_) => {
-                new.constraints.push(constraint.clone());
-            }
-            ConstraintKind::PrimaryKey(key) => {
-                let mut key = key.clone();
-                key.columns = vec![name];
-                let kind = ConstraintKind::PrimaryKey(key);
-                new.constraints.push(Constraint { kind, ..constraint.clone() });
-            }
-            ConstraintKind::Unique { nulls_not_distinct, key } => {
-                let mut key = key.clone();
-                key.columns = vec![name];
-                let kind = ConstraintKind::Unique { nulls_not_distinct: *nulls_not_distinct, key };
-                new.constraints.push(Constraint { kind, ..constraint.clone() });
-            }
-            ConstraintKind::ForeignKey(key) => {
-                let mut key = key.clone();
-                key.columns = vec![name];
-                let kind = ConstraintKind::ForeignKey(key);
-                new.constraints.push(Constraint { kind, ..constraint.clone() });
-            }
-        }
-        Ok(())
+/// Binds the default or generation expression, once the table has all its columns.
+pub(crate) fn complete_column(
+    scope: &Scope<'_>,
+    table: &mut Relation,
+    new: &NewColumn,
+) -> SqlResult<()> {
+    let number = new.column.number;
+    let text = if let Some(expr) = &new.default {
+        expressions::bind_default(scope, &new.column, expr)?.0
+    } else if let Some(expr) = &new.generated {
+        Some(expressions::bind_generation(scope, table, &new.column, expr)?)
+    } else {
+        return Ok(());
+    };
+    if let Some(column) = table.columns.iter_mut().find(|column| column.number == number) {
+        column.default = text;
     }
-
-    /// Gives the column a sequence of its own.
-    pub fn make_identity(
-        &mut self,
-        table: &Relation,
-        column: &mut Column,
-        always: bool,
-        options: &[SequenceOption],
-    ) -> SqlResult<()> {
-        require_identity_type(column.type_oid)?;
-        let name = column.name.clone();
-        let sequence =
-            self.column_sequence(table, &name, column.number, column.type_oid, options)?;
-        column.generated =
-            if always { Generated::IdentityAlways } else { Generated::IdentityByDefault };
-        column.owned_sequence = Some(sequence.oid);
-        column.not_null = true;
-        Ok(())
-    }
-
-    /// Settles the default or generation expression, now that the table has all its columns.
-    pub fn complete_column(&mut self, table: &mut Relation, new: &NewColumn) -> SqlResult<()> {
-        let number = new.column.number;
-        let text = if let Some(expr) = &new.default {
-            self.default_text(&new.column, expr)?.0
-        } else if let Some(expr) = &new.generated {
-            Some(self.generation_text(table, &new.column, expr)?)
-        } else {
-            return Ok(());
-        };
-        if let Some(column) = table.columns.iter_mut().find(|column| column.number == number) {
-            column.default = text;
-        }
-        Ok(())
-    }
-
-    /// The stored name of a collation; `None` is the default.
-    pub fn collation(
-        &self,
-        collation: Option<&ObjectName>,
-        type_oid: Oid,
-    ) -> SqlResult<Option<String>> {
-        let Some(collation) = collation else {
-            return Ok(None);
-        };
-        let base = functions::type_catalog::base_type(&self.catalog, type_oid);
-        let element = functions::type_catalog::element_type(&self.catalog, base);
-        let base = if element == 0 { base } else { element };
-        let is_string = self.catalog.facts(base).is_some_and(|facts| facts.category == 'S');
-        if !is_string {
-            return Err(error(
-                sqlstate::DATATYPE_MISMATCH,
-                format!("collations are not supported by type {}", self.type_name(type_oid)),
-            )
-            .at(collation.location));
-        }
-        let found = self.find_collation(collation)?;
-        if base == oid::CITEXT && self.catalog.collation_locale(found).is_some() {
-            return Err(unsupported("ICU collations are not supported by type citext")
-                .at(collation.location));
-        }
-        Ok(functions::collations::stored_name(found))
-    }
+    Ok(())
 }
 
 pub(crate) fn require_identity_type(type_oid: Oid) -> SqlResult<()> {
@@ -274,14 +255,14 @@ pub(crate) fn require_identity_type(type_oid: Oid) -> SqlResult<()> {
     Err(error(sqlstate::INVALID_PARAMETER_VALUE, message))
 }
 
-pub(crate) fn refuse_system_column(name: &str, verb: &str) -> SqlResult<()> {
+pub(crate) fn reject_system_column(name: &str, verb: &str) -> SqlResult<()> {
     match SYSTEM_COLUMNS.contains(&name) {
         true => Err(unsupported(format!("cannot {verb} system column \"{name}\""))),
         false => Ok(()),
     }
 }
 
-pub(crate) fn next_value(sequence: &str) -> String {
+pub(crate) fn nextval_call(sequence: &str) -> String {
     format!("nextval({}::regclass)", catalog::quote_literal(sequence))
 }
 

@@ -3,23 +3,24 @@
 pub(crate) mod columns;
 pub(crate) mod constraints;
 mod exclusion;
-mod foreign_keys;
-mod like;
-mod retype;
+pub(crate) mod foreign_keys;
+pub(crate) mod like;
+pub(crate) mod retype;
+pub(crate) mod rewrite;
 pub(crate) mod typed;
 
 use catalog::{Marks, OnCommit, Relation, RelationKind, TEMPORARY_SCHEMA};
 use syntax::ast::{self, ConstraintKind, CreateTable, TableElement};
 use types::{Oid, SqlResult, sqlstate};
 
-pub(crate) use columns::NewColumn;
+use crate::context::DdlContext;
+use crate::descriptors::new_relation;
+use crate::errors::{error, unsupported};
+use crate::inheritance::{self, merge};
+use crate::partition::{self, bounds};
+use crate::{Work, lookup, names, statistics, storage_parameters, table_ids};
 
-use crate::Work;
-use crate::run::{Run, error, unsupported};
-use crate::sequence::new_relation;
-use crate::storage_parameters;
-
-/// The most columns of a table, dropped ones included.
+/// The maximum number of columns in a table, including dropped ones.
 pub(crate) const MAXIMUM_COLUMNS: usize = 1_600;
 
 pub(crate) fn too_many_columns() -> types::SqlError {
@@ -32,113 +33,111 @@ pub(crate) fn require_heap(method: Option<&str>) -> SqlResult<()> {
     })
 }
 
-impl Run<'_> {
-    pub fn create_table(&mut self, create: &CreateTable) -> SqlResult<()> {
-        self.tag("CREATE TABLE");
-        if create.tablespace.as_deref().is_some_and(|name| name != "pg_default") {
-            return Err(unsupported("tablespaces are not supported"));
-        }
-        require_heap(create.access_method.as_deref())?;
-        let schema = self.relation_schema(&create.name, create.persistence)?;
-        let on_commit = on_commit(create.on_commit, schema)?;
-        let name = create.name.name();
-        if create.if_not_exists && self.catalog.relation_name_taken(schema, name) {
-            self.notice(
-                sqlstate::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists, skipping"),
-            );
-            return Ok(());
-        }
-        self.require_free(schema, name)?;
-        let oid = self.allocate()?;
-        let mut table = Relation {
-            type_oid: self.allocate()?,
-            array_type_oid: self.allocate()?,
-            options: storage_parameters::checked(&create.options, false)?,
-            on_commit,
-            marks: marks(create.persistence),
-            ..new_relation(oid, schema, name, self.role(), RelationKind::Table)
-        };
-        self.place_rows(&mut table)?;
-        let mut copied = like::Copied::default();
-        let parent = self.partition_parent(create)?;
-        if let Some(parent) = &parent {
-            require_same_life(parent, &table)?;
-            self.inherit_columns(parent, &mut table);
-        }
-        if let Some(name) = &create.of_type {
-            (table.of_type, table.columns) = self.table_type(name)?;
-        }
-        if parent.is_some() || create.of_type.is_some() {
-            copied.constraints = self.partition_elements(&mut table, &create.elements)?;
-        } else {
-            self.define_columns(&mut table, create, &mut copied)?;
-        }
-        if let Some(by) = &create.partition_by {
-            table.partitioning = Some(self.partitioning(&table, by)?);
-        }
-        if let (Some(parent), Some((_, bound))) = (&parent, &create.partition_of) {
-            self.become_partition(parent, &mut table, bound, true)?;
-        }
-        let like::Copied { mut constraints, indexes, statistics, mut checks } = copied;
-        for index in indexes {
-            self.add_copied_index(&mut table, index)?;
-        }
-        let rank = |kind: &ConstraintKind| match kind {
-            ConstraintKind::NotNull { .. } => 0,
-            ConstraintKind::PrimaryKey(_) => 1,
-            ConstraintKind::Unique { .. } => 2,
-            ConstraintKind::ForeignKey(_) => 4,
-            _ => 3,
-        };
-        constraints.sort_by_key(|constraint| rank(&constraint.kind));
-        for constraint in &constraints {
-            self.add_constraint(&mut table, constraint, true)?;
-        }
-        for constraint in &mut table.constraints {
-            if let Some((condition, comment)) = checks.remove(&constraint.name)
-                && let catalog::ConstraintKind::Check { sql, .. } = &mut constraint.kind
-            {
-                *sql = condition;
-                constraint.comment = comment.or(constraint.comment.take());
-            }
-        }
-        for one in statistics {
-            self.copy_statistics(&table, &one.statistics, &one.numbers, one.with_comment)?;
-        }
-        self.work(Work::FreshTable { table: table.table_id });
-        self.put_relation(table);
-        Ok(())
+pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> SqlResult<()> {
+    ddl.effects_mut().set_tag("CREATE TABLE");
+    if create.tablespace.as_deref().is_some_and(|name| name != "pg_default") {
+        return Err(unsupported("tablespaces are not supported"));
     }
-
-    /// Inherited columns, then the table's own. Constraints are left in `copied`.
-    fn define_columns(
-        &mut self,
-        table: &mut Relation,
-        create: &CreateTable,
-        copied: &mut like::Copied,
-    ) -> SqlResult<()> {
-        let conflicts = self.inherit(table, create)?;
-        let mut added = Vec::new();
-        for element in &create.elements {
-            match element {
-                TableElement::Column(definition) => {
-                    let mut column = self.column_definition(table, definition)?;
-                    copied.constraints.append(&mut column.constraints);
-                    self.place_column(table, &column)?;
-                    added.push(column);
-                }
-                TableElement::Constraint(constraint) => copied.constraints.push(constraint.clone()),
-                TableElement::Like(like) => self.copy_columns(table, like, copied)?,
-            }
-        }
-        added.iter().try_for_each(|column| self.complete_column(table, column))?;
-        crate::inheritance::require_resolved_defaults(table, &conflicts, &added)
+    require_heap(create.access_method.as_deref())?;
+    let schema = lookup::relation_creation_schema(ddl.scope(), &create.name, create.persistence)?;
+    let on_commit = resolve_on_commit(create.on_commit, schema)?;
+    let name = create.name.name();
+    if create.if_not_exists && ddl.catalog().relation_name_taken(schema, name) {
+        ddl.effects_mut().notice(
+            sqlstate::DUPLICATE_TABLE,
+            format!("relation \"{name}\" already exists, skipping"),
+        );
+        return Ok(());
     }
+    names::require_free(ddl.catalog(), schema, name)?;
+    let oid = ddl.allocate_oid()?;
+    let mut table = Relation {
+        type_oid: ddl.allocate_oid()?,
+        array_type_oid: ddl.allocate_oid()?,
+        options: storage_parameters::validate(&create.options, false)?,
+        on_commit,
+        marks: persistence_marks(create.persistence),
+        ..new_relation(oid, schema, name, ddl.role(), RelationKind::Table)
+    };
+    table_ids::assign_table_id(ddl.environment(), &mut table)?;
+    let mut copied = like::PendingObjects::default();
+    let parent = partition::resolve_parent(ddl.scope(), create)?;
+    if let Some(parent) = &parent {
+        require_same_persistence(parent, &table)?;
+        partition::inherit_columns(parent, &mut table);
+    }
+    if let Some(name) = &create.of_type {
+        (table.of_type, table.columns) = typed::resolve_table_type(ddl.scope(), name)?;
+    }
+    if parent.is_some() || create.of_type.is_some() {
+        copied.constraints = partition::apply_elements(ddl.scope(), &mut table, &create.elements)?;
+    } else {
+        define_columns(ddl, &mut table, create, &mut copied)?;
+    }
+    if let Some(by) = &create.partition_by {
+        table.partitioning = Some(bounds::resolve_partitioning(ddl.scope(), &table, by)?);
+    }
+    if let (Some(parent), Some((_, bound))) = (&parent, &create.partition_of) {
+        partition::link_partition(ddl, parent, &mut table, bound, true)?;
+    }
+    let like::PendingObjects { mut constraints, indexes, statistics, mut checks } = copied;
+    for index in indexes {
+        like::add_copied_index(ddl, &mut table, index)?;
+    }
+    let rank = |kind: &ConstraintKind| match kind {
+        ConstraintKind::NotNull { .. } => 0,
+        ConstraintKind::PrimaryKey(_) => 1,
+        ConstraintKind::Unique { .. } => 2,
+        ConstraintKind::ForeignKey(_) => 4,
+        _ => 3,
+    };
+    constraints.sort_by_key(|constraint| rank(&constraint.kind));
+    for constraint in &constraints {
+        constraints::add_constraint(ddl, &mut table, constraint, true)?;
+    }
+    for constraint in &mut table.constraints {
+        if let Some((condition, comment)) = checks.remove(&constraint.name)
+            && let catalog::ConstraintKind::Check { sql, .. } = &mut constraint.kind
+        {
+            *sql = condition;
+            constraint.comment = comment.or(constraint.comment.take());
+        }
+    }
+    for one in statistics {
+        statistics::copy_statistics(ddl, &table, &one.statistics, &one.numbers, one.with_comment)?;
+    }
+    ddl.effects_mut().schedule(Work::FreshTable { table: table.table_id });
+    ddl.put_relation(table);
+    Ok(())
 }
 
-/// A partition is temporary if its table is.
-fn require_same_life(parent: &Relation, table: &Relation) -> SqlResult<()> {
+/// Adds the inherited columns, then the table's own. Collects the constraints in `copied`.
+fn define_columns(
+    ddl: &mut DdlContext<'_>,
+    table: &mut Relation,
+    create: &CreateTable,
+    copied: &mut like::PendingObjects,
+) -> SqlResult<()> {
+    let conflicts = inheritance::inherit_from_parents(ddl, table, create)?;
+    let mut added = Vec::new();
+    for element in &create.elements {
+        match element {
+            TableElement::Column(definition) => {
+                let mut column = columns::define_column(ddl, table, definition)?;
+                copied.constraints.append(&mut column.constraints);
+                merge::add_local_column(ddl, table, &column)?;
+                added.push(column);
+            }
+            TableElement::Constraint(constraint) => copied.constraints.push(constraint.clone()),
+            TableElement::Like(like) => like::copy_columns(ddl, table, like, copied)?,
+        }
+    }
+    added.iter().try_for_each(|column| columns::complete_column(ddl.scope(), table, column))?;
+    merge::require_resolved_defaults(table, &conflicts, &added)
+}
+
+/// Fails unless a partition and its parent are both temporary or both permanent.
+fn require_same_persistence(parent: &Relation, table: &Relation) -> SqlResult<()> {
     let (kind, of) = match (table.is_temporary(), parent.is_temporary()) {
         (true, false) => ("temporary", "permanent"),
         (false, true) => ("permanent", "temporary"),
@@ -151,12 +150,12 @@ fn require_same_life(parent: &Relation, table: &Relation) -> SqlResult<()> {
     Err(error(sqlstate::WRONG_OBJECT_TYPE, message))
 }
 
-pub(crate) fn marks(persistence: ast::Persistence) -> Marks {
+pub(crate) fn persistence_marks(persistence: ast::Persistence) -> Marks {
     Marks { unlogged: persistence == ast::Persistence::Unlogged, ..Marks::default() }
 }
 
-/// What COMMIT will do to a new table's rows.
-pub(crate) fn on_commit(given: Option<ast::OnCommit>, schema: Oid) -> SqlResult<OnCommit> {
+/// Validates and converts the ON COMMIT clause.
+pub(crate) fn resolve_on_commit(given: Option<ast::OnCommit>, schema: Oid) -> SqlResult<OnCommit> {
     if given.is_some() && schema != TEMPORARY_SCHEMA {
         return Err(error(
             sqlstate::INVALID_TABLE_DEFINITION,

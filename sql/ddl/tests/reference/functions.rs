@@ -1,4 +1,4 @@
-//! The page of functions.
+//! Generates the reference page of functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -57,7 +57,7 @@ pub fn page() -> String {
          Signatures of the built-in functions. Calling an unknown function fails with 42883.\n\
          `CREATE FUNCTION` adds more in SQL and PL/pgSQL.\n",
     );
-    // What stands behind an operator or a cast, or reads and writes a type, is not for calling.
+    // Omit the functions that implement operators, casts and type input or output.
     let mut inner: BTreeSet<types::Oid> = all_operators().map(|one| one.function).collect();
     inner.extend(all_casts().map(|cast| cast.function));
     for (kind, title, remark) in KINDS {

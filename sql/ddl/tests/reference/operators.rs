@@ -1,4 +1,4 @@
-//! The page of operators.
+//! Generates the reference page of operators.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

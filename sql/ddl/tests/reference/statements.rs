@@ -1,4 +1,5 @@
-//! The page of statements: an example of each is parsed and asked of the dispatch; definitions are run.
+//! Generates the reference page of statements. An example of each is parsed and checked for
+//! support, and the DDL examples are run.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -6,7 +7,7 @@ use std::fmt::Write;
 use super::code;
 use super::session::Session;
 
-/// What the examples need; not shown.
+/// Creates the objects that the examples use. Not shown on the page.
 const PREPARATION: &[&str] = &[
     "CREATE TABLE parent (id int PRIMARY KEY)",
     "CREATE TABLE items (id int PRIMARY KEY, name text, price numeric)",
@@ -172,7 +173,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
-/// What the page says of an example: nothing more if it works.
+/// The "runs" cell for an example: "yes", or "refused" with any message. Adds the statement's
+/// variant name to `kinds`.
 fn answer(session: &mut Session, sql: &str, kinds: &mut BTreeSet<String>) -> String {
     let parsed = syntax::parse(sql).unwrap_or_else(|error| panic!("{sql}: {}", error.message));
     let statement = &parsed[0].statement;
@@ -219,11 +221,12 @@ pub fn page() -> String {
     text
 }
 
-/// Every statement of the syntax tree has an example.
+/// Asserts that every variant of `Statement` has an example.
 fn assert_all_shown(kinds: &BTreeSet<String>) {
     let tree = include_str!("../../../syntax/src/ast/mod.rs");
-    let (_, variants) = tree.split_once("pub enum Statement {").expect("the statements");
-    let (variants, _) = variants.split_once("\n}").expect("their end");
+    let (_, variants) =
+        tree.split_once("pub enum Statement {").expect("ast/mod.rs defines `Statement`");
+    let (variants, _) = variants.split_once("\n}").expect("`Statement` has a closing brace");
     let missing: Vec<&str> = variants
         .lines()
         .map(str::trim)

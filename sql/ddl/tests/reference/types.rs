@@ -1,4 +1,4 @@
-//! The page of types.
+//! Generates the reference page of types.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ const CATEGORIES: &[(char, &str)] = &[
     ('Z', "Internal types"),
 ];
 
-/// Where `source` goes in each context.
+/// For each source type, the names of the types to which it has a cast in `context`.
 fn targets(context: CastContext) -> BTreeMap<Oid, Vec<String>> {
     let mut found: BTreeMap<Oid, Vec<String>> = BTreeMap::new();
     for cast in all_casts().filter(|cast| cast.context == context && cast.source != cast.target) {
@@ -72,7 +72,7 @@ pub fn page() -> String {
             let compares = match (has("=", info.oid), has("<", info.oid)) {
                 (true, true) => "`=` `<`",
                 (true, false) => "`=`",
-                // Of ranges any two of one type compare, by operators of the pseudo-type.
+                // Range types are compared by the operators of the polymorphic range types.
                 (false, _) if matches!(info.typtype, 'r' | 'm') => "`=` `<`",
                 _ => "",
             };

@@ -1,4 +1,4 @@
-//! A session over a catalog in memory, and its answers as text.
+//! A test session that runs DDL on an in-memory catalog and prints the effects.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl DefinitionContext for Session {
         })
     }
 
-    /// Only casts of constants.
+    /// Evaluates only casts of constants.
     fn evaluate(&self, expr: &Expr) -> SqlResult<Option<types::Datum>> {
         let Expr::Cast(cast) = expr else { return Ok(None) };
         let Expr::Constant { value, .. } = &cast.operand else { return Ok(None) };
@@ -165,7 +165,8 @@ impl Session {
         }
     }
 
-    /// `SET role x` and `SET search_path a, b`, or a definition.
+    /// Runs a DDL statement, or one of the test commands `SET role x`, `SET search_path a, b` and
+    /// `SHOW relation`.
     pub fn run(&mut self, sql: &str) -> String {
         if let Some(role) = sql.strip_prefix("SET role ") {
             self.role = self.catalog.role_by_name(role).map_or(BOOTSTRAP_ROLE, |role| role.oid);
@@ -186,7 +187,7 @@ impl Session {
             Err(failure) => return format!("SYNTAX {}: {}\n", failure.sqlstate, failure.message),
         };
         let statement = &statements[0].statement;
-        assert!(ddl::is_definition(statement), "no definition: {sql}");
+        assert!(ddl::is_definition(statement), "not a DDL statement: {sql}");
         match ddl::execute(statement, self) {
             Ok(done) => {
                 let before = self.catalog.clone();
@@ -350,6 +351,30 @@ impl Session {
             );
             return text;
         }
+        self.write_columns(&mut text, relation);
+        write_indexes(&mut text, relation);
+        self.write_constraints(&mut text, relation);
+        if !relation.referenced_by.is_empty() {
+            let names: Vec<String> = relation
+                .referenced_by
+                .iter()
+                .map(|oid| self.name_of(&self.catalog, *oid))
+                .collect();
+            let _ = writeln!(text, "    referenced by {names:?}");
+        }
+        if let Some(view) = &relation.view {
+            let names: Vec<String> =
+                view.depends_on.iter().map(|oid| self.name_of(&self.catalog, *oid)).collect();
+            let _ = writeln!(text, "    as {}", view.query);
+            let _ = writeln!(text, "    reads {names:?}");
+        }
+        if let Some(comment) = &relation.comment {
+            let _ = writeln!(text, "    comment {comment}");
+        }
+        text
+    }
+
+    fn write_columns(&self, text: &mut String, relation: &Relation) {
         for column in &relation.columns {
             let ty = self.catalog.type_name(column.type_oid).unwrap_or_default();
             let _ = write!(text, "    {} {} {ty}", column.number, column.name);
@@ -371,44 +396,9 @@ impl Session {
             text.push_str(&self.grants_text(column.grants.as_deref()));
             text.push('\n');
         }
-        for index in &relation.indexes {
-            let keys: Vec<String> = index
-                .columns
-                .iter()
-                .map(|column| {
-                    let mut key = match &column.key {
-                        IndexKey::Column(number) => number.to_string(),
-                        IndexKey::Expression { sql, .. } => sql.clone(),
-                    };
-                    if column.descending {
-                        key.push_str(" desc");
-                    }
-                    if column.nulls_first != column.descending {
-                        key.push_str(if column.nulls_first {
-                            " nulls first"
-                        } else {
-                            " nulls last"
-                        });
-                    }
-                    key
-                })
-                .collect();
-            let _ = write!(text, "    index {} #{} {keys:?}", index.name, index.number);
-            for (is, word) in [
-                (index.unique, " unique"),
-                (index.primary, " primary"),
-                (index.nulls_not_distinct, " nulls not distinct"),
-            ] {
-                text.push_str(if is { word } else { "" });
-            }
-            if !index.include.is_empty() {
-                let _ = write!(text, " include {:?}", index.include);
-            }
-            if let Some(predicate) = &index.predicate {
-                let _ = write!(text, " where {predicate}");
-            }
-            text.push('\n');
-        }
+    }
+
+    fn write_constraints(&self, text: &mut String, relation: &Relation) {
         for constraint in &relation.constraints {
             let kind = match &constraint.kind {
                 ConstraintKind::Check { sql, columns, .. } => {
@@ -436,24 +426,43 @@ impl Session {
             }
             text.push('\n');
         }
-        if !relation.referenced_by.is_empty() {
-            let names: Vec<String> = relation
-                .referenced_by
-                .iter()
-                .map(|oid| self.name_of(&self.catalog, *oid))
-                .collect();
-            let _ = writeln!(text, "    referenced by {names:?}");
+    }
+}
+
+fn write_indexes(text: &mut String, relation: &Relation) {
+    for index in &relation.indexes {
+        let keys: Vec<String> = index
+            .columns
+            .iter()
+            .map(|column| {
+                let mut key = match &column.key {
+                    IndexKey::Column(number) => number.to_string(),
+                    IndexKey::Expression { sql, .. } => sql.clone(),
+                };
+                if column.descending {
+                    key.push_str(" desc");
+                }
+                if column.nulls_first != column.descending {
+                    key.push_str(if column.nulls_first { " nulls first" } else { " nulls last" });
+                }
+                key
+            })
+            .collect();
+        let _ = write!(text, "    index {} #{} {keys:?}", index.name, index.number);
+        for (is, word) in [
+            (index.unique, " unique"),
+            (index.primary, " primary"),
+            (index.nulls_not_distinct, " nulls not distinct"),
+        ] {
+            text.push_str(if is { word } else { "" });
         }
-        if let Some(view) = &relation.view {
-            let names: Vec<String> =
-                view.depends_on.iter().map(|oid| self.name_of(&self.catalog, *oid)).collect();
-            let _ = writeln!(text, "    as {}", view.query);
-            let _ = writeln!(text, "    reads {names:?}");
+        if !index.include.is_empty() {
+            let _ = write!(text, " include {:?}", index.include);
         }
-        if let Some(comment) = &relation.comment {
-            let _ = writeln!(text, "    comment {comment}");
+        if let Some(predicate) = &index.predicate {
+            let _ = write!(text, " where {predicate}");
         }
-        text
+        text.push('\n');
     }
 }
 
@@ -461,7 +470,10 @@ impl Session {
 fn readable(text: &str) -> String {
     let mut text = text.to_owned();
     while let Some((before, rest)) = text.split_once("/*bound:") {
-        text = format!("{before}{}", rest.split_once("*/").expect("a whole comment").1);
+        text = format!(
+            "{before}{}",
+            rest.split_once("*/").expect("the encoded tree's comment is closed").1
+        );
     }
     while let Some((before, rest)) = text.split_once("OPERATOR(pg_catalog.") {
         text = format!("{before}{}", rest.replacen(')', "", 1));

@@ -1,21 +1,22 @@
-//! The attributes of CREATE AGGREGATE, OPERATOR and TYPE: `name = value`, as their statements read them.
+//! Reads the `name = value` options of DDL statements.
 
 use syntax::ast::{ObjectName, OptionItem, OptionValue, TypeName};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::run::error;
+use crate::display::dotted_name;
+use crate::errors::error;
 
 fn invalid(message: String) -> SqlError {
     error(sqlstate::SYNTAX_ERROR, message)
 }
 
-fn value(item: &OptionItem) -> SqlResult<&OptionValue> {
+fn required_value(item: &OptionItem) -> SqlResult<&OptionValue> {
     item.value.as_ref().ok_or_else(|| invalid(format!("{} requires a parameter", item.name)))
 }
 
-/// A function, an operator or another object.
-pub(crate) fn name_of(item: &OptionItem) -> SqlResult<ObjectName> {
-    let parts = match value(item)? {
+/// The option's value as the name of a function, operator or other object.
+pub(crate) fn parse_name(item: &OptionItem) -> SqlResult<ObjectName> {
+    let parts = match required_value(item)? {
         OptionValue::Operator(name) => return Ok(name.clone()),
         OptionValue::Word(name) | OptionValue::String(name) => vec![name.clone()],
         OptionValue::Type(name) if name.array_bounds.is_empty() => name.names.clone(),
@@ -24,12 +25,12 @@ pub(crate) fn name_of(item: &OptionItem) -> SqlResult<ObjectName> {
     Ok(ObjectName { parts, location: item.location })
 }
 
-pub(crate) fn type_of(item: &OptionItem) -> SqlResult<TypeName> {
-    match value(item)? {
+pub(crate) fn parse_type(item: &OptionItem) -> SqlResult<TypeName> {
+    match required_value(item)? {
         OptionValue::Type(name) => Ok(name.clone()),
         OptionValue::Word(name) | OptionValue::String(name) => {
             let mut ty = TypeName::system("", item.location);
-            // SQL's own words for a type stand for its name.
+            // Map SQL spellings such as `integer` to catalog names such as `int4`.
             let known = types::builtin::type_by_sql_name(name).and_then(types::builtin::type_info);
             ty.names = vec![known.map_or(name.as_str(), |info| info.name).to_owned()];
             Ok(ty)
@@ -38,8 +39,8 @@ pub(crate) fn type_of(item: &OptionItem) -> SqlResult<TypeName> {
     }
 }
 
-/// A flag; its name alone says yes.
-pub(crate) fn flag_of(item: &OptionItem) -> SqlResult<bool> {
+/// The option's value as a Boolean. An option without a value is true.
+pub(crate) fn parse_boolean(item: &OptionItem) -> SqlResult<bool> {
     let word = match &item.value {
         None => return Ok(true),
         Some(OptionValue::Word(word) | OptionValue::String(word) | OptionValue::Number(word)) => {
@@ -54,8 +55,8 @@ pub(crate) fn flag_of(item: &OptionItem) -> SqlResult<bool> {
     }
 }
 
-pub(crate) fn text_of(item: &OptionItem) -> SqlResult<String> {
-    match value(item)? {
+pub(crate) fn parse_text(item: &OptionItem) -> SqlResult<String> {
+    match required_value(item)? {
         OptionValue::Word(text) | OptionValue::String(text) | OptionValue::Number(text) => {
             Ok(text.clone())
         }
@@ -67,7 +68,33 @@ pub(crate) fn text_of(item: &OptionItem) -> SqlResult<String> {
     }
 }
 
-pub(crate) fn number_of(item: &OptionItem) -> SqlResult<i32> {
-    let text = text_of(item)?;
+pub(crate) fn parse_integer(item: &OptionItem) -> SqlResult<i32> {
+    let text = parse_text(item)?;
     text.parse().map_err(|_| invalid(format!("{} requires an integer value", item.name)))
+}
+
+/// The options as the name and value strings that descriptors store.
+pub(crate) fn option_text(options: &[syntax::ast::OptionItem]) -> Vec<(String, String)> {
+    use syntax::ast::OptionValue;
+    fn shown(value: &OptionValue) -> String {
+        match value {
+            OptionValue::Word(text) | OptionValue::String(text) | OptionValue::Number(text) => {
+                text.clone()
+            }
+            OptionValue::Star => "*".to_owned(),
+            OptionValue::List(values) => values.iter().map(shown).collect::<Vec<_>>().join(","),
+            OptionValue::Type(name) => name.to_string(),
+            OptionValue::Operator(name) => dotted_name(name),
+        }
+    }
+    options
+        .iter()
+        .map(|option| {
+            let name = match &option.namespace {
+                Some(namespace) => format!("{namespace}.{}", option.name),
+                None => option.name.clone(),
+            };
+            (name, option.value.as_ref().map_or_else(|| "true".to_owned(), shown))
+        })
+        .collect()
 }

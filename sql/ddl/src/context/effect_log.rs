@@ -1,0 +1,143 @@
+//! Records the effects of a statement other than its descriptor changes.
+
+use catalog::{DescriptorChange, Relation};
+use protocol::TableId;
+use protocol::transaction::SchemaUse;
+use types::{Oid, Severity, SqlError};
+
+use crate::locks::Locks;
+use crate::{Definition, FieldSources, Work};
+
+/// Whether a schema change reads or rewrites the table's existing rows.
+#[derive(Clone, Copy)]
+pub(crate) enum Rows {
+    /// The change is valid only if no concurrent transaction has written the table.
+    Affected,
+    Unaffected,
+}
+
+impl Rows {
+    pub fn affected_if(condition: bool) -> Rows {
+        if condition { Rows::Affected } else { Rows::Unaffected }
+    }
+}
+
+/// The command tag, notices, schema uses and work on rows that a statement has recorded so far.
+#[derive(Default)]
+pub(crate) struct EffectLog {
+    tag: String,
+    notices: Vec<SqlError>,
+    schema_uses: Vec<SchemaUse>,
+    named_tables: Vec<Oid>,
+    work: Vec<Work>,
+}
+
+impl EffectLog {
+    pub fn set_tag(&mut self, tag: &str) {
+        tag.clone_into(&mut self.tag);
+    }
+
+    pub fn notice(&mut self, state: &'static str, message: impl Into<String>) {
+        self.report(Severity::Notice, SqlError::new(state, message));
+    }
+
+    pub fn warning(&mut self, state: &'static str, message: impl Into<String>) {
+        self.report(Severity::Warning, SqlError::new(state, message));
+    }
+
+    /// Records a notice or warning, which may have a detail or a hint.
+    pub fn report(&mut self, severity: Severity, message: SqlError) {
+        self.notices.push(message.severity(severity));
+    }
+
+    /// Records a table that the statement names. Such tables are locked first, in this order.
+    pub fn record_named_table(&mut self, table: Oid) {
+        self.named_tables.push(table);
+    }
+
+    /// Records that the relation's definition changes. `Rows::Affected` overrides
+    /// `Rows::Unaffected`.
+    pub fn record_schema_change(&mut self, relation: Oid, rows: Rows) {
+        let table = TableId(relation);
+        if self.schema_uses.contains(&SchemaUse::DefinitionAndRows(table)) {
+            return;
+        }
+        self.schema_uses.retain(|earlier| earlier.table() != table);
+        self.schema_uses.push(match rows {
+            Rows::Affected => SchemaUse::DefinitionAndRows(table),
+            Rows::Unaffected => SchemaUse::Definition(table),
+        });
+    }
+
+    /// Orders the statement like a writer of the relation: against changes of its definition, but
+    /// not against other writers.
+    pub fn record_schema_use(&mut self, relation: Oid) {
+        let table = TableId(relation);
+        if self.schema_uses.iter().all(|earlier| earlier.table() != table) {
+            self.schema_uses.push(SchemaUse::Rows(table));
+        }
+    }
+
+    /// Makes DROP DATABASE conflict with concurrent writers of one of the database's relations.
+    /// Call it once per relation: it does not search for duplicates.
+    pub fn record_database_table_drop(&mut self, relation: Oid) {
+        self.schema_uses.push(SchemaUse::DefinitionAndRows(TableId(relation)));
+    }
+
+    /// Adds work for the query processor to do once the descriptors are written.
+    pub fn schedule(&mut self, work: Work) {
+        self.work.push(work);
+    }
+
+    /// Removes the table's scheduled index builds, because a rewrite builds all indexes.
+    pub fn cancel_index_builds(&mut self, oid: Oid) {
+        self.work.retain(|work| !matches!(work, Work::BuildIndex { table, .. } if *table == oid));
+    }
+
+    /// If a rewrite of the table is scheduled, the definition under which it reads the old rows.
+    pub fn relation_before_rewrite(&self, oid: Oid) -> Option<&Relation> {
+        self.work.iter().find_map(|work| match work {
+            Work::Rewrite { old, table, .. } if *table == oid => Some(&**old),
+            Work::RewriteComposites { old, .. } if old.oid == oid => Some(&**old),
+            _ => None,
+        })
+    }
+
+    /// The column expressions of the table's scheduled [`Work::Rewrite`].
+    pub fn rewrite_columns(&self, oid: Oid) -> Option<&[Option<String>]> {
+        self.work.iter().find_map(|work| match work {
+            Work::Rewrite { table, columns, .. } if *table == oid => Some(columns.as_slice()),
+            _ => None,
+        })
+    }
+
+    pub fn rewrite_columns_mut(&mut self, oid: Oid) -> Option<&mut Vec<Option<String>>> {
+        self.work.iter_mut().find_map(|work| match work {
+            Work::Rewrite { table, columns, .. } if *table == oid => Some(columns),
+            _ => None,
+        })
+    }
+
+    /// Turns the table's scheduled [`Work::Rewrite`] into a [`Work::RewriteComposites`].
+    pub fn convert_composites_in_rewrite(&mut self, oid: Oid, sources: &FieldSources) {
+        for work in &mut self.work {
+            if let Work::Rewrite { old, table, .. } = work
+                && *table == oid
+            {
+                *work = Work::RewriteComposites { old: old.clone(), sources: sources.clone() };
+            }
+        }
+    }
+
+    /// The statement's effects. Of the locks, only the order of the named tables is filled in.
+    pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> Definition {
+        let EffectLog { tag, notices, schema_uses, named_tables, mut work } = self;
+        // A validation may read any index or partition that the statement fills, so validations run
+        // last.
+        work.sort_by_key(|work| {
+            matches!(work, Work::ValidateForeignKey { .. } | Work::ValidateCheck { .. })
+        });
+        let locks = Locks { named: named_tables, ..Locks::default() };
+        Definition { tag, changes, schema: schema_uses, locks, work, notices }
+    }
+}

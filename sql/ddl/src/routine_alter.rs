@@ -1,0 +1,344 @@
+//! Finds the routine that a statement names, and implements ALTER and DROP for routines.
+
+use std::sync::Arc;
+
+use catalog::{Catalog, Descriptor, Routine, Schema};
+use syntax::ast::{
+    AlterFunction, DropObjects, FunctionParameter, ObjectName, ObjectReference, ObjectType,
+    ParameterMode, RenameObject,
+};
+use types::{Oid, SqlError, SqlResult, sqlstate};
+
+use crate::context::{DdlContext, Scope};
+use crate::dependents::Object;
+use crate::display::{self, dotted_name};
+use crate::errors::{error, must_be_owner, unsupported, without_position};
+use crate::grant::acl;
+use crate::routine::{self, DUPLICATE_FUNCTION, Options};
+use crate::{lookup, privileges, set_schema, settings, type_names};
+
+/// The error for an aggregate that is named where a plain function is required.
+fn aggregate_error(reference: &ObjectReference, routine: &Routine) -> SqlError {
+    let shown = match reference {
+        ObjectReference::Routine { name, .. } => dotted_name(name),
+        _ => routine.name.clone(),
+    };
+    error(sqlstate::WRONG_OBJECT_TYPE, format!("\"{shown}\" is an aggregate function"))
+}
+
+pub(crate) fn require_routine_owner(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
+    if privileges::has_rights_of(scope, routine.owner) {
+        return Ok(());
+    }
+    Err(must_be_owner(routine.kind_word(), &routine.name))
+}
+
+/// The user-defined functions of this name, in `schema` or else on the search path.
+pub(crate) fn user_defined_candidates(
+    scope: &Scope<'_>,
+    schema: Option<&str>,
+    name: &str,
+) -> Vec<functions::FunctionRef> {
+    let schemas = match schema {
+        Some(schema) => {
+            scope.catalog().schema_by_name(schema).map(|found| found.oid).into_iter().collect()
+        }
+        None => scope.search_path(),
+    };
+    catalog::routines::candidates(scope.catalog(), &schemas, name)
+}
+
+/// Resolves the target of DROP FUNCTION, PROCEDURE, ROUTINE or AGGREGATE; `None` if IF EXISTS skips
+/// it.
+pub(crate) fn resolve_drop_target(
+    ddl: &mut DdlContext<'_>,
+    drop: &DropObjects,
+    reference: &ObjectReference,
+) -> SqlResult<Option<Object>> {
+    match find_routine(ddl.scope(), drop.object_type, reference)? {
+        Ok(found) => {
+            if drop.object_type == ObjectType::Function && found.aggregate.is_some() {
+                return Err(aggregate_error(reference, &found)
+                    .hint("Use DROP AGGREGATE to drop aggregate functions."));
+            }
+            require_routine_owner(ddl.scope(), &found)?;
+            Ok(Some(Object::Routine(found.oid)))
+        }
+        Err(message) if drop.if_exists => {
+            let message = match reference {
+                ObjectReference::Routine { name, arguments, .. } => {
+                    let written_type = |argument: &FunctionParameter| {
+                        let ty = &argument.type_name;
+                        ty.names.join(".") + &"[]".repeat(ty.array_bounds.len())
+                    };
+                    let types = arguments.iter().flatten().map(written_type);
+                    format!(
+                        "{} {}({}) does not exist",
+                        display::object_type_name(drop.object_type),
+                        dotted_name(name),
+                        types.collect::<Vec<_>>().join(",")
+                    )
+                }
+                _ => message,
+            };
+            ddl.effects_mut()
+                .notice(sqlstate::SUCCESSFUL_COMPLETION, format!("{message}, skipping"));
+            Ok(None)
+        }
+        Err(message) => Err(error(sqlstate::UNDEFINED_FUNCTION, message)),
+    }
+}
+
+/// As [`find_routine`], but fails if the routine does not exist.
+pub(crate) fn resolve_routine(
+    scope: &Scope<'_>,
+    kind: ObjectType,
+    reference: &ObjectReference,
+) -> SqlResult<Arc<Routine>> {
+    find_routine(scope, kind, reference)?
+        .map_err(|message| error(sqlstate::UNDEFINED_FUNCTION, message))
+}
+
+/// Finds a routine that the current role owns.
+pub(crate) fn find_owned_routine(
+    scope: &Scope<'_>,
+    kind: ObjectType,
+    reference: &ObjectReference,
+) -> SqlResult<Arc<Routine>> {
+    let routine = resolve_routine(scope, kind, reference)?;
+    require_routine_owner(scope, &routine)?;
+    Ok(routine)
+}
+
+/// Whether the name matches built-in functions and no user-defined ones.
+pub(crate) fn is_built_in(scope: &Scope<'_>, reference: &ObjectReference) -> SqlResult<bool> {
+    let ObjectReference::Routine { name, .. } = reference else {
+        return Ok(false);
+    };
+    Ok(!functions::tables::functions_named(name.name()).is_empty()
+        && user_defined_candidates(scope, name.schema(), name.name()).is_empty())
+}
+
+/// Finds a routine. The inner `Err` is the message for one that does not exist.
+fn find_routine(
+    scope: &Scope<'_>,
+    kind: ObjectType,
+    reference: &ObjectReference,
+) -> SqlResult<Result<Arc<Routine>, String>> {
+    let ObjectReference::Routine { name, arguments, star } = reference else {
+        return Err(unsupported("objects of this kind are not supported"));
+    };
+    let word = display::object_type_name(kind);
+    let article = if kind == ObjectType::Aggregate { "an" } else { "a" };
+    let wanted = match arguments {
+        Some(arguments) => Some(resolve_input_types(scope, arguments)?),
+        None if *star => Some(Vec::new()),
+        None => None,
+    };
+    // Without argument modes, a procedure may also be named by the types of all its parameters.
+    let by_all = kind != ObjectType::Function
+        && arguments.iter().flatten().all(|one| one.mode == ParameterMode::Default);
+    let has_types = |known: &Routine, types: &[Oid]| {
+        known.input_types() == types
+            || by_all
+                && known.procedure
+                && known.arguments.iter().map(|one| &one.type_oid).eq(types)
+    };
+    let shown = dotted_name(name);
+    for schema in schemas_to_search(scope, name)? {
+        let found: Vec<_> = scope
+            .catalog()
+            .routines_named(schema, name.name())
+            .into_iter()
+            .filter(|known| wanted.as_ref().is_none_or(|types| has_types(known, types)))
+            .cloned()
+            .collect();
+        if found.len() > 1 {
+            return Err(error(
+                sqlstate::AMBIGUOUS_FUNCTION,
+                format!("{word} name \"{shown}\" is not unique"),
+            )
+            .hint(format!("Specify the argument list to select the {word} unambiguously.")));
+        }
+        let Some(found) = found.first() else { continue };
+        let fits = match kind {
+            ObjectType::Function => !found.procedure,
+            ObjectType::Procedure => found.procedure,
+            ObjectType::Aggregate => found.aggregate.is_some(),
+            _ => true,
+        };
+        if !fits {
+            let mut shown = display::signature_with_name(scope, &found.name, found);
+            if kind == ObjectType::Aggregate {
+                shown = format!("function {}", shown.replace(',', ", "));
+            }
+            return Err(error(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("{shown} is not {article} {word}"),
+            ));
+        }
+        return Ok(Ok(Arc::clone(found)));
+    }
+    Ok(Err(match wanted {
+        None => format!("could not find {article} {word} named \"{shown}\""),
+        Some(_) if *star => format!("{word} {shown}(*) does not exist"),
+        Some(types) => {
+            let types: Vec<String> =
+                types.iter().map(|ty| display::type_name(scope, *ty)).collect();
+            format!("{word} {shown}({}) does not exist", types.join(", "))
+        }
+    }))
+}
+
+fn schemas_to_search(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Vec<Oid>> {
+    Ok(match lookup::split_name(scope.environment(), name)?.0 {
+        Some(schema) => vec![lookup::resolve_schema(scope.catalog(), schema)?.oid],
+        None => scope.search_path(),
+    })
+}
+
+fn resolve_input_types(scope: &Scope<'_>, arguments: &[FunctionParameter]) -> SqlResult<Vec<Oid>> {
+    let inputs = arguments.iter().filter(|argument| argument.mode != ParameterMode::Out);
+    let ty = |argument: &FunctionParameter| {
+        let found = type_names::resolve_type(scope, &mut argument.type_name.clone());
+        found.map(|found| found.oid).map_err(without_position)
+    };
+    inputs.map(ty).collect()
+}
+
+fn write_routine(ddl: &mut DdlContext<'_>, routine: Routine) {
+    ddl.put(Descriptor::Routine(Box::new(routine)));
+}
+
+/// Fails if the schema has a routine of this name and these arguments.
+fn require_free_signature(
+    scope: &Scope<'_>,
+    schema: &Schema,
+    name: &str,
+    of: &Routine,
+) -> SqlResult<()> {
+    let inputs = of.input_types();
+    let known = scope.catalog().routines_named(schema.oid, name);
+    if !known.iter().any(|known| known.input_types() == inputs) {
+        return Ok(());
+    }
+    let shown = display::signature_with_name(scope, name, of);
+    let message = format!(
+        "{} {} already exists in schema \"{}\"",
+        if of.procedure { "procedure" } else { "function" },
+        shown.replace(',', ", "),
+        schema.name
+    );
+    Err(error(DUPLICATE_FUNCTION, message))
+}
+
+pub(crate) fn rename_routine(ddl: &mut DdlContext<'_>, rename: &RenameObject) -> SqlResult<()> {
+    let routine = find_owned_routine(ddl.scope(), rename.object_type, &rename.object)?;
+    let schema = routine_schema(ddl.catalog(), &routine)?;
+    privileges::require_create(ddl.scope(), &schema)?;
+    require_free_signature(ddl.scope(), &schema, &rename.new_name, &routine)?;
+    move_routine(ddl, &routine, &schema, &rename.new_name)
+}
+
+pub(crate) fn set_routine_schema(
+    ddl: &mut DdlContext<'_>,
+    kind: ObjectType,
+    reference: &ObjectReference,
+    schema: &str,
+) -> SqlResult<()> {
+    let routine = find_owned_routine(ddl.scope(), kind, reference)?;
+    let schema = &lookup::resolve_schema(ddl.catalog(), schema)?;
+    privileges::require_create(ddl.scope(), schema)?;
+    set_schema::require_same_persistence(routine.schema, schema.oid)?;
+    if routine.schema == schema.oid {
+        return Ok(());
+    }
+    require_free_signature(ddl.scope(), schema, &routine.name, &routine)?;
+    move_routine(ddl, &routine, schema, &routine.name)
+}
+
+fn routine_schema(catalog: &Catalog, routine: &Routine) -> SqlResult<Arc<Schema>> {
+    catalog
+        .schema(routine.schema)
+        .cloned()
+        .ok_or_else(|| error(sqlstate::INVALID_SCHEMA_NAME, "the function's schema does not exist"))
+}
+
+fn move_routine(
+    ddl: &mut DdlContext<'_>,
+    routine: &Routine,
+    schema: &Schema,
+    name: &str,
+) -> SqlResult<()> {
+    write_routine(ddl, Routine { name: name.to_owned(), schema: schema.oid, ..routine.clone() });
+    Ok(())
+}
+
+pub(crate) fn set_routine_owner(
+    ddl: &mut DdlContext<'_>,
+    kind: ObjectType,
+    reference: &ObjectReference,
+    owner: Oid,
+) -> SqlResult<()> {
+    let routine = find_owned_routine(ddl.scope(), kind, reference)?;
+    privileges::require_can_set_role(ddl.scope(), owner)?;
+    let schema = routine_schema(ddl.catalog(), &routine)?;
+    if !privileges::is_superuser(ddl.scope())
+        && !privileges::has_schema_privilege(ddl.catalog(), &schema, 'C', owner)
+    {
+        return Err(error(
+            sqlstate::INSUFFICIENT_PRIVILEGE,
+            format!("permission denied for schema {}", schema.name),
+        ));
+    }
+    let mut changed = (*routine).clone();
+    acl::transfer_ownership(&mut changed.grants, routine.owner, owner);
+    changed.owner = owner;
+    write_routine(ddl, changed);
+    Ok(())
+}
+
+pub(crate) fn alter_function(ddl: &mut DdlContext<'_>, alter: &AlterFunction) -> SqlResult<()> {
+    ddl.effects_mut()
+        .set_tag(&format!("ALTER {}", display::object_type_name(alter.object_type).to_uppercase()));
+    let routine = find_owned_routine(ddl.scope(), alter.object_type, &alter.function)?;
+    if routine.aggregate.is_some() {
+        return Err(aggregate_error(&alter.function, &routine));
+    }
+    let mut options = Options::of(&routine);
+    for option in &alter.options {
+        if routine.procedure {
+            routine::require_procedure_option(option)?;
+        }
+        options.set(ddl.scope(), option)?;
+    }
+    routine::require_set_for_rows(&options, routine.returns_set)?;
+    let mut changed = (*routine).clone();
+    options.apply(&mut changed);
+    settings::check_settings(ddl.environment(), &mut changed.settings)?;
+    write_routine(ddl, changed);
+    Ok(())
+}
+
+/// The routines that use one of the types as an argument, a result or an aggregate state.
+pub(crate) fn routines_of_type(catalog: &Catalog, types: &[Oid]) -> Vec<(Object, bool)> {
+    catalog
+        .routines()
+        .filter(|routine| {
+            let arguments = routine.arguments.iter().map(|argument| argument.type_oid);
+            let states = routine.aggregate.iter().flat_map(|parts| {
+                [parts.state].into_iter().chain(parts.moving.as_ref().map(|parts| parts.state))
+            });
+            let mut all = arguments.chain([routine.result]).chain(states);
+            all.any(|ty| ty != 0 && types.contains(&ty))
+        })
+        .map(|routine| (Object::Routine(routine.oid), false))
+        .collect()
+}
+
+pub(crate) fn is_routine(object_type: ObjectType) -> bool {
+    matches!(
+        object_type,
+        ObjectType::Function | ObjectType::Procedure | ObjectType::Routine | ObjectType::Aggregate
+    )
+}

@@ -1,0 +1,55 @@
+//! Moves a table to a new table id, either with its rows or empty.
+
+use catalog::Relation;
+use types::{Oid, SqlResult};
+
+use crate::context::{DdlContext, Rows};
+use crate::{Work, lookup, table_ids};
+
+/// Gives the table a new table id, and schedules a rewrite of every row into it. Several changes in
+/// one statement share one rewrite.
+pub(crate) fn rewrite_table(
+    ddl: &mut DdlContext<'_>,
+    table: &mut Relation,
+    old: Relation,
+    columns: Vec<Option<String>>,
+) -> SqlResult<()> {
+    if let Some(earlier) = ddl.effects_mut().rewrite_columns_mut(table.oid) {
+        earlier.resize(table.columns.len(), None);
+        for (kept, new) in earlier.iter_mut().zip(columns) {
+            if new.is_some() {
+                *kept = new;
+            }
+        }
+        return Ok(());
+    }
+    // The rewrite stores the existing columns in every row. Columns added by this change keep their
+    // `missing` value.
+    for column in table.columns.iter_mut().take(old.columns.len()) {
+        column.missing = None;
+    }
+    ddl.effects_mut().cancel_index_builds(table.oid);
+    table.table_id = table_ids::allocate_table_id(ddl.environment(), table)?;
+    ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);
+    // Concurrent writers of referencing tables have locked parent rows under the old table id, so
+    // they must conflict with this statement.
+    for (child, _) in ddl.catalog().foreign_keys_into(table.oid) {
+        ddl.effects_mut().record_schema_change(child.oid, Rows::Unaffected);
+    }
+    ddl.effects_mut().schedule(Work::FreshTable { table: table.table_id });
+    let dropped = old.table_id;
+    ddl.effects_mut().schedule(Work::Rewrite { old: Box::new(old), table: table.oid, columns });
+    ddl.effects_mut().schedule(Work::DropRows { table: dropped });
+    Ok(())
+}
+
+/// Gives the relation a new, empty table id, and schedules the removal of its old rows.
+pub(crate) fn replace_rows(ddl: &mut DdlContext<'_>, relation: Oid) -> SqlResult<()> {
+    let known = lookup::relation_by_oid(ddl.catalog(), relation)?;
+    let (fresh, old) = (table_ids::allocate_table_id(ddl.environment(), &known)?, known.table_id);
+    ddl.update_relation(relation, |relation| relation.table_id = fresh)?;
+    ddl.effects_mut().record_schema_change(relation, Rows::Affected);
+    ddl.effects_mut().schedule(Work::FreshTable { table: fresh });
+    ddl.effects_mut().schedule(Work::DropRows { table: old });
+    Ok(())
+}

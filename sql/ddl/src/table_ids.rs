@@ -1,0 +1,91 @@
+//! Allocates the table ids and index ids under which rows are stored.
+
+use catalog::Relation;
+use protocol::TableId;
+use protocol::key::homed_table;
+use types::{SqlResult, sqlstate};
+
+use crate::DefinitionContext;
+use crate::errors::error;
+
+/// The value of the table's `home_region` parameter.
+pub(crate) fn home_region(relation: &Relation) -> Option<&str> {
+    let option = relation.options.iter().find(|(name, _)| name == "home_region");
+    option.map(|(_, region)| region.as_str())
+}
+
+/// Allocates the id under which a new index of the table stores its entries.
+pub(crate) fn allocate_index_id(
+    environment: &dyn DefinitionContext,
+    table: &mut Relation,
+) -> SqlResult<u16> {
+    let id = environment.allocate_index_id(table)?;
+    table.next_index = id.checked_add(1).ok_or_else(|| {
+        error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the table has run out of index ids")
+    })?;
+    Ok(id)
+}
+
+/// Allocates a table id for the rows of a new, rewritten or truncated table.
+pub(crate) fn allocate_table_id(
+    environment: &dyn DefinitionContext,
+    relation: &Relation,
+) -> SqlResult<TableId> {
+    let home = home_region_number(environment, relation)?;
+    if relation.is_temporary() {
+        return environment.allocate_temporary_table();
+    }
+    let number = environment.allocate_oid()?;
+    match home {
+        None => Ok(id_without_home_region(environment, number)),
+        Some(home) => homed_table(home, number).ok_or_else(|| {
+            let message = "out of table ids for tables with a home region";
+            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+        }),
+    }
+}
+
+fn id_without_home_region(environment: &dyn DefinitionContext, number: u32) -> TableId {
+    match environment.require_version(protocol::ClusterVersion::V2, "whole-key placement") {
+        Ok(()) => protocol::key::spread_table(number),
+        Err(_) => TableId(number),
+    }
+}
+
+/// The number of the table's home region, if it has one.
+fn home_region_number(
+    environment: &dyn DefinitionContext,
+    relation: &Relation,
+) -> SqlResult<Option<u32>> {
+    let Some(region) = home_region(relation) else { return Ok(None) };
+    if relation.is_temporary() {
+        let message = "a temporary table cannot have a home region";
+        return Err(error(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
+    let regions = environment.home_regions();
+    let number = regions.iter().position(|known| known == region);
+    let number = number.and_then(|number| u32::try_from(number).ok());
+    number.map(Some).ok_or_else(|| {
+        let message = format!("region \"{region}\" is not a home region");
+        let failure = error(sqlstate::INVALID_PARAMETER_VALUE, message);
+        match regions.is_empty() {
+            true => failure.hint(
+                "Home regions are set when the cluster is created: quorate start --home-regions.",
+            ),
+            false => failure.hint(format!("Available home regions: {}.", regions.join(", "))),
+        }
+    })
+}
+
+/// Chooses a new table's table id. It is derived from the table's OID, unless the table is
+/// temporary or has a home region.
+pub(crate) fn assign_table_id(
+    environment: &dyn DefinitionContext,
+    relation: &mut Relation,
+) -> SqlResult<()> {
+    relation.table_id = match relation.is_temporary() || home_region(relation).is_some() {
+        true => allocate_table_id(environment, relation)?,
+        false => id_without_home_region(environment, relation.oid),
+    };
+    Ok(())
+}
