@@ -295,7 +295,7 @@ fn check_view_access(
 /// Whether the planner takes the statement: it reads or changes rows.
 pub fn is_planned(statement: &Statement) -> bool {
     // SELECT INTO is a definition.
-    !ddl::is_definition(statement)
+    !ddl::is_ddl(statement)
         && matches!(
             statement,
             Statement::Query(_)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexState, Relation};
-use ddl::Work;
+use ddl::RowWork;
 use protocol::TableId;
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, SchemaUse};
@@ -96,8 +96,8 @@ async fn validate(system: &SystemSession, job: &Job) -> SqlResult<Found<()>> {
     };
     let (table, constraint) = (relation.oid, job.object);
     let work = match relation.constraints[position].kind {
-        ConstraintKind::ForeignKey(_) => Work::ValidateForeignKey { table, constraint },
-        _ => Work::ValidateCheck { table, constraint },
+        ConstraintKind::ForeignKey(_) => RowWork::ValidateForeignKey { table, constraint },
+        _ => RowWork::ValidateCheck { table, constraint },
     };
     system.run(move || perform(&work, &environment)).await?;
     Ok(Found::Yes(()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::Catalog;
-use ddl::Work;
+use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
@@ -166,11 +166,11 @@ impl Block {
 }
 
 /// Sorts work into what is done now and what becomes garbage at commit.
-pub fn dropped_prefixes(work: &[Work]) -> Vec<Vec<u8>> {
+pub fn dropped_prefixes(work: &[RowWork]) -> Vec<Vec<u8>> {
     work.iter()
         .filter_map(|item| match item {
-            Work::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),
-            Work::DropIndexRows { table, index } => {
+            RowWork::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),
+            RowWork::DropIndexRows { table, index } => {
                 Some(protocol::key::prefix(*table, *index).to_vec())
             }
             _ => None,

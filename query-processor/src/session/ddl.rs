@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
-use ddl::{Definition, Work};
+use ddl::{DdlEffects, RowWork};
 use planner::plan::StatementKind;
 use protocol::{ClusterVersion, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -25,7 +25,7 @@ const TRUNCATED: &str = "TRUNCATE TABLE";
 pub async fn apply(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
-    mut made: Definition,
+    mut made: DdlEffects,
 ) -> SqlResult<String> {
     for notice in made.notices.drain(..) {
         session.cell.notice(notice);
@@ -68,7 +68,7 @@ pub async fn apply(
     let mut tag = made.tag.clone();
     for item in made.work {
         let context = Arc::clone(&environment);
-        if let Work::FreshTable { table } = item {
+        if let RowWork::FreshTable { table } = item {
             transaction.add_fresh_table(table);
         }
         let inserted = session.run_blocking(move || perform(&item, &context)).await?;
@@ -81,14 +81,14 @@ pub async fn apply(
     Ok(tag)
 }
 
-fn mark_truncations(transaction: &Transaction, made: &Definition) -> SqlResult<()> {
+fn mark_truncations(transaction: &Transaction, made: &DdlEffects) -> SqlResult<()> {
     if made.tag != TRUNCATED || transaction.first_cluster_version < ClusterVersion::V3 {
         return Ok(());
     }
     for change in &made.changes {
         if let DescriptorChange::Put(Descriptor::Relation(table)) = change
             && !table.is_temporary()
-            && made.work.contains(&Work::FreshTable { table: table.table_id })
+            && made.work.contains(&RowWork::FreshTable { table: table.table_id })
         {
             transaction.write(export_markers::truncated(table.oid))?;
         }
@@ -124,8 +124,8 @@ impl Session {
                     .run_blocking(move || services.shared.ids.temporary_table(&services))
                     .await?;
                 let put = DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
-                let work = vec![Work::DropRows { table: old }];
-                let made = Definition { changes: vec![put], work, ..Definition::default() };
+                let work = vec![RowWork::DropRows { table: old }];
+                let made = DdlEffects { changes: vec![put], work, ..DdlEffects::default() };
                 crate::session::ddl::apply(self, environment, made).await?;
             }
         }
@@ -142,7 +142,7 @@ impl Session {
             let environment = self.environment().await?;
             let context = Arc::clone(&environment);
             let made = self.run_blocking(move || ddl::execute(&one.statement, &*context)).await?;
-            let made = Definition { notices: Vec::new(), ..made };
+            let made = DdlEffects { notices: Vec::new(), ..made };
             crate::session::ddl::apply(self, environment, made).await?;
         }
         Ok(())
@@ -157,14 +157,14 @@ impl Session {
         }
         let work = objects.iter().filter_map(|object| match object {
             Descriptor::Relation(relation) if catalog::is_stored(relation.kind) => {
-                Some(Work::DropRows { table: relation.table_id })
+                Some(RowWork::DropRows { table: relation.table_id })
             }
             _ => None,
         });
-        let made = Definition {
+        let made = DdlEffects {
             work: work.collect(),
             changes: objects.iter().map(|object| DescriptorChange::Remove(object.oid())).collect(),
-            ..Definition::default()
+            ..DdlEffects::default()
         };
         crate::session::ddl::apply(self, environment, made).await.map(drop)
     }

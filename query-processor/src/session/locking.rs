@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ddl::Definition;
+use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
@@ -224,7 +224,7 @@ impl Session {
     pub async fn lock_for_ddl(
         &mut self,
         environment: &StatementEnvironment,
-        made: &Definition,
+        made: &DdlEffects,
     ) -> SqlResult<bool> {
         let modes = made.locks.modes.iter().map(|(oid, mode)| (*oid, table_mode(*mode)));
         let mut relations: std::collections::BTreeMap<Oid, Mode> = modes.collect();

@@ -45,7 +45,7 @@ pub fn is_retryable(statement: &Statement) -> bool {
     match statement {
         // A procedure may commit on its way.
         Statement::Call(_) => false,
-        _ => prepared::is_planned(statement) || ddl::is_definition(statement),
+        _ => prepared::is_planned(statement) || ddl::is_ddl(statement),
     }
 }
 

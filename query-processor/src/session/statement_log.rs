@@ -24,7 +24,7 @@ fn is_sensitive(text: &str) -> bool {
 impl Session {
     fn class_of(&self, statement: &Statement) -> StatementClass {
         match statement {
-            _ if ddl::is_definition(statement) && !matches!(statement, Statement::Truncate(_)) => {
+            _ if ddl::is_ddl(statement) && !matches!(statement, Statement::Truncate(_)) => {
                 StatementClass::Ddl
             }
             Statement::Insert(_)

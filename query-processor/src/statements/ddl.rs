@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ddl::locks::weaken_concurrent_detach;
-use ddl::{Definition, Work};
+use ddl::{DdlEffects, RowWork};
 use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -21,7 +21,7 @@ use crate::statements::online_ddl::SMALL_ROWS;
 /// An evaluated DDL statement whose tables are locked.
 struct PlannedDdl {
     environment: Arc<StatementEnvironment>,
-    made: Definition,
+    made: DdlEffects,
     jobs: Vec<Job>,
     /// The partition that the statement detaches concurrently.
     detached: Option<Oid>,
@@ -136,11 +136,11 @@ impl Session {
 /// A deferred check names its row by key, so it would not find the row in a rewritten or dropped table.
 fn require_no_pending_checks(
     environment: &StatementEnvironment,
-    made: &Definition,
+    made: &DdlEffects,
 ) -> SqlResult<()> {
     let rewritten = made.work.iter().filter_map(|work| match work {
-        Work::Rewrite { table, .. } => Some(*table),
-        Work::RewriteComposites { old, .. } => Some(old.oid),
+        RowWork::Rewrite { table, .. } => Some(*table),
+        RowWork::RewriteComposites { old, .. } => Some(old.oid),
         _ => None,
     });
     let dropped = made.changes.iter().filter_map(|change| match change {
@@ -160,9 +160,12 @@ fn require_no_pending_checks(
     )
 }
 
-fn scans_many_rows(environment: &StatementEnvironment, made: &Definition) -> SqlResult<bool> {
-    let reads_no_table = |work: &Work| {
-        matches!(work, Work::DropRows { .. } | Work::FreshTable { .. } | Work::Populate { .. })
+fn scans_many_rows(environment: &StatementEnvironment, made: &DdlEffects) -> SqlResult<bool> {
+    let reads_no_table = |work: &RowWork| {
+        matches!(
+            work,
+            RowWork::DropRows { .. } | RowWork::FreshTable { .. } | RowWork::Populate { .. }
+        )
     };
     if made.work.iter().all(reads_no_table) {
         return Ok(false);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ddl::Definition;
+use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::TableId;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -20,7 +20,7 @@ impl Session {
     pub(super) async fn detach_concurrently(
         &mut self,
         environment: Arc<StatementEnvironment>,
-        made: Definition,
+        made: DdlEffects,
         partition: Oid,
     ) -> SqlResult<Answer> {
         let tag = crate::session::ddl::apply(self, environment, made).await?;

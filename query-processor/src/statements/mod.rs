@@ -156,8 +156,10 @@ impl Session {
             }
             Statement::Lock(lock) => self.lock_tables(lock).await,
             Statement::Do(block) => self.run_do(block).await,
-            other if ::ddl::is_definition(other) => Box::pin(self.define(other)).await,
-            other => Err(unsupported(::ddl::refused(other).unwrap_or("this statement"))),
+            other if ::ddl::is_ddl(other) => Box::pin(self.define(other)).await,
+            other => {
+                Err(unsupported(::ddl::rejected_statement_name(other).unwrap_or("this statement")))
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Descriptor, DescriptorChange, IndexState};
-use ddl::{Definition, Work};
+use ddl::{DdlEffects, RowWork};
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};
@@ -79,7 +79,7 @@ impl Session {
         &self,
         statement: &Statement,
         environment: &StatementEnvironment,
-        made: &Definition,
+        made: &DdlEffects,
     ) -> SqlResult<Vec<Job>> {
         // A job's steps would abort the writers that a locking transaction makes wait.
         let holds_locks =
@@ -106,9 +106,9 @@ impl Session {
         let mut jobs = Vec::new();
         for work in &made.work {
             let (table, task, object) = match work {
-                Work::BuildIndex { table, index } => (*table, Task::Index, *index),
-                Work::ValidateCheck { table, constraint }
-                | Work::ValidateForeignKey { table, constraint } => {
+                RowWork::BuildIndex { table, index } => (*table, Task::Index, *index),
+                RowWork::ValidateCheck { table, constraint }
+                | RowWork::ValidateForeignKey { table, constraint } => {
                     let before = catalog.relation(*table);
                     let is_new = before.is_none_or(|before| {
                         before.constraints.iter().all(|known| known.oid != *constraint)
@@ -151,7 +151,7 @@ impl Session {
         &mut self,
         statement: &Statement,
         environment: Arc<StatementEnvironment>,
-        mut made: Definition,
+        mut made: DdlEffects,
         mut jobs: Vec<Job>,
     ) -> SqlResult<Answer> {
         let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
@@ -223,7 +223,7 @@ fn describe(environment: &StatementEnvironment, job: &Job) -> SqlResult<String> 
 }
 
 /// The definition no longer depends on the rows, and nobody relies on what is made yet.
-fn postpone(made: &mut Definition, jobs: &[Job]) {
+fn postpone(made: &mut DdlEffects, jobs: &[Job]) {
     made.work.clear();
     let is_pending = |object: Oid| jobs.iter().any(|job| job.object == object);
     for change in &mut made.changes {

@@ -11,7 +11,7 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, unsupported, without_position};
 use crate::option_values::{parse_boolean, parse_integer, parse_name, parse_text, parse_type};
 use crate::routine::{self, invalid};
-use crate::{DefinitionContext, lookup, operator, privileges, routine_alter, type_names};
+use crate::{DdlEnvironment, lookup, operator, privileges, routine_alter, type_names};
 
 /// The options of one implementation, as written: the plain one, or the moving-aggregate one.
 #[derive(Default)]
@@ -349,7 +349,7 @@ fn resolve_final_function(
 }
 
 fn check_initial_state(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     state: Oid,
     initial: &Option<String>,
 ) -> SqlResult<()> {

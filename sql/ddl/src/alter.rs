@@ -21,8 +21,8 @@ use crate::option_values::option_text;
 use crate::partition::attach;
 use crate::table::{self, columns, constraints, retype, rewrite, typed};
 use crate::{
-    Work, alter_column, alter_index, composite_type, drop, policy, privileges, sequence, set_owner,
-    storage_parameters, table_ids, trigger, walk,
+    RowWork, alter_column, alter_index, composite_type, drop, policy, privileges, sequence,
+    set_owner, storage_parameters, table_ids, trigger, walk,
 };
 
 pub(crate) fn alter_table(ddl: &mut DdlContext<'_>, alter: &AlterTable) -> SqlResult<()> {
@@ -343,10 +343,10 @@ fn validate_constraint(ddl: &mut DdlContext<'_>, mut table: Relation, name: &str
     let (table_oid, constraint_oid) = (table.oid, constraint.oid);
     let work = match &constraint.kind {
         ConstraintKind::Check { .. } => {
-            Work::ValidateCheck { table: table_oid, constraint: constraint_oid }
+            RowWork::ValidateCheck { table: table_oid, constraint: constraint_oid }
         }
         ConstraintKind::ForeignKey(_) => {
-            Work::ValidateForeignKey { table: table_oid, constraint: constraint_oid }
+            RowWork::ValidateForeignKey { table: table_oid, constraint: constraint_oid }
         }
         _ => {
             return Err(error(

@@ -12,8 +12,8 @@ use crate::errors::{error, undefined_column, unsupported, unsupported_action};
 use crate::stored::expressions;
 use crate::table::{columns, constraints, retype, rewrite};
 use crate::{
-    Work, collation, column_options, display, domain, index_method, lookup, sequence, type_names,
-    uses,
+    RowWork, collation, column_options, display, domain, index_method, lookup, sequence,
+    type_names, uses,
 };
 
 /// The largest statistics target of a column, as in PostgreSQL.
@@ -66,7 +66,7 @@ pub(crate) fn add_column(
         None => {
             if not_null {
                 ddl.effects_mut()
-                    .schedule(Work::ValidateNotNull { table: table.oid, column: number });
+                    .schedule(RowWork::ValidateNotNull { table: table.oid, column: number });
             }
         }
         Some(text) => match expressions::constant_default(ddl.scope(), &table, &text, ty)? {
@@ -204,7 +204,7 @@ fn set_not_null(effects: &mut EffectLog, table: &mut Relation, position: usize) 
     if !column.not_null {
         column.not_null = true;
         effects.record_schema_change(table.oid, Rows::Affected);
-        effects.schedule(Work::ValidateNotNull { table: table.oid, column: column.number });
+        effects.schedule(RowWork::ValidateNotNull { table: table.oid, column: column.number });
     }
     Ok(())
 }
@@ -463,13 +463,13 @@ fn set_type(
         columns[position] =
             Some(transform.unwrap_or_else(|| catalog::quote_identifier(&column.name)));
         rewrite::rewrite_table(ddl, &mut table, old, columns)?;
-        let checks: Vec<Work> = table
+        let checks: Vec<RowWork> = table
             .constraints
             .iter()
             .filter(|constraint| constraint.validated)
             .filter_map(|constraint| match &constraint.kind {
                 ConstraintKind::Check { columns, .. } if columns.contains(&column.number) => {
-                    Some(Work::ValidateCheck { table: table.oid, constraint: constraint.oid })
+                    Some(RowWork::ValidateCheck { table: table.oid, constraint: constraint.oid })
                 }
                 _ => None,
             })

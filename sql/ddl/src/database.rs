@@ -11,7 +11,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::context::{DdlContext, Scope};
 use crate::errors::{error, must_be_owner, unsupported};
-use crate::{DefinitionContext, Work, lookup, privileges};
+use crate::{DdlEnvironment, RowWork, lookup, privileges};
 
 /// The other encodings that PostgreSQL supports, in the form of [`normalize_name`].
 const OTHER_ENCODINGS: &[&str] = &[
@@ -273,7 +273,7 @@ fn require_free_name(catalog: &Catalog, name: &str) -> SqlResult<()> {
 /// Fails if other sessions are connected to the database. With `ends_sessions`, terminates them
 /// first.
 fn require_unused(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     name: &str,
     ends_sessions: bool,
 ) -> SqlResult<()> {
@@ -330,7 +330,7 @@ pub(crate) fn create_database(ddl: &mut DdlContext<'_>, create: &CreateDatabase)
     let oid = ddl.allocate_oid()?;
     let database = Database { oid, name: name.clone(), owner, collate, ctype, ..wanted.database };
     ddl.put(Descriptor::Database(database));
-    ddl.effects_mut().schedule(Work::FillDatabase { database: oid, template: template.oid });
+    ddl.effects_mut().schedule(RowWork::FillDatabase { database: oid, template: template.oid });
     Ok(())
 }
 
@@ -387,10 +387,10 @@ pub(crate) fn drop_database(ddl: &mut DdlContext<'_>, drop: &DropDatabase) -> Sq
     for relation in own.relations().filter(|relation| !relation.is_virtual()) {
         ddl.effects_mut().record_database_table_drop(relation.oid);
         if catalog::is_stored(relation.kind) {
-            ddl.effects_mut().schedule(Work::DropRows { table: relation.table_id });
+            ddl.effects_mut().schedule(RowWork::DropRows { table: relation.table_id });
         }
     }
     ddl.apply(vec![DescriptorChange::Remove(database.oid)]);
-    ddl.effects_mut().schedule(Work::EmptyDatabase { database: database.oid });
+    ddl.effects_mut().schedule(RowWork::EmptyDatabase { database: database.oid });
     Ok(())
 }

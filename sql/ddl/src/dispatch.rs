@@ -8,13 +8,13 @@ use crate::errors::{error, unsupported};
 use crate::role::{self, membership};
 use crate::stored::refresh;
 use crate::{
-    Definition, DefinitionContext, aggregate, alter, cast, collation, comment, composite_type,
+    DdlEffects, DdlEnvironment, aggregate, alter, cast, collation, comment, composite_type,
     database, default_privileges, domain, drop, extension, grant, index, operator, owned, policy,
     reindex, rename, routine, routine_alter, schema, sequence, set_owner, set_schema, settings,
     statistics, table, text_search, trigger, truncate, user_type, view,
 };
 
-pub(crate) fn is_definition(statement: &Statement) -> bool {
+pub(crate) fn is_ddl(statement: &Statement) -> bool {
     match statement {
         Statement::Query(query) => view::has_into(query),
         Statement::Truncate(_)
@@ -107,8 +107,8 @@ fn no_label_provider(label: &SecurityLabel) -> SqlError {
 
 pub(crate) fn execute(
     statement: &Statement,
-    environment: &dyn DefinitionContext,
-) -> SqlResult<Definition> {
+    environment: &dyn DdlEnvironment,
+) -> SqlResult<DdlEffects> {
     let mut ddl = DdlContext::new(environment);
     run_statement(&mut ddl, statement)?;
     composite_type::rewrite_row_types(&mut ddl)?;

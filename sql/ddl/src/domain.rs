@@ -12,7 +12,7 @@ use crate::display::{self, dotted_name};
 use crate::errors::{error, must_be_owner, unsupported, without_position};
 use crate::stored::{self, expressions};
 use crate::table::retype;
-use crate::{Work, lookup, names, privileges, type_names, user_type};
+use crate::{RowWork, lookup, names, privileges, type_names, user_type};
 
 fn bind_check(
     scope: &Scope<'_>,
@@ -222,7 +222,7 @@ fn validate_columns(
     }
     for (table, column) in found {
         ddl.effects_mut().record_schema_change(table, Rows::Affected);
-        ddl.effects_mut().schedule(Work::ValidateDomain {
+        ddl.effects_mut().schedule(RowWork::ValidateDomain {
             table,
             column,
             check: check.map(str::to_owned),

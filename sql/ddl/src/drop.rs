@@ -14,7 +14,7 @@ use crate::errors::{error, must_be_owner};
 use crate::lookup::{self, RelationOrIndex, is_system_schema, referenced_name};
 use crate::table::rewrite;
 use crate::{
-    Work, cast, collation, extension, operator, policy, privileges, routine_alter, statistics,
+    RowWork, cast, collation, extension, operator, policy, privileges, routine_alter, statistics,
     text_search, trigger,
 };
 
@@ -422,7 +422,7 @@ fn remove_objects(ddl: &mut DdlContext<'_>, all: &[Object]) -> SqlResult<()> {
             Object::Relation(oid) => {
                 let relation = lookup::relation_by_oid(ddl.catalog(), oid)?;
                 if catalog::is_stored(relation.kind) {
-                    ddl.effects_mut().schedule(Work::DropRows { table: relation.table_id });
+                    ddl.effects_mut().schedule(RowWork::DropRows { table: relation.table_id });
                 }
                 ddl.effects_mut().record_schema_change(oid, Rows::Unaffected);
                 changes.push(DescriptorChange::Remove(oid));
@@ -567,7 +567,7 @@ fn remove_table_parts(ddl: &mut DdlContext<'_>, oid: Oid, parts: &[Object]) -> S
     } else {
         for index in old.indexes.iter().filter(|index| indexes.contains(&index.oid)) {
             ddl.effects_mut()
-                .schedule(Work::DropIndexRows { table: old.table_id, index: index.number });
+                .schedule(RowWork::DropIndexRows { table: old.table_id, index: index.number });
         }
     }
     ddl.effects_mut().record_schema_change(oid, Rows::Unaffected);

@@ -1,7 +1,7 @@
 //! DDL: the effects of CREATE, ALTER, DROP, GRANT and COMMENT on the catalog.
 //!
 //! [`execute`] writes nothing. It returns the statement's descriptor changes, the tables whose
-//! schema it changes or relies on, its locks, and the [`Work`] on rows that the same transaction
+//! schema it changes or relies on, its locks, and the [`RowWork`] on rows that the same transaction
 //! must do, such as building an index, rewriting a table or validating a constraint. The query
 //! processor writes the changes and does the work.
 //!
@@ -20,12 +20,12 @@ use types::{Oid, SqlError, SqlResult};
 pub use stored::{Migration, StaleIndex, migrate, stale_indexes, unmigrated};
 
 /// The services that DDL needs from the session that runs it.
-pub trait DefinitionContext: CatalogView {
+pub trait DdlEnvironment: CatalogView {
     fn catalog(&self) -> &Catalog;
 
     /// The same session with another catalog and search path, for binding against a statement's own
     /// changes.
-    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DefinitionContext>;
+    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment>;
 
     /// Allocates an OID that is never reused.
     fn allocate_oid(&self) -> SqlResult<Oid>;
@@ -79,14 +79,14 @@ pub trait DefinitionContext: CatalogView {
 
 /// The effects of one DDL statement, for the query processor to apply.
 #[derive(Default)]
-pub struct Definition {
+pub struct DdlEffects {
     /// The command tag: `CREATE TABLE`.
     pub tag: String,
     pub changes: Vec<DescriptorChange>,
     pub schema: Vec<SchemaUse>,
     pub locks: locks::Locks,
     /// To be done in this order, after `changes` are in the transaction's catalog.
-    pub work: Vec<Work>,
+    pub work: Vec<RowWork>,
     pub notices: Vec<SqlError>,
 }
 
@@ -96,7 +96,7 @@ pub type FieldSources = std::collections::BTreeMap<Oid, Vec<usize>>;
 
 /// An operation on stored rows that a DDL statement requires.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Work {
+pub enum RowWork {
     /// Fill a new index of an existing table.
     BuildIndex { table: Oid, index: Oid },
     /// Copy every row to the relation's new table id, and build all its indexes. `columns` has one
@@ -139,20 +139,17 @@ pub enum Work {
 }
 
 /// Whether the statement is DDL, which [`execute`] handles.
-pub fn is_definition(statement: &Statement) -> bool {
-    dispatch::is_definition(statement)
+pub fn is_ddl(statement: &Statement) -> bool {
+    dispatch::is_ddl(statement)
 }
 
 /// The name of a statement that Quorate always rejects as unsupported; `None` for all others.
-pub fn refused(statement: &Statement) -> Option<&'static str> {
+pub fn rejected_statement_name(statement: &Statement) -> Option<&'static str> {
     dispatch::rejected_statement_name(statement)
 }
 
 /// Computes the effects of a DDL statement on the transaction's catalog.
-pub fn execute(
-    statement: &Statement,
-    environment: &dyn DefinitionContext,
-) -> SqlResult<Definition> {
+pub fn execute(statement: &Statement, environment: &dyn DdlEnvironment) -> SqlResult<DdlEffects> {
     dispatch::execute(statement, environment)
 }
 
@@ -161,7 +158,7 @@ pub fn execute(
 pub fn check_type_changes(
     old: &catalog::Relation,
     new: &catalog::Relation,
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
 ) -> SqlResult<()> {
     let scope = context::Scope::new(environment);
     let pairs = old.columns.iter().zip(&new.columns);

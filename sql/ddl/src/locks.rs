@@ -16,7 +16,7 @@ use syntax::ast::LockMode::{
 use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
 use types::Oid;
 
-use crate::{Definition, storage_parameters};
+use crate::{DdlEffects, storage_parameters};
 
 /// The locks and dependencies that order a DDL statement against concurrent transactions.
 #[derive(Debug, Default)]
@@ -110,7 +110,7 @@ impl Locks {
     pub(crate) fn of(
         statement: &Statement,
         (before, after): (&Catalog, &Catalog),
-        effects: &Definition,
+        effects: &DdlEffects,
         mut resolved: BTreeSet<Oid>,
     ) -> Locks {
         let mode = statement_mode(statement);
@@ -202,7 +202,7 @@ impl Locks {
 pub fn weaken_concurrent_detach(
     statement: &Statement,
     catalog: &Catalog,
-    effects: &mut Definition,
+    effects: &mut DdlEffects,
 ) -> Option<Oid> {
     let Statement::AlterTable(alter) = statement else { return None };
     let [AlterTableAction::DetachPartition { concurrently: true, .. }] = &alter.actions[..] else {

@@ -10,7 +10,7 @@ use types::{Oid, SqlResult, sqlstate};
 use crate::context::{EffectLog, Scope};
 use crate::display::{self, dotted_name};
 use crate::errors::{error, undefined_relation, unsupported, without_position};
-use crate::{DefinitionContext, privileges};
+use crate::{DdlEnvironment, privileges};
 
 /// The name of an object that is referenced by name alone.
 pub(crate) fn referenced_name(object: &ObjectReference) -> SqlResult<ObjectName> {
@@ -32,7 +32,7 @@ pub(crate) enum RelationOrIndex {
 
 /// Splits a name into schema and object name. A database qualifier must name the current database.
 pub(crate) fn split_name<'n>(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     name: &'n ObjectName,
 ) -> SqlResult<(Option<&'n str>, &'n str)> {
     match name.parts.as_slice() {

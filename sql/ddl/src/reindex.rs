@@ -7,7 +7,7 @@ use types::{Oid, SqlResult, sqlstate};
 use crate::context::{DdlContext, Rows};
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::lookup::{self, RelationOrIndex};
-use crate::{Work, privileges, table_ids};
+use crate::{RowWork, privileges, table_ids};
 
 pub(crate) fn reindex(ddl: &mut DdlContext<'_>, reindex: &Reindex) -> SqlResult<()> {
     ddl.effects_mut().set_tag("REINDEX");
@@ -101,8 +101,8 @@ fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> S
         }
         let (oid, old) = (index.oid, index.number);
         table.indexes[at].number = table_ids::allocate_index_id(ddl.environment(), &mut table)?;
-        ddl.effects_mut().schedule(Work::BuildIndex { table: table.oid, index: oid });
-        ddl.effects_mut().schedule(Work::DropIndexRows { table: table.table_id, index: old });
+        ddl.effects_mut().schedule(RowWork::BuildIndex { table: table.oid, index: oid });
+        ddl.effects_mut().schedule(RowWork::DropIndexRows { table: table.table_id, index: old });
         is_changed = true;
     }
     if is_changed {

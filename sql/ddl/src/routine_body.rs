@@ -10,7 +10,7 @@ use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::context::Scope;
 use crate::errors::error;
 use crate::routine::invalid;
-use crate::{DefinitionContext, display, type_names};
+use crate::{DdlEnvironment, display, type_names};
 
 const MISMATCH: &str = "return type mismatch in function declared to return";
 
@@ -32,7 +32,7 @@ const TRIGGER_VARIABLES: [&str; 12] = [
 /// The column types that a statement returns; `None` if it returns no rows.
 type ResultColumns = Option<Vec<SqlType>>;
 
-fn checks_bodies(environment: &dyn DefinitionContext) -> bool {
+fn checks_bodies(environment: &dyn DdlEnvironment) -> bool {
     let setting = environment.evaluation().setting("check_function_bodies");
     !matches!(setting.ok().flatten().as_deref(), Some("off"))
 }

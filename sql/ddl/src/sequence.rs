@@ -9,7 +9,7 @@ use crate::descriptors::{is_identity, new_column, new_relation};
 use crate::display::{self, dotted_name};
 use crate::errors::{error, undefined_relation, unsupported};
 use crate::lookup::{self, RelationOrIndex};
-use crate::{Work, names, privileges, table, type_names};
+use crate::{RowWork, names, privileges, table, type_names};
 
 /// The options that a statement gives, before defaults are filled in.
 #[derive(Default)]
@@ -315,7 +315,7 @@ pub(crate) fn set_sequence_options(
                 descriptor.maximum
             ));
         }
-        ddl.effects_mut().schedule(Work::SetSequence { sequence, next });
+        ddl.effects_mut().schedule(RowWork::SetSequence { sequence, next });
     }
     descriptor.generation += 1;
     ddl.put_relation(relation);

@@ -10,12 +10,12 @@ use types::{Oid, SqlResult, sqlstate};
 use crate::context::DdlContext;
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::role::membership;
-use crate::{DefinitionContext, lookup, privileges};
+use crate::{DdlEnvironment, lookup, privileges};
 
 type Settings = Vec<(String, String)>;
 
 pub(crate) fn apply_setting(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     settings: &mut Settings,
     setting: &SetVariable,
 ) -> SqlResult<()> {
@@ -58,7 +58,7 @@ pub(crate) fn apply_setting(
 
 /// Validates the settings, and replaces their names with the canonical ones.
 pub(crate) fn check_settings(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     settings: &mut Settings,
 ) -> SqlResult<()> {
     for (name, value) in settings {

@@ -5,7 +5,7 @@ use protocol::TableId;
 use protocol::key::homed_table;
 use types::{SqlResult, sqlstate};
 
-use crate::DefinitionContext;
+use crate::DdlEnvironment;
 use crate::errors::error;
 
 /// The value of the table's `home_region` parameter.
@@ -16,7 +16,7 @@ pub(crate) fn home_region(relation: &Relation) -> Option<&str> {
 
 /// Allocates the id under which a new index of the table stores its entries.
 pub(crate) fn allocate_index_id(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     table: &mut Relation,
 ) -> SqlResult<u16> {
     let id = environment.allocate_index_id(table)?;
@@ -28,7 +28,7 @@ pub(crate) fn allocate_index_id(
 
 /// Allocates a table id for the rows of a new, rewritten or truncated table.
 pub(crate) fn allocate_table_id(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     relation: &Relation,
 ) -> SqlResult<TableId> {
     let home = home_region_number(environment, relation)?;
@@ -45,7 +45,7 @@ pub(crate) fn allocate_table_id(
     }
 }
 
-fn id_without_home_region(environment: &dyn DefinitionContext, number: u32) -> TableId {
+fn id_without_home_region(environment: &dyn DdlEnvironment, number: u32) -> TableId {
     match environment.require_version(protocol::ClusterVersion::V2, "whole-key placement") {
         Ok(()) => protocol::key::spread_table(number),
         Err(_) => TableId(number),
@@ -54,7 +54,7 @@ fn id_without_home_region(environment: &dyn DefinitionContext, number: u32) -> T
 
 /// The number of the table's home region, if it has one.
 fn home_region_number(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     relation: &Relation,
 ) -> SqlResult<Option<u32>> {
     let Some(region) = home_region(relation) else { return Ok(None) };
@@ -80,7 +80,7 @@ fn home_region_number(
 /// Chooses a new table's table id. It is derived from the table's OID, unless the table is
 /// temporary or has a home region.
 pub(crate) fn assign_table_id(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     relation: &mut Relation,
 ) -> SqlResult<()> {
     relation.table_id = match relation.is_temporary() || home_region(relation).is_some() {

@@ -15,7 +15,7 @@ use crate::descriptors::{new_column, new_relation};
 use crate::errors::{error, unsupported};
 use crate::table::{self, MAXIMUM_COLUMNS, rewrite};
 use crate::{
-    Work, display, lookup, names, privileges, storage_parameters, stored, table_ids, type_names,
+    RowWork, display, lookup, names, privileges, storage_parameters, stored, table_ids, type_names,
 };
 
 /// The name and type of an output column.
@@ -315,9 +315,9 @@ pub(crate) fn create_table_as(ddl: &mut DdlContext<'_>, create: &CreateTableAs) 
         ..new_relation(ddl.allocate_oid()?, schema, name, ddl.role(), kind)
     };
     table_ids::assign_table_id(ddl.environment(), &mut relation)?;
-    ddl.effects_mut().schedule(Work::FreshTable { table: relation.table_id });
+    ddl.effects_mut().schedule(RowWork::FreshTable { table: relation.table_id });
     if create.with_data {
-        ddl.effects_mut().schedule(Work::Populate { table: relation.oid, query: stored.text });
+        ddl.effects_mut().schedule(RowWork::Populate { table: relation.oid, query: stored.text });
     }
     ddl.put_relation(relation);
     Ok(())
@@ -374,7 +374,7 @@ pub(crate) fn refresh_materialized_view(
     rewrite::replace_rows(ddl, relation.oid)?;
     ddl.update_relation(relation.oid, |relation| relation.marks.unpopulated = !refresh.with_data)?;
     if refresh.with_data {
-        ddl.effects_mut().schedule(Work::Populate { table: relation.oid, query });
+        ddl.effects_mut().schedule(RowWork::Populate { table: relation.oid, query });
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Descriptor, DescriptorChange};
-use ddl::Definition;
+use ddl::DdlEffects;
 use protocol::transaction::{Check, ConflictClass, SchemaUse};
 use syntax::ast::LockMode;
 use types::Oid;
@@ -16,13 +16,13 @@ use crate::execution::ddl::context::row_type;
 use crate::execution::environment::StatementEnvironment;
 use crate::transaction::table_locks::TableLock;
 
-pub fn table_locks(catalog: &Catalog, made: &Definition) -> Vec<TableLock> {
+pub fn table_locks(catalog: &Catalog, made: &DdlEffects) -> Vec<TableLock> {
     let modes = made.locks.modes.iter();
     modes.filter_map(|(oid, mode)| TableLock::new(catalog.relation(*oid)?, *mode)).collect()
 }
 
 /// The conflict class with which the statement writes the descriptor of `object`.
-pub fn descriptor_class(made: &Definition, object: Oid) -> ConflictClass {
+pub fn descriptor_class(made: &DdlEffects, object: Oid) -> ConflictClass {
     match made.locks.modes.get(&object) {
         None | Some(LockMode::AccessExclusive) => ConflictClass::Exclusive,
         Some(_) => ConflictClass::NonKeyUpdate,
@@ -30,7 +30,7 @@ pub fn descriptor_class(made: &Definition, object: Oid) -> ConflictClass {
 }
 
 /// `environment` has the catalog from before the statement.
-pub fn record(environment: &StatementEnvironment, made: &Definition) {
+pub fn record(environment: &StatementEnvironment, made: &DdlEffects) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
     transaction.tables.lock(table_locks(catalog, made));
     depend_on(environment, &made.locks.dependencies);
@@ -56,7 +56,7 @@ pub fn record(environment: &StatementEnvironment, made: &Definition) {
 }
 
 /// Under READ COMMITTED, the rows of the statement's tables must stay as its snapshot has them.
-pub fn record_timestamps(environment: &StatementEnvironment, made: &Definition) {
+pub fn record_timestamps(environment: &StatementEnvironment, made: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();
     let locked = made.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
-use ddl::DefinitionContext;
+use ddl::DdlEnvironment;
 use protocol::{ClusterVersion, TableId};
 use types::{Datum, Oid, SqlResult};
 
@@ -32,7 +32,7 @@ pub fn row_type(relation: &Relation) -> Arc<UserType> {
     })
 }
 
-impl DefinitionContext for StatementEnvironment {
+impl DdlEnvironment for StatementEnvironment {
     fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -45,7 +45,7 @@ impl DefinitionContext for StatementEnvironment {
         expressions::value(expr, &[], self).map(Some)
     }
 
-    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DefinitionContext> {
+    fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
         let mut other = self.again();
         other.catalog = Arc::new(catalog);
         other.search_path = search_path.into();

@@ -5,7 +5,7 @@
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
-use ddl::Definition;
+use ddl::DdlEffects;
 use protocol::ClusterVersion;
 use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};
@@ -23,7 +23,7 @@ const NAMED_OBJECTS: usize = 10;
 pub fn record(
     environment: &StatementEnvironment,
     statement: &Statement,
-    made: &Definition,
+    made: &DdlEffects,
     job: Option<&Job>,
 ) -> SqlResult<()> {
     let (services, catalog) = (&environment.services, &*environment.catalog);

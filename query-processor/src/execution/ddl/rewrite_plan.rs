@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Column, Descriptor, DescriptorChange, Relation, RelationKind};
-use ddl::{Definition, Work};
+use ddl::{DdlEffects, RowWork};
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -43,17 +43,17 @@ impl RewritePlan {
     /// row again gives the same key.
     pub fn of(
         environment: &StatementEnvironment,
-        made: &Definition,
+        made: &DdlEffects,
     ) -> SqlResult<Option<RewritePlan>> {
         let mut rewritten = None;
         for work in &made.work {
             match work {
-                Work::Rewrite { old, columns, .. } if rewritten.is_none() => {
+                RowWork::Rewrite { old, columns, .. } if rewritten.is_none() => {
                     rewritten = Some((old, columns));
                 }
                 // The job checks these constraints as it copies.
-                Work::ValidateCheck { .. } | Work::ValidateNotNull { .. } => {}
-                Work::FreshTable { .. } | Work::DropRows { .. } => {}
+                RowWork::ValidateCheck { .. } | RowWork::ValidateNotNull { .. } => {}
+                RowWork::FreshTable { .. } | RowWork::DropRows { .. } => {}
                 _ => return Ok(None),
             }
         }

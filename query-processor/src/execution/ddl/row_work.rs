@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{BOOTSTRAP_DATABASE, Descriptor, DescriptorChange, Relation};
-use ddl::Work;
+use ddl::RowWork;
 use executor::bulk::RowCopier;
 use executor::environment::ReadRequest;
 use executor::evaluate::Scope;
@@ -96,27 +96,27 @@ fn relation(environment: &StatementEnvironment, oid: Oid) -> SqlResult<Arc<Relat
 }
 
 /// Does one piece of work, on a thread that may block; the number of a query's rows if it was to insert them.
-pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
+pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
     let maintained = match work {
-        Work::BuildIndex { table, .. }
-        | Work::ValidateCheck { table, .. }
-        | Work::ValidateNotNull { table, .. }
-        | Work::ValidateForeignKey { table, .. }
-        | Work::ValidateDetached { table, .. }
-        | Work::ValidateExclusion { table, .. }
-        | Work::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
-        Work::Populate { table, .. } => Some(relation(environment, *table)?)
+        RowWork::BuildIndex { table, .. }
+        | RowWork::ValidateCheck { table, .. }
+        | RowWork::ValidateNotNull { table, .. }
+        | RowWork::ValidateForeignKey { table, .. }
+        | RowWork::ValidateDetached { table, .. }
+        | RowWork::ValidateExclusion { table, .. }
+        | RowWork::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
+        RowWork::Populate { table, .. } => Some(relation(environment, *table)?)
             .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
         // A rewrite switches roles itself. A domain's check is not chosen by the owners of the tables that use it.
-        Work::Rewrite { .. }
-        | Work::RewriteComposites { .. }
-        | Work::ValidateDomain { .. }
-        | Work::SetSequence { .. }
-        | Work::FillDatabase { .. }
-        | Work::EmptyDatabase { .. }
-        | Work::DropRows { .. }
-        | Work::DropIndexRows { .. }
-        | Work::FreshTable { .. } => None,
+        RowWork::Rewrite { .. }
+        | RowWork::RewriteComposites { .. }
+        | RowWork::ValidateDomain { .. }
+        | RowWork::SetSequence { .. }
+        | RowWork::FillDatabase { .. }
+        | RowWork::EmptyDatabase { .. }
+        | RowWork::DropRows { .. }
+        | RowWork::DropIndexRows { .. }
+        | RowWork::FreshTable { .. } => None,
     };
     match maintained {
         Some(relation) => environment.as_owner(&relation, |owner| perform_as(work, owner)),
@@ -124,42 +124,50 @@ pub fn perform(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResul
     }
 }
 
-fn perform_as(work: &Work, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
+fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
     match work {
-        Work::Populate { table, query } => return populate(environment, *table, query).map(Some),
-        Work::BuildIndex { table, index } => build_index(environment, *table, *index),
-        Work::Rewrite { old, table, columns } => rewrite(environment, old, *table, columns, None),
-        Work::RewriteComposites { old, sources } => {
+        RowWork::Populate { table, query } => {
+            return populate(environment, *table, query).map(Some);
+        }
+        RowWork::BuildIndex { table, index } => build_index(environment, *table, *index),
+        RowWork::Rewrite { old, table, columns } => {
+            rewrite(environment, old, *table, columns, None)
+        }
+        RowWork::RewriteComposites { old, sources } => {
             rewrite(environment, old, old.oid, &[], Some(sources))
         }
-        Work::ValidateCheck { table, constraint } => {
+        RowWork::ValidateCheck { table, constraint } => {
             validate_check(environment, *table, *constraint)
         }
-        Work::ValidateNotNull { table, column } => validate_not_null(environment, *table, *column),
-        Work::ValidateDomain { table, column, check } => {
+        RowWork::ValidateNotNull { table, column } => {
+            validate_not_null(environment, *table, *column)
+        }
+        RowWork::ValidateDomain { table, column, check } => {
             validate_domain(environment, *table, *column, check.as_deref())
         }
-        Work::ValidateForeignKey { table, constraint } => {
+        RowWork::ValidateForeignKey { table, constraint } => {
             validate_foreign_key(environment, *table, *constraint, None)
         }
-        Work::ValidateDetached { table, constraint, partition } => {
+        RowWork::ValidateDetached { table, constraint, partition } => {
             validate_foreign_key(environment, *table, *constraint, Some(*partition))
         }
-        Work::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
-        Work::ValidateExclusion { table, constraint } => {
+        RowWork::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
+        RowWork::ValidateExclusion { table, constraint } => {
             validate_exclusion(environment, *table, *constraint)
         }
-        Work::ValidatePartition { table, is_default } => {
+        RowWork::ValidatePartition { table, is_default } => {
             validate_partition(environment, *table, *is_default)
         }
-        Work::FillDatabase { database, template } => {
+        RowWork::FillDatabase { database, template } => {
             databases::fill(environment, *database, *template)
         }
-        Work::EmptyDatabase { database } => databases::empty(environment, *database),
-        Work::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {
+        RowWork::EmptyDatabase { database } => databases::empty(environment, *database),
+        RowWork::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {
             environment.transaction.write(index_ids::counter_removal(*table))
         }
-        Work::DropRows { .. } | Work::DropIndexRows { .. } | Work::FreshTable { .. } => Ok(()),
+        RowWork::DropRows { .. } | RowWork::DropIndexRows { .. } | RowWork::FreshTable { .. } => {
+            Ok(())
+        }
     }?;
     Ok(None)
 }

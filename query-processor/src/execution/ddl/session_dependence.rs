@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::{ConstraintKind, Descriptor, DescriptorChange, IndexKey, Relation};
-use ddl::Definition;
+use ddl::DdlEffects;
 use functions::input_output::names_an_object;
 use functions::type_catalog::{base_type, category, element_type};
 use functions::{CastPath, FunctionBody, FunctionDef, TypeCatalog, Volatility};
@@ -138,7 +138,7 @@ fn has_changed(environment: &StatementEnvironment, names: &[&str]) -> bool {
 /// Whether a job could evaluate the index or CHECK constraint `object` differently from the session.
 pub fn object_needs_session(
     environment: &StatementEnvironment,
-    made: &Definition,
+    made: &DdlEffects,
     table: &Arc<Relation>,
     object: Oid,
 ) -> SqlResult<bool> {

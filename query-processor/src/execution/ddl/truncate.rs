@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use catalog::triggers::TRUNCATE;
 use catalog::{Descriptor, DescriptorChange, Relation};
-use ddl::Definition;
+use ddl::DdlEffects;
 use executor::modify::triggers::{Event, TriggerQueue, after_statement, before_statement};
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 
 /// The tables with such triggers among those that a TRUNCATE statement empties.
-pub fn fires(made: &Definition) -> Vec<Oid> {
+pub fn fires(made: &DdlEffects) -> Vec<Oid> {
     let tables = made.changes.iter().filter_map(|change| {
         let DescriptorChange::Put(Descriptor::Relation(table)) = change else { return None };
         table.triggers.iter().any(|trigger| trigger.kind & TRUNCATE != 0).then_some(table.oid)

@@ -136,7 +136,7 @@ pub fn check(statement: &Statement) -> SqlResult<()> {
         )),
         Statement::Vacuum(_) => refused("VACUUM"),
         Statement::Checkpoint => refused("CHECKPOINT"),
-        other if ddl::is_definition(other) => Ok(()),
+        other if ddl::is_ddl(other) => Ok(()),
         _ => Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "this statement is not supported in functions",

@@ -6,7 +6,7 @@ use protocol::transaction::SchemaUse;
 use types::{Oid, Severity, SqlError};
 
 use crate::locks::Locks;
-use crate::{Definition, FieldSources, Work};
+use crate::{DdlEffects, FieldSources, RowWork};
 
 /// Whether a schema change reads or rewrites the table's existing rows.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ pub(crate) struct EffectLog {
     notices: Vec<SqlError>,
     schema_uses: Vec<SchemaUse>,
     named_tables: Vec<Oid>,
-    work: Vec<Work>,
+    work: Vec<RowWork>,
 }
 
 impl EffectLog {
@@ -85,59 +85,60 @@ impl EffectLog {
     }
 
     /// Adds work for the query processor to do once the descriptors are written.
-    pub fn schedule(&mut self, work: Work) {
+    pub fn schedule(&mut self, work: RowWork) {
         self.work.push(work);
     }
 
     /// Removes the table's scheduled index builds, because a rewrite builds all indexes.
     pub fn cancel_index_builds(&mut self, oid: Oid) {
-        self.work.retain(|work| !matches!(work, Work::BuildIndex { table, .. } if *table == oid));
+        self.work
+            .retain(|work| !matches!(work, RowWork::BuildIndex { table, .. } if *table == oid));
     }
 
     /// If a rewrite of the table is scheduled, the definition under which it reads the old rows.
     pub fn relation_before_rewrite(&self, oid: Oid) -> Option<&Relation> {
         self.work.iter().find_map(|work| match work {
-            Work::Rewrite { old, table, .. } if *table == oid => Some(&**old),
-            Work::RewriteComposites { old, .. } if old.oid == oid => Some(&**old),
+            RowWork::Rewrite { old, table, .. } if *table == oid => Some(&**old),
+            RowWork::RewriteComposites { old, .. } if old.oid == oid => Some(&**old),
             _ => None,
         })
     }
 
-    /// The column expressions of the table's scheduled [`Work::Rewrite`].
+    /// The column expressions of the table's scheduled [`RowWork::Rewrite`].
     pub fn rewrite_columns(&self, oid: Oid) -> Option<&[Option<String>]> {
         self.work.iter().find_map(|work| match work {
-            Work::Rewrite { table, columns, .. } if *table == oid => Some(columns.as_slice()),
+            RowWork::Rewrite { table, columns, .. } if *table == oid => Some(columns.as_slice()),
             _ => None,
         })
     }
 
     pub fn rewrite_columns_mut(&mut self, oid: Oid) -> Option<&mut Vec<Option<String>>> {
         self.work.iter_mut().find_map(|work| match work {
-            Work::Rewrite { table, columns, .. } if *table == oid => Some(columns),
+            RowWork::Rewrite { table, columns, .. } if *table == oid => Some(columns),
             _ => None,
         })
     }
 
-    /// Turns the table's scheduled [`Work::Rewrite`] into a [`Work::RewriteComposites`].
+    /// Turns the table's scheduled [`RowWork::Rewrite`] into a [`RowWork::RewriteComposites`].
     pub fn convert_composites_in_rewrite(&mut self, oid: Oid, sources: &FieldSources) {
         for work in &mut self.work {
-            if let Work::Rewrite { old, table, .. } = work
+            if let RowWork::Rewrite { old, table, .. } = work
                 && *table == oid
             {
-                *work = Work::RewriteComposites { old: old.clone(), sources: sources.clone() };
+                *work = RowWork::RewriteComposites { old: old.clone(), sources: sources.clone() };
             }
         }
     }
 
     /// The statement's effects. Of the locks, only the order of the named tables is filled in.
-    pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> Definition {
+    pub(super) fn finish(self, changes: Vec<DescriptorChange>) -> DdlEffects {
         let EffectLog { tag, notices, schema_uses, named_tables, mut work } = self;
         // A validation may read any index or partition that the statement fills, so validations run
         // last.
         work.sort_by_key(|work| {
-            matches!(work, Work::ValidateForeignKey { .. } | Work::ValidateCheck { .. })
+            matches!(work, RowWork::ValidateForeignKey { .. } | RowWork::ValidateCheck { .. })
         });
         let locks = Locks { named: named_tables, ..Locks::default() };
-        Definition { tag, changes, schema: schema_uses, locks, work, notices }
+        DdlEffects { tag, changes, schema: schema_uses, locks, work, notices }
     }
 }

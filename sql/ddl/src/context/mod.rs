@@ -5,7 +5,7 @@
 //! | parameter | the function can |
 //! | --- | --- |
 //! | `&Catalog` | read descriptors, including the statement's own changes |
-//! | `&dyn DefinitionContext` | allocate ids, read settings and check the cluster version |
+//! | `&dyn DdlEnvironment` | allocate ids, read settings and check the cluster version |
 //! | [`&Scope`](Scope) | do both, resolve names, check privileges and bind expressions |
 //! | [`&mut EffectLog`](EffectLog) | record notices, schema uses and work on rows |
 //! | [`&mut DdlContext`](DdlContext) | do all of that, and change descriptors |
@@ -19,7 +19,7 @@ use syntax::ast::Statement;
 use types::{Oid, SqlResult};
 
 use crate::locks::Locks;
-use crate::{Definition, DefinitionContext, default_privileges, lookup};
+use crate::{DdlEffects, DdlEnvironment, default_privileges, lookup};
 
 pub(crate) use effect_log::{EffectLog, Rows};
 use scope::NewSchema;
@@ -32,7 +32,7 @@ pub(crate) struct DdlContext<'a> {
 }
 
 impl<'a> DdlContext<'a> {
-    pub fn new(environment: &'a dyn DefinitionContext) -> DdlContext<'a> {
+    pub fn new(environment: &'a dyn DdlEnvironment) -> DdlContext<'a> {
         DdlContext { scope: Scope::new(environment), effects: EffectLog::default() }
     }
 
@@ -53,7 +53,7 @@ impl<'a> DdlContext<'a> {
         self.scope.catalog()
     }
 
-    pub fn environment(&self) -> &'a dyn DefinitionContext {
+    pub fn environment(&self) -> &'a dyn DdlEnvironment {
         self.scope.environment()
     }
 
@@ -118,7 +118,7 @@ impl<'a> DdlContext<'a> {
     }
 
     /// Collects the effects of the finished statement, and derives its locks from them.
-    pub fn finish(self, statement: &Statement) -> Definition {
+    pub fn finish(self, statement: &Statement) -> DdlEffects {
         let before = self.environment().catalog();
         let (catalog, references) = self.scope.into_parts();
         let (after, changes) = catalog.into_parts();

@@ -7,13 +7,13 @@ use catalog::{Catalog, DescriptorChange};
 use types::{Oid, SqlResult};
 
 use super::uncommitted_catalog::UncommittedCatalog;
-use crate::DefinitionContext;
+use crate::DdlEnvironment;
 use crate::uses::UsageIndex;
 
 /// The state for resolving names, checking privileges and binding expressions. Only
 /// [`DdlContext`](super::DdlContext) can change its catalog.
 pub(crate) struct Scope<'a> {
-    environment: &'a dyn DefinitionContext,
+    environment: &'a dyn DdlEnvironment,
     catalog: UncommittedCatalog,
     new_schema: Option<NewSchema>,
     in_stored_text: Cell<bool>,
@@ -30,11 +30,11 @@ pub(super) struct NewSchema {
 
 impl<'a> Scope<'a> {
     /// The scope of the session's own catalog.
-    pub fn new(environment: &'a dyn DefinitionContext) -> Scope<'a> {
+    pub fn new(environment: &'a dyn DdlEnvironment) -> Scope<'a> {
         Scope::with_catalog(environment, environment.catalog().clone())
     }
 
-    pub fn with_catalog(environment: &'a dyn DefinitionContext, catalog: Catalog) -> Scope<'a> {
+    pub fn with_catalog(environment: &'a dyn DdlEnvironment, catalog: Catalog) -> Scope<'a> {
         Scope {
             environment,
             catalog: UncommittedCatalog::new(catalog),
@@ -45,7 +45,7 @@ impl<'a> Scope<'a> {
     }
 
     /// The session. Its own catalog does not have the statement's changes.
-    pub fn environment(&self) -> &'a dyn DefinitionContext {
+    pub fn environment(&self) -> &'a dyn DdlEnvironment {
         self.environment
     }
 

@@ -10,7 +10,7 @@ use crate::context::{DdlContext, Rows};
 use crate::inheritance::{merge, restrictions};
 use crate::partition::{self, InheritReason, indexes};
 use crate::table::{retype, rewrite};
-use crate::{Work, alter, alter_column, locks, lookup};
+use crate::{RowWork, alter, alter_column, locks, lookup};
 
 pub(crate) fn alter_hierarchy(
     ddl: &mut DdlContext<'_>,
@@ -195,7 +195,8 @@ fn add_inherited_column(
     if table.partition.is_none() {
         table.inheritance.columns.push(number);
         if depends_on_rows {
-            ddl.effects_mut().schedule(Work::ValidateNotNull { table: table.oid, column: number });
+            ddl.effects_mut()
+                .schedule(RowWork::ValidateNotNull { table: table.oid, column: number });
         }
     }
     if value.is_some() {
@@ -229,7 +230,7 @@ pub(crate) fn propagate_new_objects(ddl: &mut DdlContext<'_>, before: &Relation)
             for new in table.constraints[old.constraints.len()..].iter().filter(|new| new.validated)
             {
                 ddl.effects_mut()
-                    .schedule(Work::ValidateCheck { table: child, constraint: new.oid });
+                    .schedule(RowWork::ValidateCheck { table: child, constraint: new.oid });
             }
         }
         if table != *old {

@@ -9,7 +9,7 @@ use crate::dependents::Object;
 use crate::errors::{error, unsupported, unsupported_action, wrong_type};
 use crate::inheritance::{self, recursion};
 use crate::partition::{self, bounds};
-use crate::{Work, drop, lookup, privileges};
+use crate::{RowWork, drop, lookup, privileges};
 
 pub(crate) fn attach_partition(
     ddl: &mut DdlContext<'_>,
@@ -60,7 +60,7 @@ pub(crate) fn attach_partition(
     partition::link_partition(ddl, parent, &mut table, bound, false)?;
     ddl.put_relation(table);
     recursion::propagate_new_objects(ddl, &before)?;
-    ddl.effects_mut().schedule(Work::ValidatePartition { table: before.oid, is_default: false });
+    ddl.effects_mut().schedule(RowWork::ValidatePartition { table: before.oid, is_default: false });
     Ok(())
 }
 
@@ -102,8 +102,8 @@ pub(crate) fn detach_partition(
         if child.is_local_constraint(key.oid) {
             let (table, constraint) = (child.oid, key.oid);
             ddl.effects_mut().schedule(match key.validated {
-                true => Work::ValidateForeignKey { table, constraint },
-                false => Work::ValidateDetached { table, constraint, partition: oid },
+                true => RowWork::ValidateForeignKey { table, constraint },
+                false => RowWork::ValidateDetached { table, constraint, partition: oid },
             });
         }
     }

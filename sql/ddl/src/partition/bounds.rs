@@ -20,7 +20,7 @@ use crate::errors::{error, unsupported};
 use crate::stored::expressions;
 use crate::table::columns::SYSTEM_COLUMNS;
 use crate::table::constraints::{self, MAXIMUM_INDEX_COLUMNS};
-use crate::{DefinitionContext, collation, type_names, walk};
+use crate::{DdlEnvironment, collation, type_names, walk};
 
 const INVALID: &str = sqlstate::INVALID_OBJECT_DEFINITION;
 
@@ -407,11 +407,7 @@ fn require_compatible_modulus(catalog: &Catalog, members: &Members, modulus: u32
     }
 }
 
-fn format_range_ends(
-    environment: &dyn DefinitionContext,
-    parent: &Relation,
-    ends: &[End],
-) -> String {
+fn format_range_ends(environment: &dyn DdlEnvironment, parent: &Relation, ends: &[End]) -> String {
     let parts = parent.partitioning.as_ref().map(|keys| key_parts(parent, keys));
     let types: Vec<Oid> = parts.iter().flatten().map(|(_, ty)| ty.oid).collect();
     ends_text(ends, &types, environment.evaluation())

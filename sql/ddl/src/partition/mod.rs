@@ -20,7 +20,7 @@ use crate::errors::{error, unsupported};
 use crate::inheritance::merge;
 use crate::stored::{self, expressions};
 use crate::table::foreign_keys;
-use crate::{DefinitionContext, Work, lookup, names, privileges, walk};
+use crate::{DdlEnvironment, RowWork, lookup, names, privileges, walk};
 
 /// The deepest partition hierarchy that the planner supports.
 const MAXIMUM_LEVELS: usize = 32;
@@ -189,7 +189,7 @@ pub(crate) fn link_partition(
     if let Some(default) = default.filter(|_| !bound.is_default()) {
         // The default partition may hold rows that belong in the new partition.
         ddl.effects_mut().record_schema_change(default, Rows::Affected);
-        ddl.effects_mut().schedule(Work::ValidatePartition { table: default, is_default: true });
+        ddl.effects_mut().schedule(RowWork::ValidatePartition { table: default, is_default: true });
     }
     Ok(())
 }
@@ -280,13 +280,14 @@ fn inherit_foreign_key(
     foreign_keys::record_reference(ddl, table, &referenced, is_self, reason != InheritReason::New)?;
     // A key that is added to the parent is validated there, for all partitions.
     if reason == InheritReason::Attached && constraint.validated {
-        ddl.effects_mut().schedule(Work::ValidateForeignKey { table: table.oid, constraint: oid });
+        ddl.effects_mut()
+            .schedule(RowWork::ValidateForeignKey { table: table.oid, constraint: oid });
     }
     Ok(oid)
 }
 
 fn inherit_trigger(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     parent: &Relation,
     table: &mut Relation,
     trigger: &catalog::triggers::Trigger,

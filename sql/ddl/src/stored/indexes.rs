@@ -7,7 +7,7 @@ use functions::type_catalog::base_type;
 use planner::bind::stored::{BoundDefinition, Input};
 use types::{Oid, oid};
 
-use crate::DefinitionContext;
+use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::stored::{context_of, immutability};
 
@@ -18,7 +18,7 @@ pub struct StaleIndex {
     pub reason: String,
 }
 
-pub fn stale_indexes(session: &dyn DefinitionContext) -> Vec<StaleIndex> {
+pub fn stale_indexes(session: &dyn DdlEnvironment) -> Vec<StaleIndex> {
     let scope = Scope::new(session);
     let mut stale = Vec::new();
     for table in session.catalog().relations() {

@@ -7,7 +7,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use planner::bind::stored::Input;
 use types::{Oid, SqlError, sqlstate};
 
-use crate::DefinitionContext;
+use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::stored::{self, context_of, indexes};
 
@@ -43,7 +43,7 @@ pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
 
 /// Binds the definitions of some descriptors. Ambiguous constants are read with the session's
 /// settings.
-pub fn migrate(session: &dyn DefinitionContext, descriptors: &[Oid]) -> Migration {
+pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
     let (scope, catalog) = (Scope::new(session), session.catalog());
     let mut migration = Migration::default();
     for old in descriptors.iter().filter_map(|oid| catalog.descriptor(*oid)) {

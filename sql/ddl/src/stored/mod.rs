@@ -16,7 +16,7 @@ use protocol::ClusterVersion;
 use syntax::ast::Expr;
 use types::{Oid, SqlResult, sqlstate};
 
-use crate::DefinitionContext;
+use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::errors::error;
 
@@ -25,7 +25,7 @@ pub use migration::{Migration, migrate, unmigrated};
 
 /// The binder context for a stored definition in the session's own catalog.
 pub(crate) fn context_of<'a>(
-    session: &'a dyn DefinitionContext,
+    session: &'a dyn DdlEnvironment,
     stored: &Stored<'a>,
     input: Input,
 ) -> Context<'a> {
@@ -75,7 +75,7 @@ pub(crate) fn checked_text(
     Ok(text)
 }
 
-pub(crate) fn stores_trees(environment: &dyn DefinitionContext) -> bool {
+pub(crate) fn stores_trees(environment: &dyn DdlEnvironment) -> bool {
     environment.require_version(ClusterVersion::V2, "bound definitions").is_ok()
 }
 

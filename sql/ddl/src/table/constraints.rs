@@ -12,7 +12,7 @@ use crate::inheritance::merge;
 use crate::option_values::option_text;
 use crate::stored::expressions;
 use crate::table::{exclusion, foreign_keys, rewrite};
-use crate::{DefinitionContext, Work, display, names, partition, table_ids};
+use crate::{DdlEnvironment, RowWork, display, names, partition, table_ids};
 
 /// The maximum number of columns in an index.
 pub(crate) const MAXIMUM_INDEX_COLUMNS: usize = 32;
@@ -52,7 +52,7 @@ pub(crate) fn add_constraint(
             column.not_null = true;
             if !is_new {
                 let column = column.number;
-                ddl.effects_mut().schedule(Work::ValidateNotNull { table: table.oid, column });
+                ddl.effects_mut().schedule(RowWork::ValidateNotNull { table: table.oid, column });
             }
             Ok(())
         }
@@ -104,7 +104,7 @@ fn add_check(
     }
     table.constraints.push(check);
     if !is_new && validated {
-        ddl.effects_mut().schedule(Work::ValidateCheck { table: table.oid, constraint: oid });
+        ddl.effects_mut().schedule(RowWork::ValidateCheck { table: table.oid, constraint: oid });
     }
     Ok(())
 }
@@ -241,12 +241,13 @@ pub(crate) fn validate_deferrable(effects: &mut EffectLog, table: &Relation) {
         ConstraintKind::PrimaryKey { .. } | ConstraintKind::Unique { .. }
     );
     if is_key && constraint.deferrable && !table.is_partitioned() {
-        effects.schedule(Work::ValidateExclusion { table: table.oid, constraint: constraint.oid });
+        effects
+            .schedule(RowWork::ValidateExclusion { table: table.oid, constraint: constraint.oid });
     }
 }
 
 fn push_key(
-    environment: &dyn DefinitionContext,
+    environment: &dyn DdlEnvironment,
     table: &mut Relation,
     name: String,
     constraint: &ast::Constraint,
@@ -275,7 +276,7 @@ fn make_not_null(effects: &mut EffectLog, table: &mut Relation, columns: &[i16],
             column.not_null = true;
             if !is_new {
                 let column = column.number;
-                effects.schedule(Work::ValidateNotNull { table: table.oid, column });
+                effects.schedule(RowWork::ValidateNotNull { table: table.oid, column });
             }
         }
     }
@@ -303,7 +304,7 @@ pub(crate) fn add_index(
     table.indexes.push(index);
     // A rewrite fills all indexes.
     if !is_new && ddl.effects().relation_before_rewrite(table.oid).is_none() {
-        ddl.effects_mut().schedule(Work::BuildIndex { table: table.oid, index: oid });
+        ddl.effects_mut().schedule(RowWork::BuildIndex { table: table.oid, index: oid });
     }
     Ok(oid)
 }
@@ -386,7 +387,7 @@ fn add_key_using_index(
         let mut moved = table.indexes.remove(position);
         if constraint.deferrable {
             ddl.effects_mut()
-                .schedule(Work::DropIndexRows { table: table.table_id, index: moved.number });
+                .schedule(RowWork::DropIndexRows { table: table.table_id, index: moved.number });
             moved.unique = false;
         }
         moved.primary = is_primary && !constraint.deferrable;

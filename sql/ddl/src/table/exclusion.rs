@@ -11,7 +11,7 @@ use crate::errors::{error, unsupported};
 use crate::option_values::option_text;
 use crate::stored::expressions;
 use crate::table::constraints::{self, MAXIMUM_INDEX_COLUMNS};
-use crate::{Work, display, index, names};
+use crate::{RowWork, display, index, names};
 
 /// One `column WITH operator` element of the constraint.
 struct Element {
@@ -113,7 +113,8 @@ pub(crate) fn add_exclusion(
         comment: None,
     });
     if !is_new {
-        ddl.effects_mut().schedule(Work::ValidateExclusion { table: table.oid, constraint: oid });
+        ddl.effects_mut()
+            .schedule(RowWork::ValidateExclusion { table: table.oid, constraint: oid });
     }
     Ok(())
 }

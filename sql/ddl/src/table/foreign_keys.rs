@@ -13,7 +13,7 @@ use crate::context::{DdlContext, Rows, Scope};
 use crate::errors::{error, unsupported};
 use crate::table::columns::SYSTEM_COLUMNS;
 use crate::table::constraints::{self, MAXIMUM_INDEX_COLUMNS};
-use crate::{Work, display, lookup, names};
+use crate::{RowWork, display, lookup, names};
 
 fn convert_action(action: ast::ReferentialAction) -> ReferentialAction {
     match action {
@@ -184,7 +184,8 @@ pub(crate) fn add_foreign_key(
     });
     record_reference(ddl, table, &parent, is_self, !is_new && validated)?;
     if !is_new && validated {
-        ddl.effects_mut().schedule(Work::ValidateForeignKey { table: table.oid, constraint: oid });
+        ddl.effects_mut()
+            .schedule(RowWork::ValidateForeignKey { table: table.oid, constraint: oid });
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::descriptors::new_relation;
 use crate::errors::{error, unsupported};
 use crate::inheritance::{self, merge};
 use crate::partition::{self, bounds};
-use crate::{Work, lookup, names, statistics, storage_parameters, table_ids};
+use crate::{RowWork, lookup, names, statistics, storage_parameters, table_ids};
 
 /// The maximum number of columns in a table, including dropped ones.
 pub(crate) const MAXIMUM_COLUMNS: usize = 1_600;
@@ -106,7 +106,7 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     for one in statistics {
         statistics::copy_statistics(ddl, &table, &one.statistics, &one.numbers, one.with_comment)?;
     }
-    ddl.effects_mut().schedule(Work::FreshTable { table: table.table_id });
+    ddl.effects_mut().schedule(RowWork::FreshTable { table: table.table_id });
     ddl.put_relation(table);
     Ok(())
 }

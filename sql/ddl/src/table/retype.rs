@@ -8,7 +8,7 @@ use types::{Oid, SqlResult, oid};
 use crate::context::{DdlContext, Rows, Scope};
 use crate::errors::{invalid_table, unsupported};
 use crate::table::foreign_keys;
-use crate::{Work, display, lookup, statistics, type_names};
+use crate::{RowWork, display, lookup, statistics, type_names};
 
 /// Checks the foreign keys and statistics of a column that `action` has retyped. It runs after all
 /// actions of the statement, so that every table of a hierarchy has been rewritten by the time its
@@ -60,7 +60,7 @@ pub(crate) fn recheck_foreign_keys(
                 ddl.effects_mut().record_schema_change(referencing.oid, Rows::Affected);
                 ddl.effects_mut().record_schema_change(parent.oid, Rows::Affected);
                 let (table, constraint) = (referencing.oid, constraint.oid);
-                ddl.effects_mut().schedule(Work::ValidateForeignKey { table, constraint });
+                ddl.effects_mut().schedule(RowWork::ValidateForeignKey { table, constraint });
             }
         }
     }

@@ -4,7 +4,7 @@ use catalog::Relation;
 use types::{Oid, SqlResult};
 
 use crate::context::{DdlContext, Rows};
-use crate::{Work, lookup, table_ids};
+use crate::{RowWork, lookup, table_ids};
 
 /// Gives the table a new table id, and schedules a rewrite of every row into it. Several changes in
 /// one statement share one rewrite.
@@ -36,10 +36,10 @@ pub(crate) fn rewrite_table(
     for (child, _) in ddl.catalog().foreign_keys_into(table.oid) {
         ddl.effects_mut().record_schema_change(child.oid, Rows::Unaffected);
     }
-    ddl.effects_mut().schedule(Work::FreshTable { table: table.table_id });
+    ddl.effects_mut().schedule(RowWork::FreshTable { table: table.table_id });
     let dropped = old.table_id;
-    ddl.effects_mut().schedule(Work::Rewrite { old: Box::new(old), table: table.oid, columns });
-    ddl.effects_mut().schedule(Work::DropRows { table: dropped });
+    ddl.effects_mut().schedule(RowWork::Rewrite { old: Box::new(old), table: table.oid, columns });
+    ddl.effects_mut().schedule(RowWork::DropRows { table: dropped });
     Ok(())
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn replace_rows(ddl: &mut DdlContext<'_>, relation: Oid) -> SqlResult
     let (fresh, old) = (table_ids::allocate_table_id(ddl.environment(), &known)?, known.table_id);
     ddl.update_relation(relation, |relation| relation.table_id = fresh)?;
     ddl.effects_mut().record_schema_change(relation, Rows::Affected);
-    ddl.effects_mut().schedule(Work::FreshTable { table: fresh });
-    ddl.effects_mut().schedule(Work::DropRows { table: old });
+    ddl.effects_mut().schedule(RowWork::FreshTable { table: fresh });
+    ddl.effects_mut().schedule(RowWork::DropRows { table: old });
     Ok(())
 }

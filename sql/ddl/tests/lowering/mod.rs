@@ -2,7 +2,7 @@
 
 use catalog::Catalog;
 use catalog::bound::{self, Owner, Stored, Tree, Usage};
-use ddl::DefinitionContext;
+use ddl::DdlEnvironment;
 use planner::bind::stored::{Context, Input};
 
 use crate::session::Session;

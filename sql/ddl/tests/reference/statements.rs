@@ -180,10 +180,10 @@ fn answer(session: &mut Session, sql: &str, kinds: &mut BTreeSet<String>) -> Str
     let statement = &parsed[0].statement;
     let shown = format!("{statement:?}");
     kinds.insert(shown.chars().take_while(char::is_ascii_alphanumeric).collect());
-    if ddl::refused(statement).is_some() {
+    if ddl::rejected_statement_name(statement).is_some() {
         return "refused".to_owned();
     }
-    if !ddl::is_definition(statement) {
+    if !ddl::is_ddl(statement) {
         return "yes".to_owned();
     }
     let answered = session.run(sql);

@@ -8,7 +8,7 @@ use catalog::{
     BOOTSTRAP_ROLE, Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexKey, PUBLIC,
     Relation, UserType, UserTypeKind, bootstrap_descriptors,
 };
-use ddl::{Definition, DefinitionContext};
+use ddl::{DdlEffects, DdlEnvironment};
 use functions::context::Formats;
 use functions::{EvalContext, TypeCatalog};
 use planner::CatalogView;
@@ -99,12 +99,12 @@ impl CatalogView for Session {
     }
 }
 
-impl DefinitionContext for Session {
+impl DdlEnvironment for Session {
     fn catalog(&self) -> &Catalog {
         &self.catalog
     }
 
-    fn with_catalog(&self, catalog: Catalog, path: Vec<Oid>) -> Box<dyn DefinitionContext> {
+    fn with_catalog(&self, catalog: Catalog, path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
         Box::new(Session {
             catalog,
             path,
@@ -187,7 +187,7 @@ impl Session {
             Err(failure) => return format!("SYNTAX {}: {}\n", failure.sqlstate, failure.message),
         };
         let statement = &statements[0].statement;
-        assert!(ddl::is_definition(statement), "not a DDL statement: {sql}");
+        assert!(ddl::is_ddl(statement), "not a DDL statement: {sql}");
         match ddl::execute(statement, self) {
             Ok(done) => {
                 let before = self.catalog.clone();
@@ -228,7 +228,7 @@ impl Session {
         find(&self.catalog).or_else(|| find(before)).unwrap_or_else(|| "?".to_owned())
     }
 
-    fn summary(&self, before: &Catalog, done: &Definition) -> String {
+    fn summary(&self, before: &Catalog, done: &DdlEffects) -> String {
         let mut text = String::new();
         for notice in &done.notices {
             text.push_str(&message(notice.fields().severity.as_str(), notice));
@@ -285,10 +285,10 @@ impl Session {
             let word = format!("{work:?}");
             let word = word.split([' ', '{']).next().unwrap_or_default().to_owned();
             let what = match work {
-                ddl::Work::Rewrite { columns, .. } => format!(" {columns:?}"),
-                ddl::Work::Populate { query, .. } => format!(" {query}"),
-                ddl::Work::SetSequence { next, .. } => format!(" {next}"),
-                ddl::Work::DropIndexRows { index, .. } => format!(" {index}"),
+                ddl::RowWork::Rewrite { columns, .. } => format!(" {columns:?}"),
+                ddl::RowWork::Populate { query, .. } => format!(" {query}"),
+                ddl::RowWork::SetSequence { next, .. } => format!(" {next}"),
+                ddl::RowWork::DropIndexRows { index, .. } => format!(" {index}"),
                 _ => String::new(),
             };
             let _ = writeln!(text, "  work {word}{what}");
