@@ -1,7 +1,7 @@
-//! SQL text to syntax tree: PostgreSQL's grammar over sqlparser's tokenizer.
+//! SQL text to syntax tree: PostgreSQL's lexical rules and grammar.
 //!
 //! ```text
-//! text ─ sqlparser tokenizer ─ pre-pass (PostgreSQL's lexical rules) ─ grammar ─ syntax tree
+//! text ─ lexer ─ recursive-descent parser ─ syntax tree
 //! ```
 //!
 //! Nothing here looks at a catalog: names stay names. The tree prints back to SQL that parses
@@ -10,15 +10,15 @@
 pub mod ast;
 mod deparse;
 mod error;
-pub mod keywords;
 pub mod legacy_strings;
 mod lexer;
 pub mod normalize;
 pub mod parameterize;
 mod parser;
 
-pub use deparse::{deparse, deparse_operand, quote_identifier, quote_literal};
+pub use deparse::{deparse, deparse_operand};
 pub use error::SyntaxError;
+pub use sql_text::{keywords, quote_always, quote_identifier, quote_literal};
 
 /// One statement of a text.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,7 +3,7 @@
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{invalid_parameter, reserve_length};
-use crate::bodies::strings::{identifier_for, quoted_literal};
+use crate::bodies::strings::identifier_for;
 use crate::context::EvalContext;
 use crate::input_output::output;
 
@@ -257,7 +257,7 @@ fn write_value(
     let written = output(context, type_oid, value)?;
     Ok(match conversion {
         'I' => identifier_for(context, &written),
-        'L' => quoted_literal(&written),
+        'L' => sql_text::quote_literal(&written),
         _ => written,
     })
 }

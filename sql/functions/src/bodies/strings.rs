@@ -97,7 +97,7 @@ text_functions! {
     btrim1: value => Ok(Datum::text(value.trim_matches(' ')));
     ltrim1: value => Ok(Datum::text(value.trim_start_matches(' ')));
     rtrim1: value => Ok(Datum::text(value.trim_end_matches(' ')));
-    quote_literal: value => Ok(Datum::text(quoted_literal(value)));
+    quote_literal: value => Ok(Datum::text(sql_text::quote_literal(value)));
     name_text: value => Ok(Datum::text(value));
     text_name: value => Ok(Datum::text(cut_name(value)));
     bpchar_name: value => Ok(Datum::text(cut_name(value.trim_end_matches(' '))));
@@ -150,181 +150,11 @@ pub(crate) fn booltext(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     Ok(Datum::text(if value { "true" } else { "false" }))
 }
 
-/// The words that must be quoted even though they look like identifiers: those PostgreSQL's grammar does not accept as
-/// any column name without quotes.
-static QUOTED_WORDS: &[&str] = &[
-    "all",
-    "analyse",
-    "analyze",
-    "and",
-    "any",
-    "array",
-    "as",
-    "asc",
-    "asymmetric",
-    "authorization",
-    "between",
-    "bigint",
-    "binary",
-    "bit",
-    "boolean",
-    "both",
-    "case",
-    "cast",
-    "char",
-    "character",
-    "check",
-    "coalesce",
-    "collate",
-    "collation",
-    "column",
-    "concurrently",
-    "constraint",
-    "create",
-    "cross",
-    "current_catalog",
-    "current_date",
-    "current_role",
-    "current_schema",
-    "current_time",
-    "current_timestamp",
-    "current_user",
-    "dec",
-    "decimal",
-    "default",
-    "deferrable",
-    "desc",
-    "distinct",
-    "do",
-    "else",
-    "end",
-    "except",
-    "exists",
-    "extract",
-    "false",
-    "fetch",
-    "float",
-    "for",
-    "foreign",
-    "freeze",
-    "from",
-    "full",
-    "grant",
-    "greatest",
-    "group",
-    "grouping",
-    "having",
-    "ilike",
-    "in",
-    "initially",
-    "inner",
-    "inout",
-    "int",
-    "integer",
-    "intersect",
-    "interval",
-    "into",
-    "is",
-    "isnull",
-    "join",
-    "json_array",
-    "json_arrayagg",
-    "json_object",
-    "json_objectagg",
-    "lateral",
-    "leading",
-    "least",
-    "left",
-    "like",
-    "limit",
-    "localtime",
-    "localtimestamp",
-    "national",
-    "natural",
-    "nchar",
-    "none",
-    "normalize",
-    "not",
-    "notnull",
-    "null",
-    "nullif",
-    "numeric",
-    "offset",
-    "on",
-    "only",
-    "or",
-    "order",
-    "out",
-    "outer",
-    "overlaps",
-    "overlay",
-    "placing",
-    "position",
-    "precision",
-    "primary",
-    "real",
-    "references",
-    "returning",
-    "right",
-    "row",
-    "select",
-    "session_user",
-    "setof",
-    "similar",
-    "smallint",
-    "some",
-    "substring",
-    "symmetric",
-    "system_user",
-    "table",
-    "tablesample",
-    "then",
-    "time",
-    "timestamp",
-    "to",
-    "trailing",
-    "treat",
-    "trim",
-    "true",
-    "union",
-    "unique",
-    "user",
-    "using",
-    "values",
-    "varchar",
-    "variadic",
-    "verbose",
-    "when",
-    "where",
-    "window",
-    "with",
-    "xmlattributes",
-    "xmlconcat",
-    "xmlelement",
-    "xmlexists",
-    "xmlforest",
-    "xmlnamespaces",
-    "xmlparse",
-    "xmlpi",
-    "xmlroot",
-    "xmlserialize",
-    "xmltable",
-];
-
-/// As `quote_ident`: in double quotes if it would not be read back as it is.
-pub fn quoted_identifier(name: &str) -> String {
-    let mut bytes = name.bytes();
-    let safe = bytes.next().is_some_and(|first| first.is_ascii_lowercase() || first == b'_')
-        && bytes.all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-        && QUOTED_WORDS.binary_search(&name).is_err();
-    if safe { name.to_owned() } else { format!("\"{}\"", replaced(name, "\"", "\"\"")) }
-}
-
-/// As [`quoted_identifier`], but always quoted under `quote_all_identifiers`.
+/// Quotes an identifier where needed, or always under `quote_all_identifiers`.
 pub(crate) fn identifier_for(context: &dyn EvalContext, name: &str) -> String {
     match context.formats().quote_all_identifiers {
-        true => format!("\"{}\"", name.replace('"', "\"\"")),
-        false => quoted_identifier(name),
+        true => sql_text::quote_always(name),
+        false => sql_text::quote_identifier(name),
     }
 }
 
@@ -332,21 +162,11 @@ pub(crate) fn quote_ident(context: &dyn EvalContext, arguments: &[Datum]) -> Sql
     Ok(Datum::text(identifier_for(context, text(arguments, 0)?)))
 }
 
-/// As `quote_literal`.
-pub fn quoted_literal(value: &str) -> String {
-    let quoted = replaced(value, "'", "''");
-    if value.contains('\\') {
-        format!("E'{}'", replaced(&quoted, "\\", "\\\\"))
-    } else {
-        format!("'{quoted}'")
-    }
-}
-
 pub(crate) fn quote_nullable(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     if arguments[0].is_null() {
         return Ok(Datum::text("NULL"));
     }
-    Ok(Datum::text(quoted_literal(text(arguments, 0)?)))
+    Ok(Datum::text(sql_text::quote_literal(text(arguments, 0)?)))
 }
 
 /// `quote_literal(anyelement)` and `quote_nullable(anyelement)`.
@@ -360,7 +180,7 @@ pub(crate) fn quote_any_literal(
         return Ok(Datum::text("NULL"));
     }
     let value = crate::input_output::output(context, types[0], &arguments[0])?;
-    Ok(Datum::text(quoted_literal(&value)))
+    Ok(Datum::text(sql_text::quote_literal(&value)))
 }
 
 pub(crate) fn textcat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

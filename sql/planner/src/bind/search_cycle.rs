@@ -43,17 +43,13 @@ pub struct Extras {
     stop: Option<String>,
 }
 
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
 fn row_of(columns: &[String]) -> String {
-    let names: Vec<String> = columns.iter().map(|name| quoted(name)).collect();
+    let names: Vec<String> = columns.iter().map(|name| syntax::quote_always(name)).collect();
     format!("ROW({})", names.join(", "))
 }
 
 fn before(name: &str) -> String {
-    format!("{}.{}", quoted(BEFORE), quoted(name))
+    format!("{}.{}", syntax::quote_always(BEFORE), syntax::quote_always(name))
 }
 
 /// What the clauses of a WITH query ask for; `names` are its own columns.
@@ -85,7 +81,8 @@ pub fn extras(table: &ast::CommonTable, names: &[String]) -> SqlResult<Extras> {
         unused(name, "search sequence column", search.location)?;
         let row = row_of(&search.columns);
         if search.breadth_first {
-            let names: Vec<String> = search.columns.iter().map(|name| quoted(name)).collect();
+            let names: Vec<String> =
+                search.columns.iter().map(|name| syntax::quote_always(name)).collect();
             let names = names.join(", ");
             let next = format!("{} + 1", before(DEPTH));
             extras.columns.push(Extra {

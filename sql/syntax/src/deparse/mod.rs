@@ -10,7 +10,7 @@ mod type_name;
 use std::fmt;
 
 use crate::ast::*;
-use crate::keywords;
+use crate::{quote_identifier, quote_literal};
 
 /// Where the text goes.
 pub(crate) struct Printer {
@@ -61,25 +61,6 @@ impl Printer {
             self.push(".");
         }
         self.push(name);
-    }
-}
-
-/// The name as SQL writes it, in double quotes where needed.
-pub fn quote_identifier(name: &str) -> String {
-    if keywords::is_safe_identifier(name) {
-        name.to_owned()
-    } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
-    }
-}
-
-/// The string as SQL writes it.
-pub fn quote_literal(text: &str) -> String {
-    let doubled = text.replace('\'', "''");
-    if text.contains('\\') {
-        format!("E'{}'", doubled.replace('\\', "\\\\"))
-    } else {
-        format!("'{doubled}'")
     }
 }
 

@@ -1,23 +1,13 @@
-//! Text to PostgreSQL tokens.
-//!
-//! sqlparser's tokenizer makes the first cut: it finds words, blanks and punctuation, and where
-//! every token begins. The pre-pass walks over its tokens and decides by PostgreSQL's lexical
-//! rules what each one is. Where the two disagree about where a token ends (operators, strings that
-//! continue on the next line, `U&""`, dollar quotes, numbers), the source text from the token's
-//! start decides, and the walk goes on with the first token at or after that end.
+//! Splits SQL text into tokens by PostgreSQL's lexical rules.
 
-mod dialect;
 mod scan;
 mod strings;
 
 use std::borrow::Cow;
 
-use sqlparser::tokenizer::{Token as RawToken, TokenWithSpan, Tokenizer, Whitespace};
-
 use crate::error::SyntaxError;
 use crate::keywords::{self, Keyword};
 
-use dialect::QuorateDialect;
 use scan::Scanner;
 
 /// PostgreSQL's NAMEDATALEN - 1.
@@ -25,7 +15,7 @@ pub const MAX_IDENTIFIER_BYTES: usize = 63;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenKind {
-    /// A name: quoted, or a word that is no key word.
+    /// A quoted name, or a word that is not a keyword.
     Identifier,
     Keyword,
     /// An integer that fits `i32`.
@@ -38,9 +28,9 @@ pub enum TokenKind {
     Parameter,
     /// An operator, `=>` included.
     Operator,
-    /// `( ) [ ] , ; : . :: := ..` and single characters that begin nothing.
+    /// `( ) [ ] , ; : . :: := ..` and any character that starts no other token.
     Symbol,
-    /// The lexer gave up here; the error is in [`Tokens::error`].
+    /// A lexical error, which is in [`Tokens::error`].
     Invalid,
     End,
 }
@@ -79,7 +69,7 @@ pub fn fold(word: &str) -> Cow<'_, str> {
     }
 }
 
-/// Cuts an identifier to what PostgreSQL keeps, at a character boundary.
+/// Truncates an identifier to [`MAX_IDENTIFIER_BYTES`], at a character boundary.
 pub fn truncate(mut name: Cow<'_, str>) -> Cow<'_, str> {
     if name.len() <= MAX_IDENTIFIER_BYTES {
         return name;
@@ -97,125 +87,25 @@ pub fn truncate(mut name: Cow<'_, str>) -> Cow<'_, str> {
     }
 }
 
-/// Walks line and column forward to turn sqlparser's locations into byte offsets.
-struct OffsetWalk<'a> {
-    bytes: &'a [u8],
-    offset: usize,
-    line: u64,
-    column: u64,
-}
-
-impl OffsetWalk<'_> {
-    fn advance_to(&mut self, line: u64, column: u64) -> usize {
-        while (self.line, self.column) < (line, column) && self.offset < self.bytes.len() {
-            if self.bytes[self.offset] == b'\n' {
-                self.line += 1;
-                self.column = 1;
-            } else {
-                self.column += 1;
-            }
-            self.offset += 1;
-            while self.bytes.get(self.offset).is_some_and(|byte| byte & 0xC0 == 0x80) {
-                self.offset += 1;
-            }
-        }
-        self.offset
-    }
-}
-
-/// Longer texts go to the scanner alone. The tokenizer cannot be interrupted, and needs up to 100 times the text's size.
-const TOKENIZER_BYTES: usize = 64 << 10;
-
-/// Splits a text into tokens.
+/// Splits a text into tokens. It stops at the first lexical error, which the parser reports only
+/// if it finds no syntax error before that point.
 pub fn tokenize(source: &str) -> Tokens<'_> {
-    let dialect = QuorateDialect {};
-    let short = if source.len() <= TOKENIZER_BYTES { source } else { "" };
-    let mut raw: Vec<TokenWithSpan> = Vec::with_capacity(short.len() / 3 + 4);
-    // The tokenizer stops where its rules differ from PostgreSQL's; the scanner goes on alone.
-    let _ = Tokenizer::new(&dialect, short)
-        .with_unescape(false)
-        .tokenize_with_location_into_buf(&mut raw);
-    let mut walk = OffsetWalk { bytes: source.as_bytes(), offset: 0, line: 1, column: 1 };
-    let mut scanner = Scanner::new(source);
-    let mut tokens: Vec<Token<'_>> = Vec::with_capacity(raw.len() / 2 + 2);
-    let mut error = None;
-    for entry in &raw {
-        let start = walk.advance_to(entry.span.start.line, entry.span.start.column);
-        // Text before this token that an earlier one already covers, or that only the scanner
-        // understands.
-        while scanner.position < start && error.is_none() {
-            error = scan_one(&mut scanner, &mut tokens);
-        }
-        if error.is_some() {
-            break;
-        }
-        if scanner.position > start {
-            continue;
-        }
-        match &entry.token {
-            RawToken::Whitespace(Whitespace::Space | Whitespace::Tab) => scanner.position += 1,
-            RawToken::Word(word) if word.quote_style.is_none() => {
-                let end = start + word.value.len();
-                if is_prefix_of_literal(source, &word.value, end) {
-                    error = scan_one(&mut scanner, &mut tokens);
-                } else {
-                    tokens.push(word_token(source, start, end));
-                    scanner.position = end;
-                }
-            }
-            RawToken::Comma
-            | RawToken::LParen
-            | RawToken::RParen
-            | RawToken::LBracket
-            | RawToken::RBracket
-            | RawToken::SemiColon => {
-                tokens.push(Token {
-                    kind: TokenKind::Symbol,
-                    keyword: None,
-                    text: Cow::Borrowed(&source[start..start + 1]),
-                    start: start as u32,
-                    end: start as u32 + 1,
-                });
-                scanner.position = start + 1;
-            }
-            _ => error = scan_one(&mut scanner, &mut tokens),
-        }
-        if error.is_some() {
-            break;
-        }
-    }
+    // Typical SQL has about six bytes per token. A long text may be a single literal.
+    const MAXIMUM_PREALLOCATED_TOKENS: usize = 4_096;
+    let mut tokens = Vec::with_capacity((source.len() / 6 + 4).min(MAXIMUM_PREALLOCATED_TOKENS));
+    let (mut scanner, mut error) = (Scanner::new(source), None);
     while scanner.position < source.len() && error.is_none() {
-        error = scan_one(&mut scanner, &mut tokens);
+        limits::check();
+        match scanner.next() {
+            Ok(Some(token)) => tokens.push(token),
+            Ok(None) => {}
+            Err(invalid) => error = Some(invalid),
+        }
     }
     let end = source.len() as u32;
     let kind = if error.is_some() { TokenKind::Invalid } else { TokenKind::End };
     tokens.push(Token { kind, keyword: None, text: Cow::Borrowed(""), start: end, end });
     Tokens { tokens, error }
-}
-
-fn scan_one<'a>(scanner: &mut Scanner<'a>, tokens: &mut Vec<Token<'a>>) -> Option<SyntaxError> {
-    limits::check();
-    match scanner.next() {
-        Ok(Some(token)) => {
-            tokens.push(token);
-            None
-        }
-        Ok(None) => None,
-        Err(error) => Some(error),
-    }
-}
-
-/// `U&"`, `U&'` and the like: a word to sqlparser, the beginning of a literal to PostgreSQL.
-fn is_prefix_of_literal(source: &str, word: &str, end: usize) -> bool {
-    if word.len() != 1 {
-        return false;
-    }
-    let next = source.as_bytes().get(end).copied();
-    match word.as_bytes()[0] {
-        b'u' | b'U' => next == Some(b'&'),
-        b'b' | b'B' | b'x' | b'X' | b'n' | b'N' | b'e' | b'E' => next == Some(b'\''),
-        _ => false,
-    }
 }
 
 fn word_token(source: &str, start: usize, end: usize) -> Token<'_> {

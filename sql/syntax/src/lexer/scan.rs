@@ -12,8 +12,8 @@ pub struct Scanner<'a> {
     pub position: usize,
 }
 
-pub fn is_operator_character(character: u32) -> bool {
-    u8::try_from(character).is_ok_and(|byte| b"~!@#^&|`?+-*/%<>=".contains(&byte))
+fn is_operator_character(byte: u8) -> bool {
+    b"~!@#^&|`?+-*/%<>=".contains(&byte)
 }
 
 pub fn is_space(byte: u8) -> bool {
@@ -65,7 +65,7 @@ impl<'a> Scanner<'a> {
         Token { kind, keyword: None, text, start: start as u32, end: self.position as u32 }
     }
 
-    /// The token at the position, or nothing after blanks and comments.
+    /// Scans one token. Returns `None` after skipping a white-space character or a comment.
     pub fn next(&mut self) -> Result<Option<Token<'a>>, SyntaxError> {
         let start = self.position;
         let first = self.byte(start);
@@ -97,7 +97,7 @@ impl<'a> Scanner<'a> {
                 strings::quoted(self, start, start + 2, Escapes::Hex).map(Some)
             }
             b'n' | b'N' if second == b'\'' => {
-                // The word `nchar`, and the string stays for the next call.
+                // `N'…'` is the keyword `nchar` followed by a string, which the next call scans.
                 self.position += 1;
                 let mut token = self.token(TokenKind::Keyword, Cow::Borrowed("nchar"), start);
                 token.keyword = crate::keywords::find("nchar");
@@ -116,7 +116,7 @@ impl<'a> Scanner<'a> {
             b':' if second == b':' || second == b'=' => Ok(Some(self.symbol(2))),
             b'0'..=b'9' | b'.' => self.number().map(Some),
             b',' | b'(' | b')' | b'[' | b']' | b';' | b':' => Ok(Some(self.symbol(1))),
-            _ if is_operator_character(u32::from(first)) => self.operator().map(Some),
+            _ if is_operator_character(first) => self.operator().map(Some),
             _ if is_word_start(first) => {
                 let mut end = start + 1;
                 while is_word_part(self.byte(end)) && end < self.bytes.len() {
@@ -167,7 +167,7 @@ impl<'a> Scanner<'a> {
     fn operator(&mut self) -> Result<Token<'a>, SyntaxError> {
         let start = self.position;
         let mut end = start;
-        while is_operator_character(u32::from(self.byte(end))) {
+        while is_operator_character(self.byte(end)) {
             // A comment ends the operator.
             let comment =
                 matches!((self.byte(end), self.byte(end + 1)), (b'/', b'*') | (b'-', b'-'));
@@ -177,8 +177,8 @@ impl<'a> Scanner<'a> {
             end += 1;
         }
         // `+` and `-` may only end an operator that has one of these characters.
-        let frees_sign = |byte: &u8| b"~!@#^&|`?%".contains(byte);
-        let keeps_sign = self.bytes[start..end].iter().any(frees_sign);
+        let allows_sign = |byte: &u8| b"~!@#^&|`?%".contains(byte);
+        let keeps_sign = self.bytes[start..end].iter().any(allows_sign);
         while !keeps_sign && end - start > 1 && matches!(self.byte(end - 1), b'+' | b'-') {
             end -= 1;
         }
@@ -238,7 +238,7 @@ impl<'a> Scanner<'a> {
         self.error_near(message, start, end)
     }
 
-    /// Digits with single underscores between them; the end of the run.
+    /// Skips digits with single underscores between them, and returns the offset after them.
     fn digits(&self, mut end: usize, accept: fn(&u8) -> bool) -> usize {
         loop {
             if accept(&self.byte(end)) {
@@ -323,10 +323,10 @@ impl<'a> Scanner<'a> {
 /// PostgreSQL's NAMEDATALEN bounds operators too.
 const MAX_OPERATOR_BYTES: usize = 63;
 
-/// Digits of any length to decimal.
+/// Converts digits in `radix` to decimal, without a limit on the magnitude.
 fn to_decimal(digits: &str, radix: u32) -> String {
     const BASE: u64 = 1_000_000_000;
-    // A literal this long is no number anyone means; the schoolbook loop below is quadratic.
+    // The loop below is quadratic, so digits beyond this length are ignored.
     const LONGEST: usize = 4096;
     let mut limbs: Vec<u64> = vec![0];
     for digit in digits.chars().take(LONGEST) {

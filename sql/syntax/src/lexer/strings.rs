@@ -6,7 +6,7 @@ use super::scan::{Scanner, is_space};
 use super::{Token, TokenKind};
 use crate::error::SyntaxError;
 
-/// What a backslash means inside.
+/// The kind of string literal, which determines the meaning of a backslash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Escapes {
     None,
@@ -16,7 +16,7 @@ pub enum Escapes {
     Unicode,
 }
 
-/// A string whose opening quote ends at `body`.
+/// Scans a string literal. `body` is the offset after its opening quote.
 pub fn quoted<'a>(
     scanner: &mut Scanner<'a>,
     start: usize,
@@ -95,7 +95,8 @@ pub fn quoted<'a>(
     Ok(Token { kind, keyword: None, text, start: start as u32, end: scanner.position as u32 })
 }
 
-/// After a closing quote: blanks with a newline among them and another quote continue the string.
+/// A string continues if white space with a newline and another quote follow its closing quote.
+/// Returns the offset after that quote.
 fn continuation(scanner: &Scanner<'_>, mut position: usize) -> Option<usize> {
     let mut newline = false;
     loop {
@@ -164,7 +165,7 @@ pub fn quoted_identifier<'a>(
     Ok(scanner.identifier(name, start))
 }
 
-/// A following `UESCAPE 'c'`, consumed if there.
+/// Consumes an optional `UESCAPE 'c'` and returns the escape character.
 fn unicode_escape_character(scanner: &mut Scanner<'_>) -> Result<char, SyntaxError> {
     let after_literal = scanner.position;
     let Some(word) = next_significant(scanner)? else {
@@ -201,8 +202,8 @@ fn unicode_escape_character(scanner: &mut Scanner<'_>) -> Result<char, SyntaxErr
     }
 }
 
-/// The next token after blanks. Only looked at in one step: a `U&` literal after this one is
-/// read as a plain word here, so look-ahead never recurses.
+/// The next token after white space and comments. Returns `None` before a `U&` literal, so that the
+/// lookahead never recurses.
 fn next_significant<'a>(scanner: &mut Scanner<'a>) -> Result<Option<Token<'a>>, SyntaxError> {
     while scanner.position < scanner.bytes.len() {
         let unicode = matches!(scanner.byte(scanner.position), b'u' | b'U')
@@ -298,6 +299,15 @@ fn unescape(scanner: &Scanner<'_>, raw: &str, start: usize) -> Result<String, Sy
     if high_surrogate.is_some() {
         return Err(pair_error());
     }
+    validate_utf8(scanner, output, start)
+}
+
+/// Escapes can produce any byte, so the result of unescaping must be validated again.
+fn validate_utf8(
+    scanner: &Scanner<'_>,
+    output: Vec<u8>,
+    start: usize,
+) -> Result<String, SyntaxError> {
     let invalid = |byte: String| {
         scanner.error(
             "22021",

@@ -41,7 +41,7 @@ fn operators_split_by_postgresql_rules() {
 }
 
 #[test]
-fn strings_of_every_kind() {
+fn literals_and_identifiers_are_decoded() {
     for (source, expected) in [
         ("'it''s'", vec!["it's"]),
         ("'foo'\n 'bar'", vec!["foobar"]),
@@ -90,7 +90,7 @@ fn errors_have_postgresql_texts() {
 }
 
 #[test]
-fn long_identifiers_are_cut_at_a_character() {
+fn long_identifiers_are_truncated_at_a_character_boundary() {
     let name = "é".repeat(40);
     assert_eq!(values(&name), vec!["é".repeat(31)]);
     assert_eq!(values(&"x".repeat(1 << 20))[0].len(), MAX_IDENTIFIER_BYTES);

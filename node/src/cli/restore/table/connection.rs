@@ -1,6 +1,7 @@
 //! The SQL sessions of a table restore, in the clone and in the running cluster.
 
 use shell::connection::{ConnectError, ConnectOptions, Session};
+pub use sql_text::quote_always as quote;
 
 use crate::cli::local_node::SqlTarget;
 use crate::exit::{Code, Exit};
@@ -60,8 +61,4 @@ impl From<tokio_postgres::Error> for Exit {
         };
         Exit::new(code, format!("{} ({state})", refusal.message()))
     }
-}
-
-pub fn quote(identifier: &str) -> String {
-    format!("\"{}\"", identifier.replace('"', "\"\""))
 }

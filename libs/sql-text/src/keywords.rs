@@ -1,9 +1,9 @@
-//! PostgreSQL 16's key words with their categories, which decide where a word may be a name.
+//! PostgreSQL 16's keywords with their categories, which decide where a word may be a name.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// Where a key word may stand as a name.
+/// The kinds of names that a keyword can be without quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Category {
     /// Any name.
@@ -16,7 +16,6 @@ pub enum Category {
     Reserved,
 }
 
-/// A key word's properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keyword {
     pub word: &'static str,
@@ -98,25 +97,18 @@ static TABLE: LazyLock<HashMap<&'static str, Keyword>> = LazyLock::new(|| {
     table
 });
 
-/// The longest key word's length; longer words need no look-up.
+/// The length of the longest keyword.
 const LONGEST: usize = 17;
 
-/// The key word spelled `word` (already folded).
+/// Looks up a word that is already in lower case.
+#[inline]
 pub fn find(word: &str) -> Option<&'static Keyword> {
     if word.len() > LONGEST { None } else { TABLE.get(word) }
 }
 
-/// All key words, for `pg_get_keywords()` and completion.
+/// All keywords, in no particular order.
 pub fn all() -> impl Iterator<Item = &'static Keyword> {
     TABLE.values()
-}
-
-/// Whether PostgreSQL's `quote_identifier` would leave `name` without quotes.
-pub fn is_safe_identifier(name: &str) -> bool {
-    let mut bytes = name.bytes();
-    bytes.next().is_some_and(|first| first.is_ascii_lowercase() || first == b'_')
-        && bytes.all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-        && find(name).is_none_or(|keyword| keyword.category == Category::Unreserved)
 }
 
 #[cfg(test)]
@@ -124,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_has_one_category_and_fits() {
+    fn keywords_are_unique_and_within_the_length_limit() {
         let words: usize = [
             UNRESERVED,
             UNRESERVED_AS_LABEL,
@@ -140,7 +132,5 @@ mod tests {
         .sum();
         assert_eq!(words, all().count());
         assert!(all().all(|keyword| keyword.word.len() <= LONGEST));
-        assert!(is_safe_identifier("name") && !is_safe_identifier("select"));
-        assert!(!is_safe_identifier("int") && !is_safe_identifier("A") && !is_safe_identifier(""));
     }
 }
