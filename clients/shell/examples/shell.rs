@@ -1,4 +1,4 @@
-//! The shell by itself: `shell URL [COMMAND]...`, or a person's input.
+//! Runs the shell standalone: `shell URL [COMMAND]...`. Without commands it reads standard input.
 
 use shell::{OutputFormat, ShellOptions};
 

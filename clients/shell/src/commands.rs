@@ -7,7 +7,7 @@ use crate::line_source::charset_named;
 use crate::runner::{Flow, Outcome, Runner};
 use crate::{EXIT_SQL_ERROR, ShellError, describe, input};
 
-/// What `\?` shows.
+/// The output of `\?`.
 const HELP: &str = "\
 General
   \\q                 quit
@@ -32,6 +32,11 @@ Objects (a PATTERN may have * and ?, and a schema: sales.ord*)
   \\l [PATTERN]       list databases
 ";
 
+/// The commands that `\?` lists, with their backslash.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    HELP.split_whitespace().filter(|word| word.starts_with('\\'))
+}
+
 /// Runs a line that begins with a backslash.
 pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellError> {
     let line = line.trim().trim_end_matches(';').trim_end();
@@ -40,16 +45,16 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     if matches!(command, "\\c" | "\\connect" | "\\conninfo") && !runner.follow_move().await? {
         return runner.after(Outcome::Failed).await;
     }
-    // A plus sign asks psql for more columns; here there are none.
+    // psql's `+` suffix is accepted, but adds no columns.
     let done = match command.trim_end_matches('+') {
         "\\unrestrict" => match runner.restrict_key.take_if(|key| key == argument) {
             Some(_) => true,
-            None => refuse("\\unrestrict: wrong key, or not in restricted mode")?,
+            None => reject("\\unrestrict: wrong key, or not in restricted mode")?,
         },
         _ if runner.restrict_key.is_some() => {
-            refuse("only \\unrestrict is allowed in restricted mode")?
+            reject("only \\unrestrict is allowed in restricted mode")?
         }
-        "\\restrict" if argument.is_empty() => refuse("\\restrict: a key is required")?,
+        "\\restrict" if argument.is_empty() => reject("\\restrict: a key is required")?,
         "\\restrict" => {
             runner.restrict_key = Some(argument.to_owned());
             true
@@ -67,13 +72,13 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
         "\\x" => {
             runner.is_expanded = switch(argument, runner.is_expanded);
             let state = if runner.is_expanded { "on" } else { "off" };
-            say(runner, &format!("Expanded display is {state}."))?;
+            print_status(runner, &format!("Expanded display is {state}."))?;
             true
         }
         "\\timing" => {
             runner.is_timing = switch(argument, runner.is_timing);
             let state = if runner.is_timing { "on" } else { "off" };
-            say(runner, &format!("Timing is {state}."))?;
+            print_status(runner, &format!("Timing is {state}."))?;
             true
         }
         "\\c" | "\\connect" => change_database(runner, argument).await?,
@@ -98,7 +103,7 @@ pub(crate) async fn run(runner: &mut Runner, line: &str) -> Result<Flow, ShellEr
     }
 }
 
-/// A command that the shell does not have by itself.
+/// Runs a command of the embedding program, or reports an invalid command.
 async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool, ShellError> {
     let answer = match runner.more.clone() {
         Some(more) => more.0.run(command, argument).await,
@@ -109,13 +114,13 @@ async fn more(runner: &mut Runner, command: &str, argument: &str) -> Result<bool
             write!(std::io::stdout(), "{text}")?;
             return Ok(true);
         }
-        Some(Err(problem)) => complain(&problem)?,
-        None => complain(&format!("invalid command {command}\nTry \\? for help."))?,
+        Some(Err(problem)) => print_error(&problem)?,
+        None => print_error(&format!("invalid command {command}\nTry \\? for help."))?,
     }
     Ok(false)
 }
 
-/// The new state of a switch: as said, or the other one.
+/// The new value of an on/off setting. Without a valid argument, the setting is toggled.
 fn switch(argument: &str, current: bool) -> bool {
     match argument.to_ascii_lowercase().as_str() {
         "on" | "true" | "1" => true,
@@ -124,27 +129,27 @@ fn switch(argument: &str, current: bool) -> bool {
     }
 }
 
-fn say(runner: &Runner, message: &str) -> Result<(), ShellError> {
+fn print_status(runner: &Runner, message: &str) -> Result<(), ShellError> {
     if runner.prints_status() {
         writeln!(std::io::stdout(), "{message}")?;
     }
     Ok(())
 }
 
-fn complain(message: &str) -> Result<(), ShellError> {
+fn print_error(message: &str) -> Result<(), ShellError> {
     writeln!(std::io::stderr(), "{message}")?;
     Ok(())
 }
 
-fn refuse(message: &str) -> Result<bool, ShellError> {
-    complain(message).map(|()| false)
+fn reject(message: &str) -> Result<bool, ShellError> {
+    print_error(message).map(|()| false)
 }
 
 fn change_encoding(runner: &mut Runner, name: &str) -> Result<bool, ShellError> {
     match charset_named(name) {
         _ if name.is_empty() => writeln!(std::io::stdout(), "{}", runner.input_charset.name())?,
         Ok(charset) => runner.input_charset = charset,
-        Err(problem) => return refuse(&problem),
+        Err(problem) => return reject(&problem),
     }
     Ok(true)
 }
@@ -178,13 +183,13 @@ async fn change_database(runner: &mut Runner, argument: &str) -> Result<bool, Sh
                 session.database(),
                 session.user()
             );
-            say(runner, &message)?;
+            print_status(runner, &message)?;
             Ok(true)
         }
         Err(error) => {
-            complain(&error.to_string())?;
+            print_error(&error.to_string())?;
             if runner.is_interactive {
-                complain("Previous connection kept")?;
+                print_error("Previous connection kept")?;
             }
             Ok(false)
         }
@@ -194,7 +199,7 @@ async fn change_database(runner: &mut Runner, argument: &str) -> Result<bool, Sh
 async fn include(runner: &mut Runner, argument: &str) -> Result<Flow, ShellError> {
     let name = argument.trim_matches('\'');
     if name.is_empty() {
-        complain("\\i: missing required argument")?;
+        print_error("\\i: missing required argument")?;
         return runner.after(Outcome::Failed).await;
     }
     match Box::pin(input::run_file(runner, Path::new(name))).await {
@@ -202,7 +207,7 @@ async fn include(runner: &mut Runner, argument: &str) -> Result<Flow, ShellError
             Ok(Flow::Continue)
         }
         Err(ShellError::Input { name, source }) => {
-            complain(&format!("{name}: {source}"))?;
+            print_error(&format!("{name}: {source}"))?;
             runner.after(Outcome::Failed).await
         }
         other => other,
@@ -214,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_switch_obeys_its_argument_or_flips() {
+    fn switch_follows_its_argument_or_toggles() {
         assert!(switch("on", false) && switch("ON", true) && switch("", false));
         assert!(!switch("off", true) && !switch("", true));
     }

@@ -1,18 +1,15 @@
-//! The `\d` family: questions to `pg_catalog`.
+//! The `\d` family of commands, which query `pg_catalog`.
 
 use std::io::Write;
+
+use sql_text::quote_literal;
 
 use crate::ShellError;
 use crate::render::{OutputFormat, ResultWriter, Value};
 use crate::runner::Runner;
 
-/// SQL text of a string.
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
-/// One part of a pattern as a LIKE pattern: folded to lower case outside double quotes, `*` and `?`
-/// are wildcards there.
+/// Converts one part of a pattern for LIKE. Outside double quotes, letters are folded to lower
+/// case, and `*` and `?` are wildcards.
 fn like_pattern(part: &str) -> String {
     let mut pattern = String::new();
     let mut is_quoted = false;
@@ -32,7 +29,7 @@ fn like_pattern(part: &str) -> String {
     pattern
 }
 
-/// Schema and name of a pattern, divided at the first dot outside double quotes.
+/// Splits a pattern into schema and name at the first dot outside double quotes.
 fn split_pattern(pattern: &str) -> (Option<&str>, &str) {
     let mut is_quoted = false;
     for (index, character) in pattern.char_indices() {
@@ -45,18 +42,18 @@ fn split_pattern(pattern: &str) -> (Option<&str>, &str) {
     (None, pattern)
 }
 
-/// The condition that relation `c` in namespace `n` fits the pattern.
+/// The SQL condition that relation `c` in namespace `n` matches the pattern.
 fn relation_condition(pattern: &str) -> String {
     let (schema, name) = split_pattern(pattern);
     let mut conditions = Vec::new();
     match schema {
         Some(schema) => {
-            conditions.push(format!("n.nspname like {}", literal(&like_pattern(schema))))
+            conditions.push(format!("n.nspname like {}", quote_literal(&like_pattern(schema))))
         }
         None => conditions.push("pg_catalog.pg_table_is_visible(c.oid)".to_owned()),
     }
     if !name.is_empty() {
-        conditions.push(format!("c.relname like {}", literal(&like_pattern(name))));
+        conditions.push(format!("c.relname like {}", quote_literal(&like_pattern(name))));
     }
     if pattern.is_empty() {
         conditions.push(
@@ -72,7 +69,7 @@ fn name_condition(column: &str, pattern: &str) -> String {
     if pattern.is_empty() {
         "true".to_owned()
     } else {
-        format!("{column} like {}", literal(&like_pattern(pattern)))
+        format!("{column} like {}", quote_literal(&like_pattern(pattern)))
     }
 }
 
@@ -209,7 +206,7 @@ fn role_row(row: Vec<Value>) -> Vec<Value> {
     vec![row.first().cloned().flatten(), Some(words.join(", "))]
 }
 
-/// Describes every relation that fits the pattern.
+/// Describes every relation that matches the pattern.
 pub(crate) async fn describe(runner: &mut Runner, pattern: &str) -> Result<bool, ShellError> {
     let query = format!(
         "select c.oid, n.nspname, c.relname, c.relkind from pg_catalog.pg_class c \
@@ -275,7 +272,7 @@ async fn describe_one(
         std::io::stdout().write_all(&output)?;
         return Ok(true);
     }
-    // The number of columns is no news; what belongs to the table follows instead.
+    // Omit the row count; the indexes and constraints follow instead.
     writer.abandon(&mut output)?;
     let mut sections: Vec<(&str, String)> = Vec::new();
     if matches!(kind, "r" | "p" | "m") {
@@ -336,13 +333,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_cannot_leave_its_literal() {
+    fn quotes_in_patterns_are_escaped() {
         let condition = relation_condition("x' or true --");
         assert!(condition.contains("'x'' or true --'"), "{condition}");
     }
 
     #[test]
-    fn a_role_is_told_by_what_is_unusual() {
+    fn role_row_lists_only_notable_attributes() {
         let flags = ["t", "t", "f", "f", "t"].map(|flag| Some(flag.to_owned()));
         let row = std::iter::once(Some("admin".to_owned())).chain(flags).collect();
         assert_eq!(role_row(row), vec![Some("admin".to_owned()), Some("Superuser".to_owned())]);

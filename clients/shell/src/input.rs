@@ -92,7 +92,8 @@ async fn run_at(
     outcome
 }
 
-/// A file stops at its first error even when a person asked for it with `\i`; the prompt returns.
+/// A file stops at its first error, even under an interactive `\i`, which then returns to the
+/// prompt.
 async fn stop_after(
     runner: &mut Runner,
     outcome: Outcome,

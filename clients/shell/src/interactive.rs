@@ -11,7 +11,7 @@ use reedline::{
 };
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::report::Colour;
+use crate::editor::{self, PaintedLine};
 use crate::runner::{Flow, Runner};
 use crate::splitter::Splitter;
 use crate::{ShellError, commands};
@@ -31,14 +31,14 @@ pub(crate) fn read_password() -> Result<String, ShellError> {
     tcsetattr(&input, OptionalActions::Flush, &silent).map_err(|error| failed(error.into()))?;
     let mut line = String::new();
     let outcome = input.lock().read_line(&mut line);
-    // The terminal must show what is typed again, whatever came of the reading.
+    // Restore the echo even if the read failed.
     tcsetattr(&input, OptionalActions::Flush, &before).map_err(|error| failed(error.into()))?;
     writeln!(output).map_err(failed)?;
     outcome.map_err(failed)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Enter ends the input if a statement is complete, and begins a new line if not.
+/// Enter submits the input if its last statement is complete, and otherwise inserts a line break.
 struct StatementValidator;
 
 impl Validator for StatementValidator {
@@ -52,7 +52,7 @@ fn is_complete(text: &str) -> bool {
         return true;
     }
     let mut splitter = Splitter::default();
-    // Too long a text is passed on, to be refused with a message.
+    // Oversized text is submitted, so that the runner reports the error.
     if !splitter.push(text) || !splitter.push("\n") {
         return true;
     }
@@ -110,21 +110,20 @@ fn history_path() -> Option<PathBuf> {
     Some(state.join("quorate").join("sql_history"))
 }
 
-fn editor(colour: Colour) -> Reedline {
+fn editor_with_history() -> Reedline {
     let editor = Reedline::create()
         .with_validator(Box::new(StatementValidator))
         .with_history_exclusion_prefix(Some(" ".to_owned()))
-        .use_bracketed_paste(true)
-        .with_ansi_colors(colour == Colour::On);
+        .use_bracketed_paste(true);
     let history = history_path().map(|path| FileBackedHistory::with_file(HISTORY_ENTRIES, path));
     match history {
         Some(Ok(history)) => editor.with_history(Box::new(history)),
-        // A read-only home is no reason not to work.
+        // Without a writable history file, the history is kept in memory.
         Some(Err(_)) | None => editor,
     }
 }
 
-/// Reads and runs until the user ends it.
+/// The read-eval-print loop.
 pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
     if !runner.is_quiet {
         writeln!(
@@ -133,12 +132,23 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
             runner.session.server_version()
         )?;
     }
-    let mut line_editor = editor(runner.colour);
+    let painted = PaintedLine::default();
+    let mut line_editor = editor::configure(editor_with_history(), runner.colour, &painted);
+    line_editor = editor::with_empty_cache(line_editor, &runner.options, None, &painted);
     loop {
+        // Completion uses other connections, which see DDL only after its transaction has ended.
+        let is_idle = runner.session.transaction() == TransactionStatus::Idle;
+        if runner.has_stale_names && is_idle && !runner.session.is_lost() {
+            let rows = runner.rows("SHOW search_path").await?;
+            let search_path = rows.into_iter().flatten().flatten().flatten().next();
+            line_editor =
+                editor::with_empty_cache(line_editor, &runner.options, search_path, &painted);
+            runner.has_stale_names = false;
+        }
         let prompt = ShellPrompt {
             text: prompt_text(runner.session.database(), runner.session.transaction()),
         };
-        // The editor blocks its thread, and the connection must go on meanwhile.
+        // The editor blocks its thread, while the runtime must keep running for completion lookups.
         let (returned, signal) = tokio::task::spawn_blocking(move || {
             let signal = line_editor.read_line(&prompt);
             (line_editor, signal)
@@ -172,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn enter_ends_a_complete_statement_only() {
+    fn enter_submits_only_complete_statements() {
         assert!(is_complete("select 1;") && is_complete("\\d t") && is_complete("  "));
         assert!(is_complete("select 1; -- done"));
         assert!(!is_complete("select 1") && !is_complete("select ';") && !is_complete("select (;"));
@@ -180,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prompt_tells_the_transaction() {
+    fn prompt_shows_the_transaction_status() {
         assert_eq!(prompt_text("shop", TransactionStatus::Idle), "shop=>");
         assert_eq!(prompt_text("shop", TransactionStatus::InTransaction), "shop=*>");
         assert_eq!(prompt_text("shop", TransactionStatus::Failed), "shop=!>");

@@ -1,7 +1,7 @@
 //! The interactive SQL shell: `quorate sql`.
 //!
 //! ```text
-//!   terminal (interactive) ─┐
+//!   terminal, editor ───────┐
 //!   files, -c, stdin ───────┼─> splitter ─> runner ─> response ─> session ─> server
 //!                           │                            └─> render, report
 //!                           └─> backslash commands (commands, describe)
@@ -11,14 +11,15 @@
 //! format. The shell never retries a statement. After a lost connection it opens a new session, and
 //! the user must find out whether the last statement took effect.
 //!
-//! Exit codes: 0; 1 after an SQL error in a command, a file or piped input (which ends there, as
-//! psql does with `ON_ERROR_STOP`); 2 if no session could be opened or it was lost; 130 after an
+//! Exit codes: 0 on success; 1 after an SQL error in a command, a file or piped input, which stops
+//! there as psql does with `ON_ERROR_STOP`; 2 if the connection failed or was lost; 130 after an
 //! interrupt while reading input.
 
 mod commands;
 pub mod connection;
 mod copy;
 mod describe;
+mod editor;
 mod input;
 mod interactive;
 mod line_source;
@@ -41,19 +42,18 @@ pub use crate::render::OutputFormat;
 use crate::report::Colour;
 use crate::runner::{Flow, Runner};
 
-/// Everything went well.
 pub const EXIT_SUCCESS: i32 = 0;
 /// A statement failed.
 pub const EXIT_SQL_ERROR: i32 = 1;
-/// No session, or it was lost.
+/// The connection failed or was lost.
 pub const EXIT_CONNECTION: i32 = 2;
-/// The user ended it with an interrupt.
+/// The user pressed Ctrl-C while the shell was reading input.
 pub const EXIT_INTERRUPTED: i32 = 130;
 
-/// What to connect to and what to run there.
+/// The options of `quorate sql`.
 #[derive(Clone, Debug, Default)]
 pub struct ShellOptions {
-    /// See [`ConnectOptions`] for this and the next seven.
+    /// This field and the next seven are those of [`ConnectOptions`].
     pub url: Option<String>,
     pub host: Option<String>,
     pub port: Option<u16>,
@@ -69,11 +69,11 @@ pub struct ShellOptions {
     pub format: OutputFormat,
     /// No welcome line and no command tags.
     pub quiet: bool,
-    /// Backslash commands of whoever runs the shell.
+    /// Extra backslash commands, such as those of `quorate demo`.
     pub more: Option<More>,
 }
 
-/// Backslash commands that the shell itself does not have.
+/// Backslash commands that the embedding program provides.
 #[derive(Clone)]
 pub struct More(pub Arc<dyn MoreCommands>);
 
@@ -83,29 +83,30 @@ impl std::fmt::Debug for More {
     }
 }
 
-/// What a command prints, or why it failed; `None` if there is no such command.
+/// A command's output or error message; `None` if there is no such command.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Option<Result<String, String>>> + Send + 'a>>;
 
 /// See [`More`].
 pub trait MoreCommands: Send + Sync {
-    /// Runs a command, given with its backslash and without what stands behind it.
+    /// Runs a command. `command` includes the backslash, and `argument` is the rest of the line.
     fn run<'a>(&'a self, command: &'a str, argument: &'a str) -> Answer<'a>;
 
-    /// Asked before the session is used: another server of the same host that it should move to.
+    /// Called before each statement. Returns a server on the same host that the session should move
+    /// to, if any.
     fn take_move(&self) -> Pin<Box<dyn Future<Output = Option<Move>> + Send + '_>>;
 }
 
 /// See [`MoreCommands::take_move`].
 pub struct Move {
     pub port: u16,
-    /// What the user is told that the session has moved to.
+    /// The server's name in messages to the user.
     pub name: String,
 }
 
-/// Why the shell gave up; SQL errors and lost sessions are exit codes instead.
+/// An error that ends the shell. SQL errors and lost connections are exit codes instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ShellError {
-    /// The user must change the options.
+    /// The options are invalid.
     #[error("{0}")]
     Options(String),
     #[error("{name}: {source}")]
@@ -119,7 +120,7 @@ pub enum ShellError {
 /// Runs the shell to its end and returns the exit code. Needs a tokio runtime with I/O and time.
 pub async fn run(options: ShellOptions) -> Result<i32, ShellError> {
     match run_to_end(options).await {
-        // The reader of a pipe has seen enough, as in `quorate sql ... | head`.
+        // The reader closed the pipe, as in `quorate sql ... | head`.
         Err(ShellError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             Ok(EXIT_SUCCESS)
         }

@@ -25,7 +25,7 @@ pub(crate) struct LineSource {
     buffer: BytesMut,
     /// Set by a byte order mark, which overrules any declared encoding.
     decoder: Option<Decoder>,
-    /// The byte that ended the first line. The other one is data.
+    /// The byte that ended the first line. If it is LF, a later CR on its own is data.
     terminator: Option<u8>,
     line: usize,
     is_started: bool,

@@ -1,8 +1,8 @@
 //! Result sets as text: aligned table, vertical, CSV, JSON, one JSON object per line.
 //!
-//! CSV and both JSON forms are written row by row, so a result of any size passes through. A table
-//! needs its widths before the first line, so rows are collected; past `TABLE_BATCH_ROWS` it is
-//! written in several tables, which bounds memory at the price of widths that may change between.
+//! CSV and both JSON formats are streamed row by row. A table needs its column widths first, so its
+//! rows are buffered. After `TABLE_BATCH_ROWS` rows a new table begins, which bounds memory but may
+//! change the widths.
 
 use std::io::Write;
 
@@ -28,7 +28,8 @@ pub enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// True if a person reads it, so that command tags and timing may stand between results.
+    /// Whether the format is for human readers, so that command tags and timings may be printed
+    /// between results.
     pub(crate) fn is_for_people(self) -> bool {
         matches!(self, Self::Table | Self::Vertical)
     }
@@ -55,7 +56,7 @@ const TABLE_BATCH_ROWS: usize = 10_000;
 
 /// Types whose text is a JSON number: int8, int2, int4, oid, float4, float8, numeric.
 const NUMBER_TYPES: [u32; 7] = [20, 21, 23, 26, 700, 701, 1700];
-/// Types shown at the right edge: the numbers, and money.
+/// Right-aligned like the numbers, but not a JSON number.
 const MONEY_TYPE: u32 = 790;
 const BOOLEAN_TYPE: u32 = 16;
 const JSON_TYPES: [u32; 2] = [114, 3802];
@@ -145,8 +146,8 @@ impl ResultWriter {
         }
     }
 
-    /// Writes what is left of a result that ended in an error: only complete rows, and no footer
-    /// that would say that it is whole.
+    /// Writes the buffered rows of a result that ended in an error. The footer is omitted, because
+    /// it would suggest that the result is complete.
     pub(crate) fn abandon(mut self, output: &mut dyn Write) -> std::io::Result<()> {
         if self.format == OutputFormat::Table && !self.rows.is_empty() {
             self.write_table(output)?;
@@ -267,8 +268,8 @@ fn json_value(value: Option<&str>, type_number: u32) -> String {
     if type_number == BOOLEAN_TYPE {
         return if text == "t" { "true" } else { "false" }.to_owned();
     }
-    // The digits are passed on as they are: parsing them would cost the precision of a numeric.
-    // NaN and Infinity are no JSON numbers and become strings.
+    // The digits are copied unchanged, since parsing would round a numeric. NaN and Infinity are
+    // not JSON numbers and become strings.
     if NUMBER_TYPES.contains(&type_number) && serde_json::from_str::<f64>(text).is_ok() {
         return text.to_owned();
     }
@@ -280,7 +281,7 @@ fn json_value(value: Option<&str>, type_number: u32) -> String {
     json_text(text)
 }
 
-/// Replaces control characters, which a terminal would obey, by what psql shows for them.
+/// Escapes control characters as psql does, so that the terminal does not interpret them.
 fn printable(text: &str) -> String {
     if !text.chars().any(|character| character.is_control() && character != '\n') {
         return text.to_owned();

@@ -22,7 +22,7 @@ const ROWS: &[&[Option<&str>]] = &[
 ];
 
 #[test]
-fn a_table_looks_like_that_of_psql() {
+fn table_format_matches_psql() {
     let expected = "  id |    name    | price | ok | extra
 -----+------------+-------+----+-------
    1 | pen, \"red\" |  1.50 | t  | {\"a\":
@@ -50,7 +50,7 @@ fn an_empty_result_still_shows_its_columns() {
 }
 
 #[test]
-fn csv_tells_null_from_empty_text() {
+fn csv_distinguishes_null_from_empty_text() {
     let expected = "id,name,price,ok,extra\n\
                     1,\"pen, \"\"red\"\"\",1.50,t,\"{\"\"a\"\":\n1}\"\n\
                     20,,NaN,f,\n\
@@ -59,7 +59,7 @@ fn csv_tells_null_from_empty_text() {
 }
 
 #[test]
-fn json_keeps_numbers_truth_values_and_documents() {
+fn json_keeps_numbers_booleans_and_documents() {
     let text = rendered(OutputFormat::Json, ROWS);
     let parsed: serde_json::Value = serde_json::from_str(&text).expect("valid JSON");
     let expected = serde_json::json!([
@@ -108,7 +108,7 @@ fn a_long_table_is_written_in_batches_and_counted_once() {
 }
 
 #[test]
-fn a_result_cut_short_has_no_footer() {
+fn failed_result_has_no_footer() {
     let mut writer = ResultWriter::new(OutputFormat::Table, Colour::Off, vec!["a".into()], vec![]);
     let mut output = Vec::new();
     writer.row(vec![Some("1".into())], &mut output).expect("memory");
@@ -117,12 +117,12 @@ fn a_result_cut_short_has_no_footer() {
 }
 
 #[test]
-fn a_value_cannot_steer_the_terminal() {
+fn control_characters_are_escaped() {
     assert_eq!(printable("a\x1b[2Jb\r\tc\n"), "a\\x1B[2Jb\\r    c\n");
 }
 
 #[test]
-fn formats_have_names() {
+fn output_format_parses_from_its_name() {
     assert_eq!("ndjson".parse(), Ok(OutputFormat::Ndjson));
     assert!("xml".parse::<OutputFormat>().is_err());
 }

@@ -13,7 +13,7 @@ use crate::report::{Colour, diagnostic_text};
 use crate::response::{self, Sink};
 use crate::session::ShellSession;
 use crate::splitter::{Splitter, leading_words};
-use crate::{EXIT_CONNECTION, EXIT_SQL_ERROR, EXIT_SUCCESS, More, ShellError, interactive};
+use crate::{EXIT_CONNECTION, EXIT_SQL_ERROR, EXIT_SUCCESS, More, ShellError, editor, interactive};
 
 /// Whether the shell continues after a statement or a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub(crate) struct Runner {
     pub(crate) input_charset: Charset,
     /// The key of `\restrict`, which disables all other backslash commands.
     pub(crate) restrict_key: Option<String>,
+    /// The names that completion has cached may be out of date.
+    pub(crate) has_stale_names: bool,
 }
 
 impl Runner {
@@ -100,6 +102,7 @@ impl Runner {
             more: None,
             input_charset,
             restrict_key: None,
+            has_stale_names: false,
         };
         notices.iter().for_each(|notice| runner.print_notice(notice));
         Ok(Some(runner))
@@ -114,6 +117,7 @@ impl Runner {
         let (session, notices) = ShellSession::open(&options).await?;
         std::mem::replace(&mut self.session, session).close().await;
         self.options = options;
+        self.has_stale_names = true;
         notices.iter().for_each(|notice| self.print_notice(notice));
         Ok(())
     }
@@ -222,6 +226,7 @@ impl Runner {
         if !self.follow_move().await? {
             return Ok(Outcome::Failed);
         }
+        self.has_stale_names |= self.is_interactive && editor::may_change_names(statement);
         let started = Instant::now();
         let words = leading_words(statement, 3);
         let outcome = response::run(self, statement, Sink::Print, source).await?;

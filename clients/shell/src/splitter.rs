@@ -1,14 +1,14 @@
-//! Where a statement ends.
+//! Splits input into statements.
 //!
-//! Text arrives in pieces (a line from the terminal, a line of a file) and leaves as statements
-//! without their semicolon. A semicolon ends a statement unless it stands inside
+//! Text arrives in pieces, such as lines, and statements are returned without their semicolon. A
+//! semicolon ends a statement unless it is inside
 //!
 //! - a string `'…'`, an escape string `E'…'`, a quoted name `"…"` or a dollar quote `$tag$…$tag$`,
 //! - a comment `-- …` or `/* … */`, the latter nesting,
 //! - parentheses,
 //! - the `BEGIN ATOMIC … END` body of a `CREATE FUNCTION` or `CREATE PROCEDURE`.
 //!
-//! No character is looked at twice, so a file of any size costs time linear in its length.
+//! Scanning resumes where it stopped, so the cost is linear in the length of the input.
 
 /// The longest statement that is collected.
 pub(crate) const MAXIMUM_STATEMENT_BYTES: usize = 64 * 1024 * 1024;
@@ -30,7 +30,7 @@ pub(crate) struct Statement {
     pub(crate) line: usize,
 }
 
-/// Collects text and hands out statements.
+/// Buffers text and yields complete statements.
 pub(crate) struct Splitter {
     text: String,
     position: usize,
@@ -68,7 +68,7 @@ fn continues_word(byte: u8) -> bool {
 }
 
 impl Splitter {
-    /// Adds text. False if the statement has grown past the limit; it is then dropped.
+    /// Appends text. If the statement exceeds the limit, discards it and returns `false`.
     pub(crate) fn push(&mut self, text: &str) -> bool {
         if self.text.len() + text.len() > MAXIMUM_STATEMENT_BYTES {
             self.clear();
@@ -78,7 +78,7 @@ impl Splitter {
         true
     }
 
-    /// Forgets what was collected.
+    /// Discards the buffered text.
     pub(crate) fn clear(&mut self) {
         *self = Self { line: self.line, start_line: self.line, ..Self::default() };
     }
@@ -123,7 +123,8 @@ impl Splitter {
                         self.line += 1;
                     }
                     self.position += if skips { 2 } else { 1 };
-                    // A doubled quote closes the string and opens the next one: the same result.
+                    // A doubled quote is treated as two adjacent strings, which ends at the same
+                    // place.
                     if byte == b'\'' {
                         self.state = State::Plain;
                     }
@@ -173,7 +174,7 @@ impl Splitter {
         None
     }
 
-    /// What is left at the end of the input: a last statement without a semicolon.
+    /// At the end of the input, returns a last statement that has no semicolon.
     pub(crate) fn finish(&mut self) -> Option<Statement> {
         let end = self.text.len();
         self.cut(end)
@@ -227,7 +228,7 @@ impl Splitter {
         }
     }
 
-    /// Takes a whole word, so that `a$b$` is a name and the `e` of `E'…'` is seen.
+    /// Consumes a whole word, so that `a$b$` is one name and the prefix of `E'…'` is recognized.
     fn step_word(&mut self) {
         let rest = &self.text.as_bytes()[self.position..];
         let length = rest
@@ -253,7 +254,8 @@ impl Splitter {
         }
     }
 
-    /// Removes the text up to `end` and the semicolon there; blank statements vanish.
+    /// Removes the text up to and including the semicolon at `end`. A blank statement yields
+    /// `None`.
     fn cut(&mut self, end: usize) -> Option<Statement> {
         let found = self
             .has_content

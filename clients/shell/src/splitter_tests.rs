@@ -14,7 +14,7 @@ fn split(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_semicolon_ends_a_statement_only_where_it_stands_alone() {
+fn splitter_ignores_quoted_and_nested_semicolons() {
     let cases: &[(&str, &[&str])] = &[
         ("select 1; select 2", &["select 1", "select 2"]),
         (";;  ; -- nothing;\n", &[]),
@@ -48,7 +48,7 @@ fn a_semicolon_ends_a_statement_only_where_it_stands_alone() {
 }
 
 #[test]
-fn statements_are_the_same_however_the_text_arrives() {
+fn splitter_gives_the_same_statements_line_by_line() {
     let text =
         "select ';', $q$ ; $q$ /* ; */;\nselect \"x;\"\n;\n-- a;\ninsert into t values (';')";
     let expected = split(text);
@@ -66,7 +66,7 @@ fn statements_are_the_same_however_the_text_arrives() {
 }
 
 #[test]
-fn lines_are_counted_from_where_a_statement_begins() {
+fn splitter_reports_the_first_line_of_each_statement() {
     let mut splitter = Splitter::default();
     splitter.push("select 1;\n\n-- note\nselect\n'a\nb';\nx");
     let mut lines = Vec::new();
@@ -92,7 +92,7 @@ fn an_open_construct_is_not_blank_but_a_comment_is() {
 }
 
 #[test]
-fn a_statement_past_the_limit_is_refused_and_forgotten() {
+fn splitter_discards_an_oversized_statement() {
     let mut splitter = Splitter::default();
     assert!(splitter.push("select "));
     assert!(!splitter.push(&"x".repeat(MAXIMUM_STATEMENT_BYTES)));
