@@ -39,6 +39,10 @@ pub struct Config {
     /// The isolation level of [`Pool::transaction`](crate::Pool::transaction) and [`Pool::read`](crate::Pool::read). By
     /// default the session's.
     pub isolation: Option<IsolationLevel>,
+    /// Whether [`Pool::query`](crate::Pool::query), `execute` and `simple_query` send statements
+    /// that are certainly read-only to a reader. A standby may not have the latest commits, not
+    /// even this pool's own. Default: false.
+    pub split_reads: bool,
 }
 
 impl Config {
@@ -55,6 +59,7 @@ impl Config {
             probe_interval: Duration::from_millis(500),
             silence_timeout: Duration::from_secs(2),
             isolation: None,
+            split_reads: false,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Opens connections to one address, and closes them when the node falls silent.
+//! Opens connections to one address, and closes them when the node stops answering probes.
 
 use std::fmt;
 use std::pin::Pin;
@@ -43,7 +43,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// The way to one address.
+/// The connection settings for one address.
 #[derive(Clone)]
 pub(crate) struct Connector {
     postgres: tokio_postgres::Config,
@@ -87,14 +87,14 @@ impl Connector {
     }
 }
 
-/// Whether a node is silent.
+/// Signals that a node has left a probe unanswered for the silence timeout.
 #[derive(Clone)]
 pub(crate) struct Silence(pub(crate) watch::Receiver<bool>);
 
 impl Silence {
     pub(crate) async fn begins(mut self) {
         if self.0.wait_for(|is_silent| *is_silent).await.is_err() {
-            // A borrowed connection outlives its pool.
+            // The pool was dropped. A borrowed connection stays usable, so never signal.
             std::future::pending::<()>().await;
         }
     }

@@ -1,4 +1,4 @@
-//! The errors of a pool, by what they say about the transaction.
+//! The errors of a pool, and whether the transaction can have committed after each.
 
 use std::error::Error as StdError;
 
@@ -32,7 +32,7 @@ pub enum Error {
         /// Why the last status query gave no answer.
         reason: String,
     },
-    /// The transaction's body gave up, and the transaction was rolled back.
+    /// The transaction's body returned its own error, and the transaction was rolled back.
     #[error(transparent)]
     Application(Box<dyn StdError + Send + Sync>),
 }

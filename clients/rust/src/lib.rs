@@ -3,6 +3,7 @@
 //! A [`Pool`] discovers the nodes of a global database from any of them, sends writes to the nearest nodes of the primary
 //! and reads to the nearest readers, and closes its connections to a node that stops answering.
 //! [`Pool::transaction`] applies a transaction exactly once, through conflicts, lost connections and switchovers.
+//! With [`Config::split_reads`], [`Pool::query`] chooses between writers and readers by parsing the SQL.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), quorate_client::Error> {
@@ -20,14 +21,16 @@
 
 #![warn(missing_docs)]
 
+mod borrowed;
 mod config;
 mod connector;
 mod error;
-mod lent;
 mod monitor;
 mod pool;
 mod probe;
+mod read_only;
 mod routing;
+mod statement;
 mod tls;
 mod transaction;
 

@@ -19,9 +19,11 @@ use crate::error::describe;
 use crate::probe::{self, Report};
 use crate::routing::Routing;
 
-/// The silence timeout is waited in steps, so that a pause of this process uses up only one of them.
+/// The silence timeout elapses in this many sleeps, so that a stall of this process consumes only
+/// one of them.
 const SILENCE_STEPS: u32 = 4;
-/// The shortest pause between two probes, when failures of pooled connections ask for them.
+/// The shortest pause between two probes, even if failures of pooled connections request one
+/// sooner.
 const MINIMUM_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pooled connections to one address.
@@ -32,7 +34,7 @@ pub(crate) struct Node {
     probe_now: Arc<Notify>,
 }
 
-/// What the monitors and the pool share.
+/// The state that the monitors and the pool share.
 pub(crate) struct Cluster {
     pub(crate) config: Config,
     pub(crate) routing: watch::Sender<Routing>,
@@ -53,7 +55,7 @@ impl Cluster {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Avoids the address until a probe has succeeded, and asks for that probe.
+    /// Avoids the address until a probe has succeeded, and requests that probe now.
     pub(crate) fn suspect(&self, address: &Address, reason: String) {
         self.failed(address, reason);
         if let Some(node) = self.node(address) {
@@ -133,7 +135,8 @@ impl Monitor {
         }
     }
 
-    /// The probe goes on afterwards, since a distant node may need longer for a login.
+    /// Marks the node as silent after the timeout. Never returns, so the probe continues: a login
+    /// to a distant node may take longer.
     async fn watch_for_silence<Never>(&self) -> Never {
         for _ in 0..SILENCE_STEPS {
             sleep(self.cluster.config.silence_timeout / SILENCE_STEPS).await;
@@ -159,7 +162,8 @@ impl Monitor {
     async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
         let (client, task) = self.connector.open(std::future::pending()).await?;
         let client = ClientWrapper::new(client, task);
-        // A node that waits for a quorum then answers with an error, and is not taken for silent.
+        // A node that is waiting for a quorum then returns an error in time, and does not count as
+        // silent.
         let limit = (self.cluster.config.silence_timeout / 2).as_millis().clamp(1, 60_000);
         client.batch_execute(&format!("SET statement_timeout = {limit}")).await?;
         Ok(client)

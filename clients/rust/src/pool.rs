@@ -9,10 +9,10 @@ use deadpool_postgres::PoolError;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::borrowed::BorrowedConnections;
 use crate::config::Config;
 use crate::connector::Address;
 use crate::error::{Error, describe};
-use crate::lent::Lent;
 use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
 
@@ -25,7 +25,7 @@ pub type Connection = deadpool_postgres::Client;
 pub struct Pool {
     cluster: Arc<Cluster>,
     round_robin: Arc<AtomicUsize>,
-    lent: Arc<Lent>,
+    borrowed: Arc<BorrowedConnections>,
     _monitors: Arc<JoinSet<()>>,
 }
 
@@ -50,7 +50,7 @@ impl Pool {
                 Ok(Pool {
                     cluster,
                     round_robin,
-                    lent: Arc::default(),
+                    borrowed: Arc::default(),
                     _monitors: Arc::new(monitors),
                 })
             }
@@ -64,13 +64,13 @@ impl Pool {
     /// A connection to a near node of the primary cluster. Its statements are not retried.
     pub async fn writer(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Write, self.config().timeout).await?;
-        Ok(self.lent.record(connection))
+        Ok(self.borrowed.record(connection))
     }
 
     /// A connection to a near reader or standby, or to a writer if none is near. Its statements are not retried.
     pub async fn reader(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Read, self.config().timeout).await?;
-        Ok(self.lent.record(connection))
+        Ok(self.borrowed.record(connection))
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -110,7 +110,7 @@ impl Pool {
             };
             match pooled {
                 Ok(connection) => {
-                    if let Some(connection) = self.lent.reset(connection).await {
+                    if let Some(connection) = self.borrowed.reset(connection).await {
                         return Ok((address, connection));
                     }
                 }
@@ -123,7 +123,7 @@ impl Pool {
         }
     }
 
-    /// The node with the fewest borrowed connections and waiters. Ties take turns.
+    /// The node with the fewest borrowed connections and waiters. Ties are broken round-robin.
     fn choose(&self, access: Access) -> Option<(Address, Node)> {
         let addresses: Vec<Address> =
             self.cluster.routing.borrow().choose(access).into_iter().cloned().collect();
@@ -145,7 +145,7 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// Wrong credentials, a missing database or privilege: every node would say the same.
+/// Wrong credentials, or a missing database or privilege. Every node would return the same error.
 fn is_login_refused(error: &tokio_postgres::Error) -> bool {
     error.code().is_some_and(|code| matches!(code.code().get(..2), Some("28" | "3D" | "42")))
 }

@@ -29,7 +29,8 @@ const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
-/// Each follows a probe that found the node writable. More mean that the role or the body is read-only.
+/// The node was found writable before each attempt, so repeated 25006 errors mean that the role or
+/// the body is read-only.
 const MAXIMUM_READ_ONLY_ERRORS: u32 = 4;
 const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -54,7 +55,7 @@ impl Transaction {
     async fn end(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
         let ended = self.batch_execute(statement).await;
         let is_idle = ended.as_ref().err().is_none_or(|error| !is_disconnected(error));
-        // A handle that the body has kept could start anything on the connection.
+        // If the body kept a handle, it could still start a transaction on the connection.
         self.0.is_reusable.store(is_idle && Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
         ended
     }

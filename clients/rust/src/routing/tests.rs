@@ -23,7 +23,7 @@ fn report(host: &str, role: Role, epoch: u64) -> Report {
     }
 }
 
-fn hear(routing: &mut Routing, host: &str, role: Role, epoch: u64) {
+fn record_probe(routing: &mut Routing, host: &str, role: Role, epoch: u64) {
     routing.answered(&address(host), report(host, role, epoch));
 }
 
@@ -39,20 +39,20 @@ fn unprobed(configure: impl FnOnce(&mut Config)) -> Routing {
 
 fn primary_and_standby(configure: impl FnOnce(&mut Config)) -> Routing {
     let mut routing = unprobed(configure);
-    hear(&mut routing, "a1", Role::Primary, 1);
-    hear(&mut routing, "a2", Role::Primary, 1);
-    hear(&mut routing, "b1", Role::Standby, 1);
+    record_probe(&mut routing, "a1", Role::Primary, 1);
+    record_probe(&mut routing, "a2", Role::Primary, 1);
+    record_probe(&mut routing, "b1", Role::Standby, 1);
     routing
 }
 
 #[test]
-fn writes_follow_the_highest_epoch_and_never_return() {
+fn writes_never_return_to_an_earlier_epoch() {
     let mut routing = primary_and_standby(|_| {});
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
     assert_eq!(chosen(&routing, Access::Read), "b1");
-    hear(&mut routing, "a1", Role::Switching, 1);
+    record_probe(&mut routing, "a1", Role::Switching, 1);
     assert_eq!(chosen(&routing, Access::Write), "");
-    hear(&mut routing, "b1", Role::Primary, 2);
+    record_probe(&mut routing, "b1", Role::Primary, 2);
     assert_eq!(chosen(&routing, Access::Write), "b1");
     routing.fell_silent(&address("b1"));
     assert_eq!(chosen(&routing, Access::Write), "");
@@ -62,7 +62,7 @@ fn writes_follow_the_highest_epoch_and_never_return() {
 #[test]
 fn two_primaries_of_one_epoch_get_no_writes() {
     let mut routing = primary_and_standby(|_| {});
-    hear(&mut routing, "b1", Role::Primary, 1);
+    record_probe(&mut routing, "b1", Role::Primary, 1);
     assert_eq!(chosen(&routing, Access::Write), "");
 }
 
@@ -130,9 +130,9 @@ fn startup_waits_for_every_address_and_refuses_mixed_seeds() {
     assert_eq!(routing.startup(), Startup::Probing);
     routing.failed(&address("alias"), "refused".to_owned());
     assert_eq!(routing.startup(), Startup::Failed);
-    hear(&mut routing, "a1", Role::Primary, 1);
+    record_probe(&mut routing, "a1", Role::Primary, 1);
     assert_eq!(routing.startup(), Startup::Probing);
-    hear(&mut routing, "a2", Role::Primary, 1);
+    record_probe(&mut routing, "a2", Role::Primary, 1);
     routing.fell_silent(&address("b1"));
     assert_eq!(routing.startup(), Startup::Ready);
     let foreign = Report { global_id: "other".to_owned(), ..report("x1", Role::Primary, 9) };
@@ -142,19 +142,19 @@ fn startup_waits_for_every_address_and_refuses_mixed_seeds() {
 }
 
 #[test]
-fn a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() {
+fn removed_standby_gets_neither_reads_nor_writes() {
     let mut routing = primary_and_standby(|_| {});
     let alone = Report { clusters: ["a".to_owned()].into(), ..report("a1", Role::Primary, 1) };
     routing.answered(&address("a1"), alone);
     assert_eq!(chosen(&routing, Access::Read), "a1 a2");
-    hear(&mut routing, "b1", Role::Primary, 2);
+    record_probe(&mut routing, "b1", Role::Primary, 2);
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");
 }
 
 #[test]
-fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
+fn epoch_of_an_independent_cluster_is_forgotten() {
     let mut routing = primary_and_standby(|_| {});
-    hear(&mut routing, "b1", Role::Primary, 2);
+    record_probe(&mut routing, "b1", Role::Primary, 2);
     let independent = Report { global_id: "other".to_owned(), ..report("b1", Role::Primary, 2) };
     routing.answered(&address("b1"), independent);
     assert_eq!(chosen(&routing, Access::Write), "a1 a2");

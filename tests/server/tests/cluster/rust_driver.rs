@@ -242,3 +242,39 @@ async fn the_reader_address_is_discovered_over_tls() {
     let error = open(&server.password(), &trusting(&other)).await.unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
 }
+
+#[tokio::test]
+async fn split_reads_routes_by_statement_and_falls_back_to_the_writer() {
+    let reader = free_address().to_string();
+    let server = Server::start(Options::default().with(&["--reader-addr", &reader]));
+    let client = connect(&server).await;
+    let schema = "create table t (a int);
+        create function record_visit() returns bool language plpgsql
+            as $$ begin insert into t values (1); return pg_is_in_recovery(); end $$;
+        create view site as select pg_is_in_recovery() as is_reader;
+        create view visit as select record_visit() as is_reader";
+    client.batch_execute(schema).await.unwrap();
+    let mut config = config(server.sql_address());
+    let unsplit = Pool::connect(config.clone()).await.unwrap();
+    config.split_reads = true;
+    let pool = Pool::connect(config).await.unwrap();
+    async fn ran_on_reader(pool: &Pool, sql: &str) -> bool {
+        pool.query(sql, &[]).await.unwrap()[0].get(0)
+    }
+
+    let read = "select is_reader from site";
+    // Until the reader address has answered a probe, the writer serves reads.
+    let is_split = || async { ran_on_reader(&pool, read).await.then_some(()) };
+    assert!(poll_async(Duration::from_secs(60), is_split).await.is_some(), "{pool:?}");
+    assert!(!ran_on_reader(&unsplit, read).await);
+    assert!(!ran_on_reader(&pool, "select pg_is_in_recovery()").await, "an unlisted function");
+
+    // The view's write fails on the reader, and is applied once on the writer.
+    assert!(!ran_on_reader(&pool, "select is_reader from visit").await);
+    pool.simple_query("select 1; insert into t values (2)").await.unwrap();
+    // Spawning requires the future to be `Send`.
+    let insert =
+        tokio::spawn(async move { pool.execute("insert into t values ($1)", &[&3]).await });
+    assert_eq!(insert.await.unwrap().unwrap(), 1);
+    assert_eq!(rows(&client, "select a from t order by a").await, ["1", "2", "3"]);
+}
