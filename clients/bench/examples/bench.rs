@@ -1,4 +1,4 @@
-//! The benchmark by itself, with the command line of `quorate bench`.
+//! Runs the benchmark standalone, with the command line of `quorate bench`.
 
 use clap::Parser;
 

@@ -1,13 +1,13 @@
-//! Transfers between accounts, and what must hold of them.
+//! Transfers between accounts, and their invariants.
 //!
-//! A transfer reads both balances, writes both anew and adds a ledger row, in one transaction. The
-//! new balances are computed here from those read, so any lost update or dirty read changes the
-//! total. Three things are checked:
+//! A transfer reads both balances, writes both and adds a ledger row, in one transaction. The
+//! client computes the new balances from those it read, so any lost update or dirty read changes
+//! the total. Three invariants are checked:
 //!
-//! 1. During the run and after it, the total is what it was at the start.
-//! 2. With `--verify`: the ledger has every acknowledged transfer and none that failed; one of
-//!    unknown outcome may be there or not.
-//! 3. With `--verify`: each balance is the one at the start and what the ledger moved since.
+//! 1. During and after the run, the total equals the initial total.
+//! 2. With `--verify`: the ledger has every acknowledged transfer and no failed one. A transfer
+//!    with an unknown outcome may be present or absent.
+//! 3. With `--verify`: each balance equals its initial value plus the ledger's transfers.
 
 use std::collections::HashSet;
 
@@ -35,7 +35,7 @@ pub(crate) const STATEMENTS: &[&str] = &[
 pub(crate) const BEGIN: &str = "begin transaction isolation level repeatable read";
 const PAGE_ROWS: usize = 2_000;
 const MAXIMUM_AMOUNT: i64 = 10;
-/// Bits of a ledger number below the number of the run.
+/// The bit position of the run number in a ledger id.
 const RUN_SHIFT: u32 = 40;
 const CLIENT_SHIFT: u32 = 28;
 const VIOLATIONS_SHOWN: usize = 20;
@@ -47,7 +47,7 @@ pub(crate) struct Bank {
     chooser: KeyChooser,
 }
 
-/// The ledger number of a client's transaction: run (22 bits), client (12), sequence (28).
+/// The ledger id of a transaction: run (22 bits), client (12), sequence (28).
 pub(crate) fn ledger_id(run: u32, client: usize, sequence: u64) -> i64 {
     let run = i64::from(run & 0x3f_ffff) << RUN_SHIFT;
     let client = ((client as u64 & 0xfff) << CLIENT_SHIFT).cast_signed();
@@ -92,9 +92,9 @@ pub(crate) async fn transfer(
     let balance_of = |account: i64| {
         rows.iter().find(|row| row.get::<_, i64>(0) == account).map(|row| row.get::<_, i64>(1))
     };
-    // A missing account shows in the checks: nothing is moved, and the total is short.
+    // If an account is missing, nothing is transferred, and the check of the total reports it.
     if let (Some(from), Some(to)) = (balance_of(source), balance_of(destination)) {
-        // No account goes below zero; what is not there is not moved.
+        // A balance never goes below zero.
         let moved = amount.min(from);
         let writes = [(source, from - moved), (destination, to + moved)];
         for (account, balance) in writes {
@@ -108,14 +108,14 @@ pub(crate) async fn transfer(
     client.batch_execute("commit").await.map_err(at_commit)
 }
 
-/// How many accounts there are, and what they hold together.
+/// The number of accounts and the sum of their balances.
 pub(crate) async fn totals(client: &Client) -> Result<(i64, i64), tokio_postgres::Error> {
     let query = "select count(*), coalesce(sum(balance), 0)::bigint from bench_accounts";
     let row = client.query_one(query, &[]).await?;
     Ok((row.try_get(0)?, row.try_get(1)?))
 }
 
-/// The balance of every account, by number.
+/// The id and balance of every account, ordered by id.
 pub(crate) async fn balances(client: &Client) -> Result<Vec<(i64, i64)>, BenchError> {
     let query = format!(
         "select id, balance from bench_accounts where id > $1 order by id limit {PAGE_ROWS}"
@@ -165,7 +165,7 @@ pub(crate) async fn ledger(client: &Client, run: u32) -> Result<Vec<Entry>, Benc
     }
 }
 
-/// What does not hold after a run, the first few cases of it.
+/// Checks the ledger against the balances and outcomes, and returns the first few violations.
 pub(crate) fn check_ledger(
     at_start: &[(i64, i64)],
     at_end: &[(i64, i64)],
@@ -230,17 +230,17 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_history_passes() {
+    fn ledger_check_accepts_a_consistent_history() {
         let entries = [entry(1, 0, 1, 5), entry(2, 1, 2, 3)];
         let start = [(0, 10), (1, 10), (2, 10)];
         let end = [(0, 5), (1, 12), (2, 13)];
         assert!(check_ledger(&start, &end, &entries, &ids(&[1, 2]), &ids(&[])).is_empty());
-        // One of unknown outcome may be there, and another may not.
+        // A transfer with an unknown outcome may be present (2) or absent (3).
         assert!(check_ledger(&start, &end, &entries, &ids(&[1]), &ids(&[2, 3])).is_empty());
     }
 
     #[test]
-    fn every_kind_of_damage_is_noticed() {
+    fn ledger_check_detects_each_kind_of_violation() {
         let start = [(0, 10), (1, 10)];
         let end = [(0, 5), (1, 15)];
         let entries = [entry(1, 0, 1, 5)];
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn ledger_numbers_of_runs_and_clients_do_not_meet() {
+    fn ledger_ids_of_runs_and_clients_do_not_overlap() {
         let end_of_run = ledger_id(6, 0, 0) + (1i64 << RUN_SHIFT);
         assert_eq!(end_of_run, ledger_id(7, 0, 0));
         assert!(ledger_id(6, 3_999, 0xfff_ffff) < end_of_run);

@@ -1,14 +1,15 @@
-//! Everybody adds to one row: as a plain column, and as a counter that is declared `WITH (merge = delta)`.
+//! All clients increment one row, either in a plain column or in one declared `WITH (merge =
+//! delta)`.
 //!
-//! Rounds alternate between the two, and every second begins with the other one, so that both meet the same machine. After
-//! each the row is read: it must hold what was there before and every acknowledged addition, and may hold those of which
-//! the outcome is unknown.
+//! Each round measures both, in alternating order, so that changes in the machine's load affect
+//! them equally. After each measurement the row must contain every acknowledged increment, and may
+//! contain those with an unknown outcome.
 
 use serde::Serialize;
 use shell::connection::open;
 use tokio_postgres::{Client, Statement};
 
-use crate::driver::{Answers, drive};
+use crate::driver::{RunCounts, drive};
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
 use crate::report::Report;
@@ -24,7 +25,7 @@ pub(crate) const DEFINITIONS: &[&str] = &[
     "insert into bench_counter_delta values (1, 0)",
 ];
 
-/// How the column that is added to is declared.
+/// The declaration of the incremented column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     Plain,
@@ -51,23 +52,23 @@ impl Counter {
     }
 }
 
-/// The statement is the transaction, so any break leaves the outcome open.
+/// The statement autocommits, so a lost connection leaves its outcome unknown.
 pub(crate) async fn add(client: &Client, prepared: &[Statement]) -> Result<(), AttemptError> {
     client.execute(&prepared[0], &[]).await.map_err(at_commit)?;
     Ok(())
 }
 
-/// What all rounds found.
+/// The results of all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct CounterReport {
     pub workload: &'static str,
     pub plain: Vec<Report>,
     pub delta: Vec<Report>,
-    /// Medians over the rounds of committed transactions a second.
+    /// The median over the rounds, in committed transactions per second.
     pub plain_per_second: f64,
     pub delta_per_second: f64,
     pub ratio: f64,
-    /// How often a sum was compared.
+    /// The number of times that the counter was verified.
     pub checks: u64,
     pub violations: Vec<String>,
 }
@@ -138,23 +139,23 @@ async fn measure(
     let workload = Workload::Counter(counter);
     let session = open(&options.connect_options(), 0, |_| {}).await?;
     let before = counter.sum(&session.client).await?;
-    let (report, answers) = drive(options, &workload).await?;
-    // The server may have been away, and this session with it.
-    let session = crate::driver::open_patiently(options).await?;
+    let (report, counts) = drive(options, &workload).await?;
+    // The first session may have been lost in a server restart.
+    let session = crate::driver::open_with_retries(options).await?;
     let after = counter.sum(&session.client).await?;
-    Ok((report, wrong_sum(counter, before, after, answers)))
+    Ok((report, wrong_sum(counter, before, after, counts)))
 }
 
-fn wrong_sum(counter: Counter, before: i64, after: i64, answers: Answers) -> Option<String> {
-    let least = before + answers.committed.cast_signed();
-    let most = least + answers.unknown.cast_signed();
+fn wrong_sum(counter: Counter, before: i64, after: i64, counts: RunCounts) -> Option<String> {
+    let least = before + counts.committed.cast_signed();
+    let most = least + counts.unknown.cast_signed();
     (!(least..=most).contains(&after)).then(|| {
         format!(
             "{} holds {after}; from {before}, with {} acknowledged and {} unknown increments, \
              expected {least} to {most}",
             counter.table(),
-            answers.committed,
-            answers.unknown
+            counts.committed,
+            counts.unknown
         )
     })
 }
@@ -170,9 +171,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unknown_outcomes_make_room_for_another_sum() {
+    fn counter_may_deviate_only_by_unknown_outcomes() {
         let wrong = |after, committed, unknown| {
-            wrong_sum(Counter::Delta, 10, after, Answers { committed, changed: committed, unknown })
+            wrong_sum(
+                Counter::Delta,
+                10,
+                after,
+                RunCounts { committed, changed: committed, unknown },
+            )
         };
         assert_eq!((wrong(15, 5, 0), wrong(15, 3, 2), wrong(13, 3, 2)), (None, None, None));
         for (after, committed, unknown) in [(14, 5, 0), (16, 5, 0), (16, 3, 2), (12, 3, 2)] {

@@ -1,4 +1,4 @@
-//! Runs the clients, watches the invariant meanwhile, and makes the report.
+//! Runs the clients, checks the invariant concurrently, and builds the report.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,22 +16,22 @@ use tokio_postgres::Statement;
 use crate::bank::{self, ledger_id};
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
-use crate::record::{Ending, Record};
+use crate::record::{Record, TransactionResult};
 use crate::report::{Report, curves, summarize_all};
 use crate::tpcc::conditions;
 use crate::workload::{Plan, Workload, attempt};
 
-/// A try that takes longer is given up together with its connection.
+/// An attempt that takes longer is abandoned, and its connection is closed.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const VERIFY_CONNECT_TRIES: u32 = 50;
 const CLIENTS_PER_DEFERRED_WORKER: usize = 8;
-/// When so many wait for a worker, clients wait too.
+/// The capacity of a worker's queue. Clients block while it is full.
 const DEFERRED_PER_WORKER: usize = 16;
 const CONFLICT_CODES: [&str; 2] = ["40001", "40P01"];
 
-/// What all clients share.
+/// The state that all clients share.
 struct Run {
     options: BenchOptions,
     workload: Workload,
@@ -45,26 +45,27 @@ struct Run {
     conflicts: AtomicU64,
 }
 
-/// What one client brings home.
+/// The results of one client.
 #[derive(Default)]
-struct Outcome {
+struct ClientResults {
     record: Record,
     acknowledged: Vec<i64>,
     unknown: Vec<i64>,
-    answers: Answers,
+    counts: RunCounts,
 }
 
-/// All transactions of a run, those before the measurement included.
+/// Counts over the whole run, including the warm-up.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct RunCounts {
     pub(crate) committed: u64,
-    /// Those that were committed and not only read.
+    /// Committed transactions that wrote.
     pub(crate) changed: u64,
     pub(crate) unknown: u64,
 }
 
-/// Transactions that no client waits for (the deliveries of tpcc) wait here for a worker, each with the time when it was
-/// due. All of one warehouse go to one worker, so that they do not conflict with each other.
+/// One queue per background worker for deferred transactions (TPC-C's deliveries), each with its
+/// scheduled start. A warehouse always uses the same worker, so its deliveries do not conflict with
+/// each other.
 type Queues = Arc<Vec<mpsc::Sender<(Instant, Plan)>>>;
 
 struct Worker {
@@ -92,7 +93,7 @@ async fn connect(
     Ok(Worker { session, prepared })
 }
 
-/// Baselines the checks compare with.
+/// The bank's state before the run.
 struct Baseline {
     totals: (i64, i64),
     balances: Vec<(i64, i64)>,
@@ -101,7 +102,7 @@ struct Baseline {
 pub(crate) async fn drive(
     options: &BenchOptions,
     workload: &Workload,
-) -> Result<(Report, Answers), BenchError> {
+) -> Result<(Report, RunCounts), BenchError> {
     let (workload, checked_before) = prepare(options, workload).await?;
     let workload = &workload;
     let mut workers = Vec::new();
@@ -145,27 +146,28 @@ pub(crate) async fn drive(
     for (index, worker) in deferred_workers.into_iter().enumerate() {
         let (sender, queue) = mpsc::channel(DEFERRED_PER_WORKER);
         senders.push(sender);
-        clients.spawn(work_off(run.clone(), options.clients + index, worker, queue));
+        clients.spawn(run_deferred(run.clone(), options.clients + index, worker, queue));
     }
-    // The queues end when the last client does.
+    // The queues close when the last client exits.
     let queues: Queues = Arc::new(senders);
     for (index, worker) in workers.into_iter().enumerate() {
-        clients.spawn(work(run.clone(), index, worker, queues.clone()));
+        clients.spawn(run_client(run.clone(), index, worker, queues.clone()));
     }
     drop(queues);
-    let checker =
-        baseline.as_ref().map(|baseline| tokio::spawn(watch(run.clone(), baseline.totals)));
+    let checker = baseline
+        .as_ref()
+        .map(|baseline| tokio::spawn(check_total_periodically(run.clone(), baseline.totals)));
     let progress = tokio::spawn(show_progress(run.clone()));
 
-    let mut total = Outcome::default();
+    let mut total = ClientResults::default();
     while let Some(outcome) = clients.join_next().await {
         let outcome = outcome.map_err(|error| BenchError::Task(error.to_string()))?;
         total.record.merge(&outcome.record);
         total.acknowledged.extend(outcome.acknowledged);
         total.unknown.extend(outcome.unknown);
-        total.answers.committed += outcome.answers.committed;
-        total.answers.changed += outcome.answers.changed;
-        total.answers.unknown += outcome.answers.unknown;
+        total.counts.committed += outcome.counts.committed;
+        total.counts.changed += outcome.counts.changed;
+        total.counts.unknown += outcome.counts.unknown;
     }
     let measured = run.measure_from.elapsed().max(options.duration);
     progress.abort();
@@ -176,13 +178,14 @@ pub(crate) async fn drive(
     invariant_checks += checked_before.0;
     violations.extend(checked_before.1);
     check_afterwards(&run, baseline, &total, &mut invariant_checks, &mut violations).await?;
-    let answers = total.answers;
+    let counts = total.counts;
     let report =
         make_report(&run, total.record, server_version, measured, invariant_checks, violations);
-    Ok((report, answers))
+    Ok((report, counts))
 }
 
-/// The workload at the scale that was loaded, and what was checked of it: how often, and what does not hold.
+/// Returns the workload at the scale that was loaded, with the number of checks made before the run
+/// and their violations.
 async fn prepare(
     options: &BenchOptions,
     workload: &Workload,
@@ -191,7 +194,7 @@ async fn prepare(
         return Ok((workload.clone(), (0, Vec::new())));
     };
     let session = open(&options.connect_options(), 0, |_| {}).await?;
-    let tpcc = tpcc.found(&session.client).await?;
+    let tpcc = tpcc.with_loaded_scale(&session.client).await?;
     let mut checked = (0, Vec::new());
     if options.verify {
         checked = conditions::check(&session.client, tpcc).await?;
@@ -202,8 +205,8 @@ async fn prepare(
     Ok((Workload::Tpcc(tpcc), checked))
 }
 
-/// A session for checks. After the run the server may still be recovering from what was done to it.
-pub(crate) async fn open_patiently(options: &BenchOptions) -> Result<Session, BenchError> {
+/// Opens a session, with retries, because the server may be recovering from an injected fault.
+pub(crate) async fn open_with_retries(options: &BenchOptions) -> Result<Session, BenchError> {
     let mut tries = 1;
     loop {
         match open(&options.connect_options(), 0, |_| {}).await {
@@ -274,8 +277,8 @@ async fn baseline(
     Ok(Baseline { totals, balances })
 }
 
-/// Looks at the total once a second until the run ends. A look that fails is no violation.
-async fn watch(run: Arc<Run>, expected: (i64, i64)) -> (u64, Vec<String>) {
+/// Checks the total once a second until the run ends. A failed query is not a violation.
+async fn check_total_periodically(run: Arc<Run>, expected: (i64, i64)) -> (u64, Vec<String>) {
     let mut checks = 0;
     let mut session: Option<Session> = None;
     while Instant::now() < run.end {
@@ -310,7 +313,7 @@ fn total_violation(when: &str, expected: (i64, i64), found: (i64, i64)) -> Optio
 async fn check_afterwards(
     run: &Run,
     baseline: Option<Baseline>,
-    total: &Outcome,
+    total: &ClientResults,
     checks: &mut u64,
     violations: &mut Vec<String>,
 ) -> Result<(), BenchError> {
@@ -318,14 +321,15 @@ async fn check_afterwards(
     if baseline.is_none() && !(has_checks && run.options.verify) {
         return Ok(());
     }
-    let session = open_patiently(&run.options).await?;
+    let session = open_with_retries(&run.options).await?;
     let client = &session.client;
     if let Some(baseline) = baseline {
         let found = bank::totals(client).await.map_err(while_doing("verifying"))?;
         *checks += 1;
         violations.extend(total_violation("after the run", baseline.totals, found));
         if run.options.verify {
-            // One snapshot for both: a commit of unknown outcome may still arrive.
+            // Read both in one snapshot, because a transaction with an unknown outcome may still
+            // commit.
             client.batch_execute(bank::BEGIN).await.map_err(while_doing("verifying"))?;
             let entries = bank::ledger(client, run.number).await?;
             let balances = bank::balances(client).await?;
@@ -352,13 +356,14 @@ async fn check_afterwards(
     Ok(())
 }
 
-async fn work(run: Arc<Run>, index: usize, worker: Worker, queues: Queues) -> Outcome {
-    let mut outcome = Outcome::default();
+async fn run_client(run: Arc<Run>, index: usize, worker: Worker, queues: Queues) -> ClientResults {
+    let mut outcome = ClientResults::default();
     let mut worker = Some(worker);
     let mut random = StdRng::seed_from_u64(run.seed.wrapping_add(index as u64));
     let mut sequence = 0u64;
     loop {
-        // In an open loop a transaction that is due while the server is away is late, not undone.
+        // In an open loop, transactions that fall due during an outage start late and are not
+        // skipped.
         if worker.as_ref().is_none_or(|worker| worker.session.client.is_closed()) {
             worker = reconnect(&run, index, &mut outcome.record).await;
         }
@@ -389,7 +394,7 @@ async fn work(run: Arc<Run>, index: usize, worker: Worker, queues: Queues) -> Ou
             }
         }
         if let Some(warehouse) = plan.deferred() {
-            // A worker that is gone has met a server that does not come back, as this client will.
+            // A worker exits early only if it could not reconnect before the end of the run.
             if queues[warehouse % queues.len()].send((due, plan)).await.is_err() {
                 return outcome;
             }
@@ -397,22 +402,24 @@ async fn work(run: Arc<Run>, index: usize, worker: Worker, queues: Queues) -> Ou
             continue;
         }
         let mut conflicts = Vec::new();
-        let ending = transact(&run, current, &plan, &mut random, &mut conflicts).await;
-        if note(&run, &mut outcome, &plan, due, &conflicts, &ending).await == Usability::Lost {
+        let result = transact(&run, current, &plan, &mut random, &mut conflicts).await;
+        if record_result(&run, &mut outcome, &plan, due, &conflicts, &result).await
+            == SessionHealth::Lost
+        {
             worker = None;
         }
         sleep_until((Instant::now() + thinking).min(run.end)).await;
     }
 }
 
-/// Works off what clients do not wait for, after the end of the run too.
-async fn work_off(
+/// Runs deferred transactions, and drains its queue even after the run has ended.
+async fn run_deferred(
     run: Arc<Run>,
     index: usize,
     worker: Worker,
     mut queue: mpsc::Receiver<(Instant, Plan)>,
-) -> Outcome {
-    let mut outcome = Outcome::default();
+) -> ClientResults {
+    let mut outcome = ClientResults::default();
     let mut worker = Some(worker);
     let mut random = StdRng::seed_from_u64(run.seed.wrapping_add(index as u64));
     while let Some((due, plan)) = queue.recv().await {
@@ -421,63 +428,71 @@ async fn work_off(
         }
         let Some(current) = &worker else { return outcome };
         let mut conflicts = Vec::new();
-        let ending = transact(&run, current, &plan, &mut random, &mut conflicts).await;
-        if note(&run, &mut outcome, &plan, due, &conflicts, &ending).await == Usability::Lost {
+        let result = transact(&run, current, &plan, &mut random, &mut conflicts).await;
+        if record_result(&run, &mut outcome, &plan, due, &conflicts, &result).await
+            == SessionHealth::Lost
+        {
             worker = None;
         }
     }
     outcome
 }
 
-/// Whether a session can go on after a transaction.
+/// Whether a session can be reused after a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Usability {
+enum SessionHealth {
     Usable,
     Lost,
 }
 
-/// Writes down how a transaction ended.
-async fn note(
+/// Records the result of a transaction.
+async fn record_result(
     run: &Run,
-    outcome: &mut Outcome,
+    outcome: &mut ClientResults,
     plan: &Plan,
     due: Instant,
     conflicts: &[String],
-    ending: &Ending,
-) -> Usability {
+    result: &TransactionResult,
+) -> SessionHealth {
     run.conflicts.fetch_add(conflicts.len() as u64, Ordering::Relaxed);
-    match ending {
-        Ending::Committed => {
+    match result {
+        TransactionResult::Committed => {
             run.committed.fetch_add(1, Ordering::Relaxed);
-            outcome.answers.committed += 1;
-            outcome.answers.changed += u64::from(!plan.only_reads());
+            outcome.counts.committed += 1;
+            outcome.counts.changed += u64::from(!plan.only_reads());
         }
-        Ending::Unknown => outcome.answers.unknown += 1,
-        Ending::GaveUp | Ending::Failed(_) | Ending::RolledBack => {}
+        TransactionResult::Unknown => outcome.counts.unknown += 1,
+        TransactionResult::GaveUp
+        | TransactionResult::Failed(_)
+        | TransactionResult::RolledBack => {}
     }
     if let (Plan::Transfer { id, .. }, true) = (plan, run.options.verify) {
-        match ending {
-            Ending::Committed => outcome.acknowledged.push(*id),
-            Ending::Unknown => outcome.unknown.push(*id),
-            Ending::GaveUp | Ending::Failed(_) | Ending::RolledBack => {}
+        match result {
+            TransactionResult::Committed => outcome.acknowledged.push(*id),
+            TransactionResult::Unknown => outcome.unknown.push(*id),
+            TransactionResult::GaveUp
+            | TransactionResult::Failed(_)
+            | TransactionResult::RolledBack => {}
         }
     }
     if due >= run.measure_from {
         let microseconds = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
-        outcome.record.add(plan.operation(), microseconds, conflicts, ending);
+        outcome.record.add(plan.operation(), microseconds, conflicts, result);
     }
-    match ending {
-        Ending::Unknown => Usability::Lost,
-        // A server that refuses everything at once must not be asked in a tight loop.
-        Ending::Failed(_) => {
+    match result {
+        TransactionResult::Unknown => SessionHealth::Lost,
+        // Avoid a busy loop against a server that rejects everything immediately.
+        TransactionResult::Failed(_) => {
             sleep(Duration::from_millis(5)).await;
-            Usability::Usable
+            SessionHealth::Usable
         }
-        Ending::Committed | Ending::GaveUp | Ending::RolledBack => Usability::Usable,
+        TransactionResult::Committed
+        | TransactionResult::GaveUp
+        | TransactionResult::RolledBack => SessionHealth::Usable,
     }
 }
 
-/// A new session, or nothing if the run ends first.
+/// Returns `None` if the run ends before a connection succeeds.
 async fn reconnect(run: &Run, index: usize, record: &mut Record) -> Option<Worker> {
     while Instant::now() < run.end {
         if let Ok(worker) = connect(&run.options, &run.workload, index).await {
@@ -489,45 +504,49 @@ async fn reconnect(run: &Run, index: usize, record: &mut Record) -> Option<Worke
     None
 }
 
-/// All tries of one transaction.
+/// Runs one transaction, with retries after conflicts.
 async fn transact(
     run: &Run,
     worker: &Worker,
     plan: &Plan,
     random: &mut StdRng,
     conflicts: &mut Vec<String>,
-) -> Ending {
+) -> TransactionResult {
     let client = &worker.session.client;
     for number in 1..=run.options.max_tries {
         let outcome = match timeout(ATTEMPT_TIMEOUT, attempt(client, &worker.prepared, plan)).await
         {
             Ok(outcome) => outcome,
-            // Where it stands cannot be told, and the session is not used again.
-            Err(_) => return Ending::Unknown,
+            // The transaction's state is unknown, so the session is discarded.
+            Err(_) => return TransactionResult::Unknown,
         };
         let Err(failure) = outcome else {
-            return if plan.is_rolled_back() { Ending::RolledBack } else { Ending::Committed };
+            return if plan.is_rolled_back() {
+                TransactionResult::RolledBack
+            } else {
+                TransactionResult::Committed
+            };
         };
         let Some(code) = failure.error.code().map(|code| code.code().to_owned()) else {
             if failure.may_have_committed {
-                return Ending::Unknown;
+                return TransactionResult::Unknown;
             }
             if client.is_closed() {
-                return Ending::Failed("connection".to_owned());
+                return TransactionResult::Failed("connection".to_owned());
             }
-            // The driver objects to an answer, such as no row where one must be.
+            // A client-side error, such as a query that returned no row where one was required.
             let _ = client.batch_execute("rollback").await;
-            return Ending::Failed(failure.error.to_string());
+            return TransactionResult::Failed(failure.error.to_string());
         };
         if failure.may_have_committed && leaves_outcome_open(&code) {
-            return Ending::Unknown;
+            return TransactionResult::Unknown;
         }
         if !failure.may_have_committed {
-            // If even this fails the session is closed, which the next transaction notices.
+            // If the rollback fails, the connection is closed and the next transaction reconnects.
             let _ = client.batch_execute("rollback").await;
         }
         if !CONFLICT_CODES.contains(&code.as_str()) {
-            return Ending::Failed(code);
+            return TransactionResult::Failed(code);
         }
         conflicts.push(code);
         if number < run.options.max_tries {
@@ -535,11 +554,11 @@ async fn transact(
             sleep(Duration::from_micros(random.random_range(0..=most * 500))).await;
         }
     }
-    Ending::GaveUp
+    TransactionResult::GaveUp
 }
 
-/// Whether an error in answer to a commit says nothing about the commit: statement completion
-/// unknown, connection exceptions, and a server that shuts down.
+/// Whether this error from COMMIT leaves the outcome unknown: `statement_completion_unknown`, a
+/// connection exception or a server shutdown.
 fn leaves_outcome_open(code: &str) -> bool {
     code == "40003" || code.starts_with("08") || code.starts_with("57P")
 }
@@ -575,7 +594,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_settles_a_commit() {
+    fn commit_outcome_is_unknown_after_connection_and_shutdown_errors() {
         for code in ["40003", "08006", "57P01"] {
             assert!(leaves_outcome_open(code), "{code}");
         }
@@ -585,7 +604,7 @@ mod tests {
     }
 
     #[test]
-    fn a_total_that_moves_is_a_violation() {
+    fn changed_bank_total_is_a_violation() {
         assert_eq!(total_violation("now", (3, 30), (3, 30)), None);
         assert!(total_violation("now", (3, 30), (3, 29)).is_some());
         assert!(total_violation("now", (3, 30), (2, 30)).is_some());

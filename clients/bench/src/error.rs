@@ -1,20 +1,21 @@
-//! Why a benchmark could not be carried out. What single transactions met is in the report.
+//! Errors that end a benchmark. Errors of individual transactions are counted in the report
+//! instead.
 
 use shell::connection::ConnectError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// The options contradict each other: the user must change them.
+    /// The options are invalid or contradictory.
     Options(String),
-    /// No session.
+    /// No session could be opened.
     Connect(#[source] ConnectError),
     /// A statement outside the measured transactions failed: loading, checking, preparing.
     Statement { doing: &'static str, source: tokio_postgres::Error },
-    /// The tables are not those the workload made.
+    /// The workload's tables are missing or were loaded with other options.
     NotInitialized(String),
     /// The report cannot be written.
     Output(#[source] std::io::Error),
-    /// A client task ended in a panic.
+    /// A client task panicked.
     Task(String),
 }
 
@@ -41,7 +42,7 @@ impl From<ConnectError> for BenchError {
     }
 }
 
-/// Turns a driver error into one that says what was being done.
+/// Wraps a driver error with the name of the operation that failed.
 pub(crate) fn while_doing(
     doing: &'static str,
 ) -> impl Fn(tokio_postgres::Error) -> BenchError + Copy {

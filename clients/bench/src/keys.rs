@@ -1,4 +1,4 @@
-//! How keys are chosen.
+//! Uniform and Zipf key distributions.
 //!
 //! The zipf generator is that of Gray et al., "Quickly Generating Billion-Record Synthetic
 //! Databases" (SIGMOD 1994), section 3, as YCSB uses it. Ranks are spread over the key space by a
@@ -16,7 +16,7 @@ pub(crate) enum KeyChooser {
 }
 
 impl KeyChooser {
-    /// Takes time in proportion to `count` for a zipf distribution: make one and clone it.
+    /// Takes O(`count`) time for a Zipf distribution, so create one and clone it.
     pub(crate) fn new(distribution: Distribution, count: u64, theta: f64) -> Self {
         match distribution {
             Distribution::Uniform => Self::Uniform { count },
@@ -45,12 +45,12 @@ impl KeyChooser {
         };
         let first = self.choose(random);
         let second = self.choose(random);
-        // Hot keys are often drawn twice; the neighbour avoids an unbounded number of draws.
+        // Hot keys are often drawn twice. Using the next key avoids an unbounded number of draws.
         (first, if first == second { (second + 1) % count } else { second })
     }
 }
 
-/// A factor that maps `0..count` onto itself without two ranks meeting.
+/// A factor coprime to `count`, so that multiplication modulo `count` permutes `0..count`.
 fn coprime_multiplier(count: u64) -> u64 {
     let mut candidate = 2_654_435_761 % count.max(1);
     while greatest_common_divisor(candidate, count) != 1 {
@@ -83,7 +83,7 @@ impl Zipf {
         Self { count, zeta, alpha: 1.0 / (1.0 - theta), eta, second: 1.0 + 0.5f64.powf(theta) }
     }
 
-    /// The rank, from 0 for the hottest, that belongs to a uniform number in `0..1`.
+    /// Maps a uniform number in `0..1` to a rank; 0 is the hottest.
     fn rank(&self, uniform: f64) -> u64 {
         let scaled = uniform * self.zeta;
         if scaled < 1.0 {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_are_spread_without_meeting() {
+    fn multiplier_maps_ranks_to_distinct_keys() {
         for count in [1u64, 2, 3, 10, 97, 1_000, 65_536] {
             let multiplier = coprime_multiplier(count);
             let mut seen = vec![false; usize::try_from(count).expect("small")];

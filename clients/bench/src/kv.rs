@@ -68,7 +68,7 @@ pub(crate) async fn write(
     key: i64,
     value: &str,
 ) -> Result<(), AttemptError> {
-    // Statement and commit are one here, so any break leaves the outcome open.
+    // The statement autocommits, so a lost connection leaves its outcome unknown.
     client.execute(&prepared[1], &[&key, &value]).await.map_err(at_commit)?;
     Ok(())
 }

@@ -6,13 +6,13 @@
 //!                          schedule   recorder (histograms, conflicts, errors) ─> report
 //! ```
 //!
-//! - **Closed loop** (default): each client begins its next transaction when the last one ended.
-//! - **Open loop** (`--rate`): transactions are due at fixed times, and latency counts from when one
-//!   was due. A slow server then shows in the latencies instead of slowing the load down.
+//! - **Closed loop** (default): each client starts a transaction when its previous one has ended.
+//! - **Open loop** (`--rate`): transactions are scheduled at fixed times, and latency counts from
+//!   the scheduled start. A slow server then raises the latencies instead of reducing the load.
 //!
-//! A transaction that fails with 40001 or 40P01 is tried again, `--max-tries` times in all, and its
-//! latency covers all tries. A transaction whose connection broke while it committed is *not*: its
-//! outcome is unknown, it is counted as such, and verification allows it both ways.
+//! A transaction that fails with 40001 or 40P01 is retried, up to `--max-tries` attempts, and its
+//! latency covers all of them. A transaction that loses its connection during COMMIT is not
+//! retried. It counts as unknown, and verification accepts either outcome.
 
 mod bank;
 mod counter;
@@ -34,22 +34,22 @@ pub use crate::counter::CounterReport;
 pub use crate::error::BenchError;
 pub use crate::options::{Action, BenchOptions, Distribution, WorkloadName};
 pub use crate::regions::{RegionReport, RegionsReport};
-pub use crate::report::{CheckReport, Finding, Report};
+pub use crate::report::{ActionReport, CheckReport, Report};
 
-/// The run went well and every check held.
+/// The run completed and all checks passed.
 pub const EXIT_SUCCESS: i32 = 0;
-/// A check failed, or the run could not be carried out.
+/// A check failed, or the run could not complete.
 pub const EXIT_FAILURE: i32 = 1;
 /// No session could be opened.
 pub const EXIT_CONNECTION: i32 = 2;
 
-/// Does what the options say, prints the report, and returns the exit code. Needs a tokio runtime
-/// with I/O and time.
+/// Performs the action, prints the report and returns the exit code. Needs a tokio runtime with I/O
+/// and time.
 pub async fn run(options: BenchOptions) -> Result<i32, BenchError> {
     match execute(&options).await {
-        Ok(Some(finding)) => {
-            finding.print(options.json)?;
-            Ok(if finding.is_sound() { EXIT_SUCCESS } else { EXIT_FAILURE })
+        Ok(Some(report)) => {
+            report.print(options.json)?;
+            Ok(if report.passed() { EXIT_SUCCESS } else { EXIT_FAILURE })
         }
         Ok(None) => Ok(EXIT_SUCCESS),
         Err(BenchError::Connect(shell::connection::ConnectError::Options(message))) => {
@@ -65,8 +65,8 @@ pub async fn run(options: BenchOptions) -> Result<i32, BenchError> {
     }
 }
 
-/// Does what the options say and returns what was found; nothing after `init` and `cleanup`.
-pub async fn execute(options: &BenchOptions) -> Result<Option<Finding>, BenchError> {
+/// Performs the action and returns its report. `init` and `cleanup` have none.
+pub async fn execute(options: &BenchOptions) -> Result<Option<ActionReport>, BenchError> {
     options.validate()?;
     let regions = match options.workload {
         WorkloadName::MultiRegion => regions::count(options).await?,
@@ -87,23 +87,25 @@ pub async fn execute(options: &BenchOptions) -> Result<Option<Finding>, BenchErr
                 load::initialize(options, &workload).await?;
             }
             if options.workload == WorkloadName::Counter {
-                return counter::alternate(options).await.map(|one| Some(Finding::Counter(one)));
+                return counter::alternate(options)
+                    .await
+                    .map(|one| Some(ActionReport::Counter(one)));
             }
             if options.workload == WorkloadName::MultiRegion {
                 let found = regions::run(options).await?;
                 options.plot.iter().try_for_each(|file| found.plot(file, options))?;
-                return Ok(Some(Finding::Regions(found)));
+                return Ok(Some(ActionReport::Regions(found)));
             }
             let (report, _) = driver::drive(options, &workload).await?;
-            Ok(Some(Finding::Run(report)))
+            Ok(Some(ActionReport::Run(report)))
         }
         Action::Check => {
             let workload::Workload::Tpcc(tpcc) = &workload else { return Ok(None) };
-            let session = driver::open_patiently(options).await?;
-            let tpcc = tpcc.found(&session.client).await?;
+            let session = driver::open_with_retries(options).await?;
+            let tpcc = tpcc.with_loaded_scale(&session.client).await?;
             let (checks, violations) = tpcc::conditions::check(&session.client, tpcc).await?;
             let report = CheckReport { workload: "tpcc", checks, violations };
-            Ok(Some(Finding::Check(report)))
+            Ok(Some(ActionReport::Check(report)))
         }
     }
 }

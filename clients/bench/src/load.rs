@@ -1,4 +1,4 @@
-//! Making, filling and dropping tables.
+//! Creates, loads and drops the tables.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,9 +14,9 @@ use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
 use crate::workload::Workload;
 
-/// Rows of one insert, which is one transaction: well below what a transaction may change.
+/// The rows per INSERT. Each INSERT is one transaction, well below the size limit.
 const BATCH_ROWS: u64 = 500;
-/// And about this many bytes of values.
+/// The approximate limit on the values of one INSERT.
 const BATCH_BYTES: u64 = 500_000;
 const LOADERS: usize = 4;
 const MAXIMUM_TRIES: u32 = 20;
@@ -25,7 +25,7 @@ async fn session(options: &BenchOptions) -> Result<Session, BenchError> {
     Ok(open(&options.connect_options(), 0, |_| {}).await?)
 }
 
-/// Runs a statement that may be repeated, as often as it conflicts.
+/// Runs a statement, and retries it after serialization failures.
 async fn execute(session: &Session, text: &str, doing: &'static str) -> Result<(), BenchError> {
     let mut tries = 1;
     while let Err(error) = session.client.batch_execute(text).await {
@@ -34,7 +34,8 @@ async fn execute(session: &Session, text: &str, doing: &'static str) -> Result<(
     Ok(())
 }
 
-/// Waits before what conflicted is tried again. Any other failure is returned: it may have been committed.
+/// Backs off after a serialization failure. Any other error is returned, because the statement may
+/// have committed.
 pub(crate) async fn pause_after_conflict(
     error: tokio_postgres::Error,
     tries: &mut u32,
@@ -83,7 +84,7 @@ pub(crate) async fn initialize(
         Workload::Bank(bank) => bank.accounts,
         Workload::Tpcb(tpcb) => tpcb.account_count(),
         Workload::Tpcc(tpcc) => crate::tpcc::load::row_count(*tpcc),
-        // Its two rows are among the definitions.
+        // The counter's two rows are inserted with the table definitions.
         Workload::Counter(_) => 0,
         Workload::Regions(regions) => regions.row_count(),
     };

@@ -9,7 +9,7 @@ use shell::connection::ConnectOptions;
 use crate::error::BenchError;
 use crate::tpcc::{FULL_CUSTOMERS, FULL_ITEMS};
 
-/// The most clients: each is a session of the server.
+/// Each client needs a session on the server.
 const MAXIMUM_CLIENTS: usize = 4_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -205,64 +205,64 @@ impl BenchOptions {
     }
 
     pub(crate) fn validate(&self) -> Result<(), BenchError> {
-        let refuse = |message: &str| Err(BenchError::Options(message.to_owned()));
+        let reject = |message: &str| Err(BenchError::Options(message.to_owned()));
         if self.clients == 0 || self.clients > MAXIMUM_CLIENTS {
-            return refuse("--clients must be between 1 and 4000");
+            return reject("--clients must be between 1 and 4000");
         }
         if self.duration.is_zero() {
-            return refuse("--duration must be greater than zero");
+            return reject("--duration must be greater than zero");
         }
         if self.max_tries == 0 {
-            return refuse("--max-tries must be at least 1");
+            return reject("--max-tries must be at least 1");
         }
         if !(self.theta > 0.0 && self.theta < 1.0) {
-            return refuse("--theta must be between 0 and 1");
+            return reject("--theta must be between 0 and 1");
         }
         if self.keys == 0 || self.keys > 1_000_000_000 {
-            return refuse("--keys must be between 1 and 1000000000");
+            return reject("--keys must be between 1 and 1000000000");
         }
         let is_regional = self.workload == WorkloadName::MultiRegion;
         if is_regional && !(2..=1_000_000).contains(&self.keys) {
-            return refuse("--keys per region must be between 2 and 1000000");
+            return reject("--keys per region must be between 2 and 1000000");
         }
         if !is_regional && (self.url.len() > 1 || self.plot.is_some()) {
-            return refuse("--plot and multiple --url values apply only to multi-region");
+            return reject("--plot and multiple --url values apply only to multi-region");
         }
         if self.value_size > 1_000_000 {
-            return refuse("--value-size must be at most 1000000");
+            return reject("--value-size must be at most 1000000");
         }
         if self.accounts < 2 || self.accounts > 100_000_000 {
-            return refuse("--accounts must be between 2 and 100000000");
+            return reject("--accounts must be between 2 and 100000000");
         }
         if self.balance < 0 || self.balance > 1_000_000_000 {
-            return refuse("--balance must be between 0 and 1000000000");
+            return reject("--balance must be between 0 and 1000000000");
         }
         if self.scale == 0 || self.scale > 10_000 {
-            return refuse("--scale must be between 1 and 10000");
+            return reject("--scale must be between 1 and 10000");
         }
         if self.warehouses == 0 || self.warehouses > 10_000 {
-            return refuse("--warehouses must be between 1 and 10000");
+            return reject("--warehouses must be between 1 and 10000");
         }
         if self.items < 100 || self.items > FULL_ITEMS {
-            return refuse("--items must be between 100 and 100000");
+            return reject("--items must be between 100 and 100000");
         }
         if self.customers < 10
             || self.customers > FULL_CUSTOMERS
             || !self.customers.is_multiple_of(10)
         {
-            return refuse("--customers must be between 10 and 3000, and a multiple of 10");
+            return reject("--customers must be between 10 and 3000, and a multiple of 10");
         }
         if self.think && self.workload != WorkloadName::Tpcc {
-            return refuse("--think applies only to tpcc");
+            return reject("--think applies only to tpcc");
         }
         if self.rounds == 0 || self.rounds > 1_000 {
-            return refuse("--rounds must be between 1 and 1000");
+            return reject("--rounds must be between 1 and 1000");
         }
         if self.action == Action::Check && self.workload != WorkloadName::Tpcc {
-            return refuse("check applies only to tpcc; run other workloads with --verify");
+            return reject("check applies only to tpcc; run other workloads with --verify");
         }
         if self.verify && self.workload == WorkloadName::Kv {
-            return refuse("--verify does not apply to kv, which has no invariant");
+            return reject("--verify does not apply to kv, which has no invariant");
         }
         Ok(())
     }
@@ -301,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         use clap::CommandFactory;
         Command::command().debug_assert();
     }
 
     #[test]
-    fn an_action_is_run_unless_said() {
+    fn action_defaults_to_run() {
         let options = parse("bank").expect("valid");
         assert_eq!((options.workload, options.action), (WorkloadName::Bank, Action::Run));
         let options = parse("kv init --keys 5").expect("valid");
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_rates_are_read() {
+    fn durations_and_rates_are_parsed() {
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse_duration("1.5m"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("7"), Ok(Duration::from_secs(7)));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_run_is_refused() {
+    fn invalid_options_are_rejected() {
         for words in [
             "kv --verify",
             "bank --clients 0",

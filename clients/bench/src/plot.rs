@@ -1,7 +1,7 @@
-//! Latencies of all regions as a picture, in SVG.
+//! Plots the latencies of all regions as SVG.
 //!
-//! One panel for each region, one line for each kind of transaction: how many percent of them took at most so long. The
-//! scale of time is logarithmic, and the same in all panels.
+//! Each region has a panel with one cumulative distribution per kind of transaction. The time axis
+//! is logarithmic and the same in all panels.
 
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ const GAP: f64 = 40.0;
 /// Room for the heading and the legend above a single panel.
 const MINIMUM_WIDTH: f64 = 640.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
-/// Percentages with a line across.
+/// The percentages that get a horizontal grid line.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
 /// Distinguishable without colours too: home is solid, foreign dashed.
 const STYLES: [(&str, &str, &str); 4] = [
@@ -27,14 +27,14 @@ const STYLES: [(&str, &str, &str); 4] = [
     ("write foreign", "#d62728", "5 4"),
 ];
 
-/// Milliseconds to a place within a panel.
+/// Maps milliseconds to an x coordinate in a panel. The bounds are base-10 logarithms.
 struct Scale {
     least: f64,
     most: f64,
 }
 
 impl Scale {
-    /// Whole powers of ten around everything.
+    /// The narrowest powers of ten that enclose all latencies.
     fn around(report: &RegionsReport) -> Scale {
         let curves = report.regions.iter().flat_map(|one| one.report.curves.values());
         let times: Vec<f64> = curves.flatten().map(|(milliseconds, _)| *milliseconds).collect();
@@ -53,7 +53,7 @@ fn height_of(percent: f64) -> f64 {
     PANEL_HEIGHT * (1.0 - percent / 100.0)
 }
 
-/// The whole picture.
+/// Returns the SVG document.
 pub(crate) fn draw(report: &RegionsReport, options: &BenchOptions) -> String {
     let scale = Scale::around(report);
     let panels = report.regions.len() as f64;

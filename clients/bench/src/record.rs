@@ -1,4 +1,4 @@
-//! What happened to the transactions: latencies, conflicts, errors.
+//! Per-client statistics: latencies, conflicts and errors.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,18 @@ fn new_histogram() -> Histogram<u64> {
         .expect("bounds and digits are constants within the library's range")
 }
 
-/// How a transaction ended, all its tries together.
+/// The final result of a transaction, after any retries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// It was acknowledged.
+pub(crate) enum TransactionResult {
+    /// The commit was acknowledged.
     Committed,
-    /// Every try ended in a conflict.
+    /// Every attempt ended in a conflict.
     GaveUp,
-    /// It failed for another reason, with this SQLSTATE or `connection`.
+    /// Another error, by SQLSTATE, or `connection` for a lost connection.
     Failed(String),
-    /// The connection broke while it committed.
+    /// The connection was lost during COMMIT.
     Unknown,
-    /// It ended in ROLLBACK, as it was meant to.
+    /// The workload rolled the transaction back on purpose.
     RolledBack,
 }
 
@@ -33,47 +33,47 @@ pub(crate) struct Record {
     /// By kind of operation, in microseconds.
     pub(crate) latencies: BTreeMap<&'static str, Histogram<u64>>,
     pub(crate) committed: u64,
-    /// Tries that ended in 40001 or 40P01.
+    /// Attempts that ended in 40001 or 40P01.
     pub(crate) conflicts: u64,
-    /// Tries after the first.
+    /// Attempts after the first.
     pub(crate) retries: u64,
     pub(crate) gave_up: u64,
     pub(crate) unknown: u64,
-    /// Failed transactions and conflicting tries by SQLSTATE.
+    /// Failed transactions and conflicting attempts, by SQLSTATE.
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) reconnects: u64,
 }
 
 impl Record {
-    /// `conflicts` has the SQLSTATE of every try that conflicted.
+    /// `conflicts` has the SQLSTATE of every attempt that conflicted.
     pub(crate) fn add(
         &mut self,
         operation: &'static str,
         microseconds: u64,
         conflicts: &[String],
-        ending: &Ending,
+        result: &TransactionResult,
     ) {
         let conflict_count = conflicts.len() as u64;
         self.conflicts += conflict_count;
         for code in conflicts {
             *self.errors.entry(code.clone()).or_default() += 1;
         }
-        // The last conflict of one that gave up was not followed by another try.
-        self.retries += match ending {
-            Ending::GaveUp => conflict_count.saturating_sub(1),
+        // A transaction that gave up did not retry after its last conflict.
+        self.retries += match result {
+            TransactionResult::GaveUp => conflict_count.saturating_sub(1),
             _ => conflict_count,
         };
-        match ending {
-            Ending::Committed | Ending::RolledBack => {
-                self.committed += u64::from(*ending == Ending::Committed);
+        match result {
+            TransactionResult::Committed | TransactionResult::RolledBack => {
+                self.committed += u64::from(*result == TransactionResult::Committed);
                 self.latencies
                     .entry(operation)
                     .or_insert_with(new_histogram)
                     .saturating_record(microseconds.max(1));
             }
-            Ending::GaveUp => self.gave_up += 1,
-            Ending::Unknown => self.unknown += 1,
-            Ending::Failed(code) => *self.errors.entry(code.clone()).or_default() += 1,
+            TransactionResult::GaveUp => self.gave_up += 1,
+            TransactionResult::Unknown => self.unknown += 1,
+            TransactionResult::Failed(code) => *self.errors.entry(code.clone()).or_default() += 1,
         }
     }
 
@@ -102,31 +102,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflicts_retries_and_endings_are_counted_apart() {
+    fn record_counts_conflicts_retries_and_outcomes_separately() {
         let conflict = || "40001".to_owned();
         let mut record = Record::default();
-        record.add("transfer", 1_000, &[], &Ending::Committed);
-        record.add("transfer", 3_000, &[conflict(), conflict()], &Ending::Committed);
-        record.add("transfer", 9_000, &[conflict(), conflict(), conflict()], &Ending::GaveUp);
-        record.add("transfer", 5, &[], &Ending::Failed("23505".to_owned()));
-        record.add("transfer", 5, &[], &Ending::Unknown);
-        record.add("undone", 7, &[], &Ending::RolledBack);
-        assert_eq!(record.latencies["undone"].len(), 1, "but it is not committed:");
+        record.add("transfer", 1_000, &[], &TransactionResult::Committed);
+        record.add("transfer", 3_000, &[conflict(), conflict()], &TransactionResult::Committed);
+        record.add(
+            "transfer",
+            9_000,
+            &[conflict(), conflict(), conflict()],
+            &TransactionResult::GaveUp,
+        );
+        record.add("transfer", 5, &[], &TransactionResult::Failed("23505".to_owned()));
+        record.add("transfer", 5, &[], &TransactionResult::Unknown);
+        record.add("undone", 7, &[], &TransactionResult::RolledBack);
+        assert_eq!(record.latencies["undone"].len(), 1, "a planned rollback has a latency");
         assert_eq!((record.committed, record.gave_up, record.unknown), (2, 1, 1));
         assert_eq!((record.conflicts, record.retries), (5, 4));
         assert_eq!(record.errors["40001"], 5);
         assert_eq!(record.errors["23505"], 1);
         let histogram = &record.latencies["transfer"];
-        assert_eq!(histogram.len(), 2, "only what was acknowledged has a latency");
+        assert_eq!(histogram.len(), 2, "failed transactions have no latency");
     }
 
     #[test]
-    fn merging_adds_up() {
+    fn merged_records_sum_their_counts() {
         let mut left = Record::default();
-        left.add("read", 10, &[], &Ending::Committed);
+        left.add("read", 10, &[], &TransactionResult::Committed);
         let mut right = Record::default();
-        right.add("read", HIGHEST_MICROSECONDS * 2, &[], &Ending::Committed);
-        right.add("write", 20, &["40001".to_owned()], &Ending::Committed);
+        right.add("read", HIGHEST_MICROSECONDS * 2, &[], &TransactionResult::Committed);
+        right.add("write", 20, &["40001".to_owned()], &TransactionResult::Committed);
         left.merge(&right);
         assert_eq!(left.committed, 3);
         assert_eq!(left.latencies["read"].len(), 2);

@@ -1,12 +1,14 @@
-//! Clients in every region, each at its own node, that read and change mostly what belongs to their region.
+//! The multi-region workload: each region's clients connect to a local node and mostly use that
+//! region's rows.
 //!
-//! Each region has rows of its own in one table. A write moves an amount from one row to another of the same region and
-//! counts itself in both, in one statement: so the amounts of a region always add up to nothing, and its changes say how
-//! many writes there were. `--foreign-percent` of the transactions go to the rows of another region.
+//! All rows are in one table. A write moves an amount between two rows of one region and increments
+//! `changes` in both, in one statement. So each region's amounts sum to zero, and `changes` sums to
+//! twice the number of writes. `--foreign-percent` of the transactions use another region's rows.
 //!
-//! In a cluster with home regions the rows of each region are at home there.
+//! If the cluster has home regions, each region's rows are homed there.
 //!
-//! The regions run side by side, each by the [driver](crate::driver) as if it were alone, with its share of `--rate`.
+//! The regions run concurrently, each in its own [driver](crate::driver) with an equal share of
+//! `--rate`.
 
 use std::io::Write;
 
@@ -15,7 +17,7 @@ use rand::rngs::StdRng;
 use serde::Serialize;
 use tokio_postgres::{Client, Statement};
 
-use crate::driver::{Answers, drive, open_patiently};
+use crate::driver::{RunCounts, drive, open_with_retries};
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
 use crate::report::{Latency, Report};
@@ -32,12 +34,12 @@ pub(crate) const STATEMENTS: &[&str] = &[
      changes = changes + 1 where region = $1 and id in ($2, $3)",
 ];
 
-/// One region's clients.
+/// The workload of one region's clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Regions {
     pub(crate) own: i32,
     pub(crate) count: i32,
-    /// Of each region.
+    /// The number of rows per region.
     pub(crate) rows: i32,
     read_percent: u8,
     foreign_percent: u8,
@@ -56,24 +58,24 @@ impl Regions {
     }
 
     pub(crate) fn plan(&self, random: &mut StdRng) -> Plan {
-        let goes_abroad = self.count > 1 && random.random_range(0..100) < self.foreign_percent;
-        let region = match goes_abroad {
+        let is_foreign = self.count > 1 && random.random_range(0..100) < self.foreign_percent;
+        let region = match is_foreign {
             true => (self.own + random.random_range(1..self.count)) % self.count,
             false => self.own,
         };
         let id = random.random_range(0..self.rows);
         if random.random_range(0..100) < self.read_percent {
-            return Plan::Look { region, id, is_home: !goes_abroad };
+            return Plan::RegionRead { region, id, is_home: !is_foreign };
         }
         let other = (id + random.random_range(1..self.rows)) % self.rows;
-        Plan::Move { region, from: other, to: id, amount: 1, is_home: !goes_abroad }
+        Plan::RegionWrite { region, from: other, to: id, amount: 1, is_home: !is_foreign }
     }
 
     pub(crate) fn row_count(&self) -> u64 {
         u64::from(self.count.unsigned_abs()) * u64::from(self.rows.unsigned_abs())
     }
 
-    /// Rows by their number over all regions.
+    /// An INSERT for the rows `from..to`, numbered consecutively across all regions.
     pub(crate) fn insert(&self, from: u64, to: u64) -> String {
         let rows = u64::from(self.rows.unsigned_abs());
         let values: Vec<String> =
@@ -82,7 +84,7 @@ impl Regions {
     }
 }
 
-pub(crate) async fn look(
+pub(crate) async fn read(
     client: &Client,
     prepared: &[Statement],
     region: i32,
@@ -99,12 +101,12 @@ pub(crate) async fn transfer(
     (from, to): (i32, i32),
     amount: i64,
 ) -> Result<(), AttemptError> {
-    // Statement and commit are one here, so any break leaves the outcome open.
+    // The statement autocommits, so a lost connection leaves its outcome unknown.
     client.execute(&prepared[1], &[&region, &to, &from, &amount]).await.map_err(at_commit)?;
     Ok(())
 }
 
-/// What one region's clients found.
+/// The results of one region's clients.
 #[derive(Clone, Debug, Serialize)]
 pub struct RegionReport {
     pub region: String,
@@ -112,7 +114,7 @@ pub struct RegionReport {
     pub report: Report,
 }
 
-/// What all regions found.
+/// The results of all regions.
 #[derive(Clone, Debug, Serialize)]
 pub struct RegionsReport {
     pub workload: &'static str,
@@ -121,38 +123,39 @@ pub struct RegionsReport {
     pub violations: Vec<String>,
 }
 
-/// Where the clients of each region connect to, by name.
-type Places = Vec<(String, BenchOptions)>;
+/// The name and connection options of each region.
+type RegionTargets = Vec<(String, BenchOptions)>;
 
-/// One URL for each region; with one alone, the first node of every region that the cluster has.
-async fn places(options: &BenchOptions) -> Result<Places, BenchError> {
+/// With several URLs, each is one region. Otherwise the first node of each of the cluster's regions
+/// is used.
+async fn targets(options: &BenchOptions) -> Result<RegionTargets, BenchError> {
     if options.url.len() > 1 {
-        let mut places = Places::new();
+        let mut targets = RegionTargets::new();
         for url in &options.url {
             let at = BenchOptions { url: vec![url.clone()], quiet: true, ..options.clone() };
-            let session = open_patiently(&at).await?;
+            let session = open_with_retries(&at).await?;
             let nodes = nodes(&session.client).await?;
             let own = nodes.iter().find(|(_, address)| *address == session.address);
             let name = own.map_or_else(|| session.address.clone(), |(region, _)| region.clone());
-            places.push((unused(&places, name, &session.address), at));
+            targets.push((unique_name(&targets, name, &session.address), at));
         }
-        return Ok(places);
+        return Ok(targets);
     }
-    let session = open_patiently(options).await?;
-    let mut places = Places::new();
+    let session = open_with_retries(options).await?;
+    let mut targets = RegionTargets::new();
     for (region, address) in nodes(&session.client).await? {
-        if places.iter().all(|(known, _)| *known != region) {
-            places.push((region, moved(options, &address)));
+        if targets.iter().all(|(known, _)| *known != region) {
+            targets.push((region, with_address(options, &address)));
         }
     }
-    if places.is_empty() {
-        places.push((session.address.clone(), moved(options, &session.address)));
+    if targets.is_empty() {
+        targets.push((session.address.clone(), with_address(options, &session.address)));
     }
-    Ok(places)
+    Ok(targets)
 }
 
-/// The same connection to another node.
-fn moved(options: &BenchOptions, address: &str) -> BenchOptions {
+/// The same options with another node's address.
+fn with_address(options: &BenchOptions, address: &str) -> BenchOptions {
     let mut moved = BenchOptions { quiet: true, ..options.clone() };
     if let Some(url) = moved.url.first_mut() {
         *url = url_at(url, address);
@@ -172,15 +175,15 @@ fn url_at(url: &str, address: &str) -> String {
     }
 }
 
-/// Two nodes of one region are told apart by their addresses.
-fn unused(places: &Places, name: String, address: &str) -> String {
-    match places.iter().any(|(known, _)| *known == name) {
+/// Appends the address if another URL already has this region's name.
+fn unique_name(targets: &RegionTargets, name: String, address: &str) -> String {
+    match targets.iter().any(|(known, _)| *known == name) {
         true => format!("{name} {address}"),
         false => name,
     }
 }
 
-/// Region and address of each node; another server has none.
+/// The region and address of each node. Empty on a server without `sys.nodes`, such as PostgreSQL.
 async fn nodes(client: &Client) -> Result<Vec<(String, String)>, BenchError> {
     const QUERY: &str = "select coalesce(nullif(substring(locality from 'region=([^,]*)'), ''), \
          address), address from sys.nodes order by node_id";
@@ -195,19 +198,20 @@ async fn nodes(client: &Client) -> Result<Vec<(String, String)>, BenchError> {
     }
 }
 
-/// The table. Where a cluster's regions can be homes, each region's rows are in a partition that is at home there.
+/// The DDL of the table. If every region can be a home region, each gets a partition that is homed
+/// there.
 pub(crate) async fn definitions(options: &BenchOptions) -> Result<Vec<String>, BenchError> {
     let whole = DEFINITIONS.iter().map(|text| (*text).to_owned());
-    let places = places(options).await?;
-    let session = open_patiently(options).await?;
+    let targets = targets(options).await?;
+    let session = open_with_retries(options).await?;
     let query = "select home_region from sys.shards where home_region is not null";
     let homes: Vec<String> = match session.client.query(query, &[]).await {
         Ok(rows) => rows.iter().filter_map(|row| row.try_get(0).ok()).collect(),
-        // Another server, or an earlier version.
+        // PostgreSQL, or a release without home regions.
         Err(error) if error.code().is_some() => Vec::new(),
         Err(error) => return Err(while_doing("reading sys.shards")(error)),
     };
-    if !places.iter().all(|(region, _)| homes.contains(region)) {
+    if !targets.iter().all(|(region, _)| homes.contains(region)) {
         return Ok(whole.collect());
     }
     let partition = |(number, (region, _)): (usize, &(String, BenchOptions))| {
@@ -216,20 +220,20 @@ pub(crate) async fn definitions(options: &BenchOptions) -> Result<Vec<String>, B
              with (home_region = '{region}')"
         )
     };
-    let partitions = places.iter().enumerate().map(partition);
+    let partitions = targets.iter().enumerate().map(partition);
     Ok(whole.map(|text| text + " partition by list (region)").chain(partitions).collect())
 }
 
-/// How many regions there are, for those who make the tables.
+/// The number of regions to load rows for.
 pub(crate) async fn count(options: &BenchOptions) -> Result<usize, BenchError> {
-    Ok(places(options).await?.len())
+    Ok(targets(options).await?.len())
 }
 
-/// Runs all regions at once and checks afterwards.
+/// Runs all regions concurrently, then verifies the sums.
 pub(crate) async fn run(options: &BenchOptions) -> Result<RegionsReport, BenchError> {
-    let places = places(options).await?;
-    let count = places.len();
-    let session = open_patiently(options).await?;
+    let targets = targets(options).await?;
+    let count = targets.len();
+    let session = open_with_retries(options).await?;
     let before = totals(&session.client).await?;
     if before.len() < count {
         return Err(BenchError::NotInitialized(format!(
@@ -238,30 +242,30 @@ pub(crate) async fn run(options: &BenchOptions) -> Result<RegionsReport, BenchEr
             before.len()
         )));
     }
-    // As many rows as were loaded, whatever the options say now.
+    // Use the number of rows that were loaded, regardless of `--keys`.
     let rows = before.iter().map(|one| one.rows).min().unwrap_or_default();
-    let runs = places.into_iter().enumerate().map(|(own, (region, mut at))| async move {
+    let runs = targets.into_iter().enumerate().map(|(own, (region, mut at))| async move {
         at.keys = rows;
         at.rate = at.rate.map(|rate| rate / count as f64);
         let workload = Workload::Regions(Regions::new(&at, own, count));
-        let (report, answers) = drive(&at, &workload).await?;
-        Ok::<_, BenchError>((RegionReport { region, report }, answers))
+        let (report, counts) = drive(&at, &workload).await?;
+        Ok::<_, BenchError>((RegionReport { region, report }, counts))
     });
     let ended = futures::future::try_join_all(runs).await?;
-    let mut answers = Answers::default();
+    let mut counts = RunCounts::default();
     let mut regions = Vec::new();
     for (report, one) in ended {
-        answers.changed += one.changed;
-        answers.unknown += one.unknown;
+        counts.changed += one.changed;
+        counts.unknown += one.unknown;
         regions.push(report);
     }
-    let session = open_patiently(options).await?;
+    let session = open_with_retries(options).await?;
     let after = totals(&session.client).await?;
     Ok(RegionsReport {
         workload: "multi-region",
         regions,
         checks: 1 + after.len() as u64,
-        violations: check(&before, &after, answers),
+        violations: check(&before, &after, counts),
     })
 }
 
@@ -290,20 +294,20 @@ async fn totals(client: &Client) -> Result<Vec<Total>, BenchError> {
     totals.collect::<Result<_, tokio_postgres::Error>>().map_err(doing)
 }
 
-/// Amounts only move, and every acknowledged write has changed two rows.
-fn check(before: &[Total], after: &[Total], answers: Answers) -> Vec<String> {
+/// Each region's amounts must sum to zero, and every acknowledged write must have changed two rows.
+fn check(before: &[Total], after: &[Total], counts: RunCounts) -> Vec<String> {
     let mut violations = Vec::new();
     for Total { region, amount, .. } in after.iter().filter(|one| one.amount != 0) {
         violations.push(format!("the amounts of region {region} add up to {amount}, not to 0"));
     }
     let changes = |totals: &[Total]| totals.iter().map(|one| one.changes).sum::<i64>();
     let found = changes(after) - changes(before);
-    let least = 2 * answers.changed.cast_signed();
-    let most = least + 2 * answers.unknown.cast_signed();
+    let least = 2 * counts.changed.cast_signed();
+    let most = least + 2 * counts.unknown.cast_signed();
     if !(least..=most).contains(&found) {
         violations.push(format!(
             "found {found} row changes; with {} acknowledged and {} unknown writes, expected {least} to {most}",
-            answers.changed, answers.unknown
+            counts.changed, counts.unknown
         ));
     }
     violations
@@ -343,7 +347,7 @@ impl RegionsReport {
         lines.join("\n") + "\n"
     }
 
-    /// Draws the latencies into a file.
+    /// Writes the latency plot to a file.
     pub(crate) fn plot(
         &self,
         file: &std::path::Path,
@@ -374,27 +378,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_of_foreign_rows_is_what_was_asked_for() {
+    fn plan_honours_the_foreign_percentage() {
         let regions = Regions { own: 1, count: 3, rows: 10, read_percent: 50, foreign_percent: 20 };
         let mut random = StdRng::seed_from_u64(1);
-        let mut abroad = 0;
+        let mut foreign = 0;
         for _ in 0..10_000 {
             let (region, is_home) = match regions.plan(&mut random) {
-                Plan::Look { region, is_home, .. } => (region, is_home),
-                Plan::Move { region, from, to, is_home, .. } => {
+                Plan::RegionRead { region, is_home, .. } => (region, is_home),
+                Plan::RegionWrite { region, from, to, is_home, .. } => {
                     assert_ne!(from, to);
                     (region, is_home)
                 }
                 other => panic!("{other:?}"),
             };
             assert!((0..3).contains(&region) && is_home == (region == 1));
-            abroad += usize::from(!is_home);
+            foreign += usize::from(!is_home);
         }
-        assert!((1_800..2_200).contains(&abroad), "{abroad}");
+        assert!((1_800..2_200).contains(&foreign), "{foreign}");
     }
 
     #[test]
-    fn another_node_is_reached_with_the_same_url_but_for_its_place() {
+    fn url_at_replaces_only_host_and_port() {
         let url = "postgresql://admin:p%40ss@127.0.0.1:5432/postgres?sslmode=require";
         let moved = "postgresql://admin:p%40ss@[::1]:7/postgres?sslmode=require";
         assert_eq!(url_at(url, "[::1]:7"), moved);
@@ -402,16 +406,20 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_and_a_torn_one_are_violations() {
-        let answers = Answers { committed: 9, changed: 2, unknown: 1 };
+    fn lost_and_partial_writes_are_violations() {
+        let counts = RunCounts { committed: 9, changed: 2, unknown: 1 };
         let totals = |amount, first, second| {
             let total = |region, amount, changes| Total { region, amount, changes, rows: 5 };
             [total(0, amount, first), total(1, 0, second)]
         };
         let found = |amount, first, second| {
-            check(&totals(0, 10, 10), &totals(amount, first, second), answers).len()
+            check(&totals(0, 10, 10), &totals(amount, first, second), counts).len()
         };
-        assert_eq!((found(0, 12, 12), found(0, 14, 12)), (0, 0), "the unknown one may be there");
+        assert_eq!(
+            (found(0, 12, 12), found(0, 14, 12)),
+            (0, 0),
+            "an unknown write may have committed"
+        );
         assert_eq!((found(0, 12, 10), found(1, 12, 12)), (1, 1));
     }
 }

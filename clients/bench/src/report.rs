@@ -1,4 +1,4 @@
-//! What a run found, as text and as JSON.
+//! The results of a run, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -30,36 +30,36 @@ pub struct Report {
     pub workload: &'static str,
     pub server_version: String,
     pub clients: usize,
-    /// Transactions a second that were asked for; none in a closed loop.
+    /// The requested transactions per second; `None` in a closed loop.
     pub rate: Option<f64>,
     pub seed: u64,
     pub measured_seconds: f64,
     /// Acknowledged transactions.
     pub committed: u64,
     pub committed_per_second: f64,
-    /// tpcc: New-Orders that were committed, a minute.
+    /// TPC-C only: committed New-Order transactions per minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_orders_per_minute: Option<f64>,
-    /// Tries that ended in 40001 or 40P01.
+    /// Attempts that ended in 40001 or 40P01.
     pub conflicts: u64,
     pub retries: u64,
-    /// Transactions of which every try conflicted.
+    /// Transactions whose attempts all conflicted.
     pub gave_up: u64,
-    /// Transactions whose connection broke while they committed.
+    /// Transactions that lost their connection during COMMIT.
     pub unknown_outcomes: u64,
     pub reconnects: u64,
     /// Transactions that were due but not begun when an open loop ended.
     pub not_begun: u64,
     pub errors_by_sqlstate: BTreeMap<String, u64>,
     pub latencies: BTreeMap<&'static str, Latency>,
-    /// For pictures: milliseconds, and how many percent took at most so long.
+    /// The cumulative latency distribution for plots, as (milliseconds, percentile).
     #[serde(skip)]
     pub curves: BTreeMap<&'static str, Vec<(f64, f64)>>,
-    /// How often the invariant was looked at, the last time after the run included.
+    /// The number of invariant checks, including those after the run.
     pub invariant_checks: u64,
-    /// Whether `--verify` was asked for.
+    /// Whether `--verify` was given.
     pub verified: bool,
-    /// What does not hold. Empty if all is well.
+    /// Empty if all checks passed.
     pub violations: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn curves(record: &Record) -> BTreeMap<&'static str, Vec<(f64, f64)>>
     record.latencies.iter().map(|(operation, found)| (*operation, curve(found))).collect()
 }
 
-/// What was found to hold without a run.
+/// The result of the `check` action.
 #[derive(Clone, Debug, Serialize)]
 pub struct CheckReport {
     pub workload: &'static str,
@@ -111,21 +111,21 @@ impl CheckReport {
     }
 }
 
-/// What there is to say in the end.
+/// The report of any action.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-pub enum Finding {
+pub enum ActionReport {
     Run(Report),
     Counter(CounterReport),
     Regions(RegionsReport),
     Check(CheckReport),
 }
 
-impl Finding {
-    /// True if everything that was checked holds.
-    pub fn is_sound(&self) -> bool {
+impl ActionReport {
+    /// Whether all checks passed.
+    pub fn passed(&self) -> bool {
         match self {
-            Self::Run(report) => report.is_sound(),
+            Self::Run(report) => report.passed(),
             Self::Counter(report) => report.violations.is_empty(),
             Self::Regions(report) => report.violations.is_empty(),
             Self::Check(report) => report.violations.is_empty(),
@@ -150,8 +150,8 @@ impl Finding {
 }
 
 impl Report {
-    /// True if everything that was checked holds.
-    pub fn is_sound(&self) -> bool {
+    /// Whether all checks passed.
+    pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }
 
@@ -200,7 +200,7 @@ impl Report {
         }
         if self.invariant_checks > 0 || self.verified {
             lines.push(String::new());
-            let verdict = match (self.is_sound(), self.verified) {
+            let verdict = match (self.passed(), self.verified) {
                 (true, true) => "verified: all checks passed",
                 (true, false) => "the invariant held",
                 (false, _) => "VIOLATED",
@@ -217,12 +217,12 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Ending;
+    use crate::record::TransactionResult;
 
     fn report(violations: Vec<String>) -> Report {
         let mut record = Record::default();
         for milliseconds in 1..=100 {
-            record.add("transfer", milliseconds * 1_000, &[], &Ending::Committed);
+            record.add("transfer", milliseconds * 1_000, &[], &TransactionResult::Committed);
         }
         Report {
             workload: "bank",
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_those_of_the_latencies() {
+    fn report_percentiles_match_the_recorded_latencies() {
         let report = report(Vec::new());
         let latency = &report.latencies["transfer"];
         for (found, expected) in
@@ -261,12 +261,12 @@ mod tests {
     }
 
     #[test]
-    fn the_text_says_whether_all_holds() {
+    fn report_text_states_the_verdict() {
         let text = report(Vec::new()).text();
         assert!(text.contains("verified: all checks passed (3 checks)"), "{text}");
         assert!(text.contains("error 23505        2"), "{text}");
         let broken = report(vec!["account 1 is missing".to_owned()]);
-        assert!(!broken.is_sound());
+        assert!(!broken.passed());
         assert!(broken.text().ends_with("VIOLATED (3 checks)\n  account 1 is missing\n"));
     }
 }

@@ -52,7 +52,7 @@ impl Tpcb {
         }
     }
 
-    /// What is inserted before the accounts.
+    /// The INSERTs for the branches and tellers.
     pub(crate) fn small_inserts(&self) -> Vec<String> {
         let mut statements = Vec::new();
         let branches: Vec<String> =
@@ -107,7 +107,8 @@ pub(crate) async fn transaction(
     client.batch_execute("commit").await.map_err(at_commit)
 }
 
-/// Accounts, tellers, branches and history must have the same sum; returns what does not hold.
+/// Checks that accounts, tellers, branches and history have the same sum, and returns the
+/// violations.
 pub(crate) async fn verify(client: &Client) -> Result<Vec<String>, BenchError> {
     let mut sums = Vec::new();
     client
@@ -141,13 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_sum_that_differs_is_found() {
+    fn differing_sum_is_reported() {
         assert!(disagreements(&[("a", 5), ("b", 5)]).is_empty());
         assert_eq!(disagreements(&[("a", 5), ("b", 5), ("c", 4)]), ["c sums to 4, but a to 5"]);
     }
 
     #[test]
-    fn rows_are_those_of_pgbench() {
+    fn loaded_rows_match_pgbench() {
         let tpcb = Tpcb { scale: 2 };
         assert!(tpcb.insert(99_999, 100_001).ends_with("(100000,1,0,''),(100001,2,0,'')"));
         assert_eq!(tpcb.account_count(), 200_000);

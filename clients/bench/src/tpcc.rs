@@ -1,17 +1,16 @@
-//! TPC-C: a wholesale supplier with warehouses of ten districts, and five kinds of transactions on them.
+//! TPC-C: a wholesale supplier with ten districts per warehouse, and five kinds of transactions.
 //!
-//! Written after the TPC-C standard, revision 5.11; clause numbers in comments are its. What differs from a run that
-//! could be published: terminals are not emulated (there is no screen to fill), keying and thinking times are off unless
-//! `--think` is given, and nothing is priced. A result is therefore comparable with itself on another server, not with
-//! published ones.
+//! Clause numbers in comments refer to revision 5.11 of the standard. Unlike an official run, this
+//! one emulates no terminals, has keying and think times only with `--think`, and has no pricing.
+//! Its results can be compared between servers, but not with published ones.
 //!
-//! | transaction | share | what it does |
+//! | transaction | share | work |
 //! | --- | --- | --- |
-//! | New-Order | 45 % | numbers an order, takes 5 to 15 items from stock, 1 % of them elsewhere; 1 % is rolled back |
-//! | Payment | 43 % | adds to what a warehouse, a district and a customer were paid, 15 % elsewhere |
+//! | New-Order | 45 % | orders 5 to 15 items, 1 % from a remote warehouse; 1 % roll back |
+//! | Payment | 43 % | updates a warehouse, a district and a customer, who is remote in 15 % |
 //! | Order-Status | 4 % | reads a customer's last order |
-//! | Delivery | 4 % | queued, then delivers the oldest open order of each district |
-//! | Stock-Level | 4 % | counts items of the last 20 orders that run low |
+//! | Delivery | 4 % | deferred; delivers the oldest open order of each district |
+//! | Stock-Level | 4 % | counts the items of the last 20 orders that are low in stock |
 
 pub(crate) mod conditions;
 pub(crate) mod load;
@@ -91,7 +90,7 @@ pub(crate) const DEFINITIONS: &[&str] = &[
      s_remote_cnt int not null, s_data varchar(50) not null, primary key (s_w_id, s_i_id))",
 ];
 
-/// How much there is. The standard's has 100,000 items and 3,000 customers in each district.
+/// The scale. The standard has 100,000 items and 3,000 customers per district.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tpcc {
     pub(crate) warehouses: i32,
@@ -99,7 +98,7 @@ pub(crate) struct Tpcc {
     pub(crate) customers: i32,
 }
 
-/// A number that validation has bounded.
+/// Converts an option that validation has already bounded.
 fn small(number: u32) -> i32 {
     i32::try_from(number).expect("validation keeps scales small")
 }
@@ -113,13 +112,14 @@ impl Tpcc {
         }
     }
 
-    /// Orders of a district at first; the last three of ten are not delivered.
+    /// The number of a district's initial orders that are loaded as delivered: 70 %.
     pub(crate) fn delivered(self) -> i32 {
         self.customers / 10 * 7
     }
 
-    /// The scale of what was loaded, of which as many warehouses are used as asked for.
-    pub(crate) async fn found(self, client: &Client) -> Result<Self, BenchError> {
+    /// Reads the numbers of items and customers from the loaded tables, and checks that the
+    /// requested warehouses exist.
+    pub(crate) async fn with_loaded_scale(self, client: &Client) -> Result<Self, BenchError> {
         let query = "select (select count(*)::int from tpcc_warehouse), \
                      (select max(i_id) from tpcc_item), \
                      (select max(c_id) from tpcc_customer where c_w_id = 1 and c_d_id = 1)";
@@ -167,8 +167,8 @@ impl Tpcc {
         }
     }
 
-    /// Some warehouse that is not this one, if there is one.
-    fn elsewhere(self, random: &mut StdRng, warehouse: i32) -> i32 {
+    /// A random other warehouse, or the same if there is only one.
+    fn remote_warehouse(self, random: &mut StdRng, warehouse: i32) -> i32 {
         if self.warehouses == 1 {
             return warehouse;
         }
@@ -183,14 +183,14 @@ impl Tpcc {
             .map(|_| Line {
                 item: item(random, self.items),
                 supply: if random.random_range(0..100) == 0 {
-                    self.elsewhere(random, warehouse)
+                    self.remote_warehouse(random, warehouse)
                 } else {
                     warehouse
                 },
                 quantity: random.random_range(1..=10),
             })
             .collect();
-        // In one order for all, so that servers with locks do not deadlock.
+        // A consistent lock order prevents deadlocks on servers that lock rows.
         lines.sort_unstable_by_key(|line| (line.supply, line.item));
         let is_rolled_back = random.random_range(0..100) == 0;
         if let (true, Some(last)) = (is_rolled_back, lines.last_mut()) {
@@ -205,7 +205,7 @@ impl Tpcc {
         let (customer_warehouse, customer_district) = if is_local {
             (warehouse, district)
         } else {
-            (self.elsewhere(random, warehouse), random.random_range(1..=DISTRICTS))
+            (self.remote_warehouse(random, warehouse), random.random_range(1..=DISTRICTS))
         };
         Payment {
             warehouse,
@@ -237,7 +237,7 @@ mod tests {
     const FULL: Tpcc = Tpcc { warehouses: 10, items: 100_000, customers: 3_000 };
 
     #[test]
-    fn the_mix_is_that_of_the_standard() {
+    fn transaction_mix_matches_the_standard() {
         let mut random = StdRng::seed_from_u64(1);
         let mut counts = std::collections::BTreeMap::new();
         let (mut remote_payments, mut rolled_back, mut remote_lines, mut lines) = (0, 0, 0, 0);
@@ -269,14 +269,14 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_is_everywhere_but_here() {
+    fn remote_warehouse_is_any_other_warehouse() {
         let mut random = StdRng::seed_from_u64(2);
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..1_000 {
-            seen.insert(FULL.elsewhere(&mut random, 4));
+            seen.insert(FULL.remote_warehouse(&mut random, 4));
         }
         assert_eq!(seen.into_iter().collect::<Vec<_>>(), [1, 2, 3, 5, 6, 7, 8, 9, 10]);
         let one = Tpcc { warehouses: 1, ..FULL };
-        assert_eq!(one.elsewhere(&mut random, 1), 1);
+        assert_eq!(one.remote_warehouse(&mut random, 1), 1);
     }
 }

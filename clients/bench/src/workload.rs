@@ -1,4 +1,5 @@
-//! What a workload is to the driver: tables, a plan for each transaction, and one try at a plan.
+//! The driver's interface to the workloads: their tables, the plan of each transaction, and one
+//! attempt to run it.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub(crate) enum Workload {
     Regions(Regions),
 }
 
-/// What one transaction will do. It stays the same over all tries.
+/// The parameters of one transaction. Retries reuse them.
 #[derive(Clone, Debug)]
 pub(crate) enum Plan {
     Read { key: i64 },
@@ -34,8 +35,8 @@ pub(crate) enum Plan {
     Tpcb { account: i32, teller: i32, branch: i32, delta: i32 },
     Tpcc(Transaction),
     Add,
-    Look { region: i32, id: i32, is_home: bool },
-    Move { region: i32, from: i32, to: i32, amount: i64, is_home: bool },
+    RegionRead { region: i32, id: i32, is_home: bool },
+    RegionWrite { region: i32, from: i32, to: i32, amount: i64, is_home: bool },
 }
 
 impl Plan {
@@ -47,23 +48,23 @@ impl Plan {
             Self::Tpcb { .. } => "tpcb",
             Self::Tpcc(transaction) => transaction.operation(),
             Self::Add => "add",
-            Self::Look { is_home: true, .. } => "read home",
-            Self::Look { .. } => "read foreign",
-            Self::Move { is_home: true, .. } => "write home",
-            Self::Move { .. } => "write foreign",
+            Self::RegionRead { is_home: true, .. } => "read home",
+            Self::RegionRead { .. } => "read foreign",
+            Self::RegionWrite { is_home: true, .. } => "write home",
+            Self::RegionWrite { .. } => "write foreign",
         }
     }
 
     pub(crate) fn only_reads(&self) -> bool {
-        matches!(self, Self::Read { .. } | Self::Look { .. })
+        matches!(self, Self::Read { .. } | Self::RegionRead { .. })
     }
 
-    /// Whether it ends in ROLLBACK when all goes well.
+    /// Whether the transaction is meant to end in ROLLBACK.
     pub(crate) fn is_rolled_back(&self) -> bool {
         matches!(self, Self::Tpcc(transaction) if transaction.is_rolled_back())
     }
 
-    /// The warehouse by which a transaction is queued that no client waits for.
+    /// For a deferred transaction, the warehouse that selects its queue.
     pub(crate) fn deferred(&self) -> Option<usize> {
         match self {
             Self::Tpcc(Transaction::Delivery(delivery)) => {
@@ -73,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// How long an operator types before it, and thinks after it.
+    /// The keying time before the transaction and the think time after it.
     pub(crate) fn operator_times(&self, random: &mut StdRng) -> (Duration, Duration) {
         let Self::Tpcc(transaction) = self else { return (Duration::ZERO, Duration::ZERO) };
         let (keying, thinking) = transaction.operator_seconds(random);
@@ -81,7 +82,7 @@ impl Plan {
     }
 }
 
-/// A try that failed. `may_have_committed`: the commit had been sent.
+/// A failed attempt. `may_have_committed` is set if COMMIT had been sent.
 #[derive(Debug)]
 pub(crate) struct AttemptError {
     pub(crate) error: Error,
@@ -105,9 +106,9 @@ impl Workload {
             WorkloadName::Bank => Self::Bank(Bank::new(options)),
             WorkloadName::Tpcb => Self::Tpcb(Tpcb::new(options)),
             WorkloadName::Tpcc => Self::Tpcc(Tpcc::new(options)),
-            // A run takes both in turn.
+            // A placeholder: a run alternates between both kinds.
             WorkloadName::Counter => Self::Counter(Counter::Plain),
-            // A run has one for each region.
+            // A placeholder: a run creates one workload per region.
             WorkloadName::MultiRegion => Self::Regions(Regions::new(options, 0, regions)),
         }
     }
@@ -123,7 +124,7 @@ impl Workload {
         }
     }
 
-    /// The tables, as `DROP TABLE` wants them.
+    /// The tables, in the order in which they are dropped.
     pub(crate) fn tables(&self) -> &'static [&'static str] {
         match self {
             Self::Kv(_) => &["bench_kv"],
@@ -148,7 +149,7 @@ impl Workload {
         }
     }
 
-    /// Statements to prepare on every session, in the order the tries use them.
+    /// The statements to prepare in every session. Attempts refer to them by index.
     fn statements(&self) -> Vec<String> {
         let fixed = match self {
             Self::Kv(_) => crate::kv::STATEMENTS,
@@ -182,7 +183,7 @@ impl Workload {
     }
 }
 
-/// One try. A failed one leaves its transaction open for the driver to roll back.
+/// Runs one attempt. After a failure, the driver must roll the transaction back.
 pub(crate) async fn attempt(
     client: &Client,
     prepared: &[Statement],
@@ -201,8 +202,10 @@ pub(crate) async fn attempt(
             crate::tpcc::transactions::attempt(client, prepared, transaction).await
         }
         Plan::Add => crate::counter::add(client, prepared).await,
-        Plan::Look { region, id, .. } => crate::regions::look(client, prepared, *region, *id).await,
-        Plan::Move { region, from, to, amount, .. } => {
+        Plan::RegionRead { region, id, .. } => {
+            crate::regions::read(client, prepared, *region, *id).await
+        }
+        Plan::RegionWrite { region, from, to, amount, .. } => {
             crate::regions::transfer(client, prepared, *region, (*from, *to), *amount).await
         }
     }

@@ -43,7 +43,8 @@ pub const PREFIX: &str = "/console/api/";
 const MAXIMUM_SQL_BYTES: usize = 1 << 20;
 const MAXIMUM_BODY_BYTES: usize = 4 << 10;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
-/// A slow answer is preceded by spaces at this interval, so that idle timeouts do not close its connection.
+/// While a response is pending, a space is sent at this interval, so that idle timeouts do not
+/// close the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ApiState {
@@ -100,7 +101,7 @@ impl ApiState {
     }
 }
 
-/// The protocol's strings end at a NUL.
+/// Strings in PostgreSQL's protocol are NUL-terminated.
 fn refuse_nul(text: &str) -> Result<(), ApiError> {
     if text.contains('\0') {
         let message = "text must not contain NUL characters".to_owned();
@@ -171,7 +172,7 @@ async fn sign_out(State(state): Shared, user: SignedIn) -> Json<()> {
 
 #[derive(Deserialize)]
 struct ClusterQuery {
-    /// The length of the history.
+    /// The time range of history to return.
     seconds: Option<u64>,
 }
 
@@ -269,7 +270,7 @@ async fn execute(
     refuse_nul(&sql)?;
     let target = state.target(node, database)?;
     let (mut sender, receiver) = oneshot::channel();
-    // A task outlives a browser that goes away, and can then cancel the statement.
+    // The task outlives a browser that disconnects, and then cancels the statement.
     tokio::spawn(async move {
         let outcome = user.session.execute(&target, &sql, mode, sender.closed()).await;
         let _ = sender.send(state.check(&user, outcome));
@@ -292,7 +293,7 @@ async fn demo(
         return Err(ApiError::Forbidden("only a superuser can control the demo"));
     }
     let (action, (sender, receiver)) = (action?.0, oneshot::channel());
-    // An action runs to its end, even if the browser goes away.
+    // The action runs to completion even if the browser disconnects.
     tokio::spawn(async move {
         let Some(demo) = state.host.demo() else { return };
         let done = demo.act(action).await.map(|message| json!({ "message": message }));

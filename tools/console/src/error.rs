@@ -1,4 +1,4 @@
-//! Why a request failed, and the JSON that tells the browser.
+//! The errors of the API, and their HTTP status and JSON body.
 
 use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};

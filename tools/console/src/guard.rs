@@ -92,7 +92,7 @@ pub async fn check(
     response
 }
 
-/// Any IP address passes, because only a name can be pointed at another server later.
+/// Any IP address is accepted, because DNS rebinding needs a host name.
 fn check_host(
     headers: &HeaderMap,
     is_own_name: impl Fn(&str) -> bool,

@@ -1,8 +1,9 @@
 //! The last hour of throughput, latency, conflicts and resource use.
 //!
-//! Time is divided into slots. Every node's [`Recorder`] keeps what its own metrics counted in each slot, whether or not a
-//! console is open. A console's collector copies the new samples of all nodes when a browser asks, and adds them up. It keeps
-//! its copies, so a node that fails does not vanish from the past.
+//! Time is divided into slots. Every node's [`Recorder`] stores the increase of its metrics in each
+//! slot, whether or not a console is open. When a browser polls, the console's collector fetches
+//! the new samples of all nodes and sums them. It keeps its copies, so the charts retain the
+//! history of a failed node.
 
 pub(crate) mod collector;
 mod recorder;
@@ -52,7 +53,7 @@ enum Counter {
 
 const COUNTERS: usize = Counter::FirstLatencyBucket as usize + LATENCY_BOUNDS.len();
 
-/// What one node counted in one slot.
+/// The increase of one node's counters in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
     /// The end of the slot, in intervals since the Unix epoch.

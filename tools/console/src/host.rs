@@ -1,4 +1,4 @@
-//! What the console needs from the process that serves it.
+//! The interface between the console and the process that serves it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +31,7 @@ pub struct Tls {
     pub names: Vec<String>,
 }
 
-/// A node, or the demo.
+/// Implemented by a node and by `quorate demo`.
 pub trait Host: Send + Sync {
     fn security(&self) -> Security;
 
@@ -66,7 +66,8 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-/// Whether the cluster can still read and commit everything after losing, in addition to the nodes that are down now:
+/// The failures after which the cluster could still read and commit everything, counting the nodes
+/// that are down now. `nothing` means no further failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survives {
     pub nothing: bool,
@@ -79,7 +80,7 @@ pub trait Demo: Send + Sync {
     /// Must not wait for a running action.
     fn state(&self) -> DemoState;
 
-    /// What was done, or why it was not.
+    /// Returns a message for the user, on success and on failure.
     fn act(&self, action: DemoAction) -> BoxFuture<'_, Result<String, String>>;
 }
 

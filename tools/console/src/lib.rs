@@ -6,8 +6,9 @@
 //!            HTTPS       Origin        └▶ history::collector ────▶ Host::reports   status and samples of each node
 //! ```
 //!
-//! The console has no privileges of its own. Table data, statement texts and cancellation go through SQL sessions of the role
-//! that signed in. The rest is what `/api/v1/status` and `/metrics` tell anyone.
+//! The console has no privileges of its own. Table data, statement texts and cancellation go
+//! through SQL sessions of the role that signed in. Everything else is already public in
+//! `/api/v1/status` and `/metrics`.
 //!
 //! A node and `quorate demo` each implement [`Host`].
 

@@ -1,4 +1,4 @@
-//! HTTP and HTTPS on one port, told apart by the first byte.
+//! HTTP and HTTPS on one port, distinguished by the first byte.
 
 use std::io;
 use std::net::SocketAddr;
@@ -59,7 +59,7 @@ impl<L: Listener<Addr = SocketAddr>> Listener for DualListener<L> {
     type Io = DualStream;
     type Addr = Client;
 
-    /// Reads nothing, so that a silent client cannot hold up the next one.
+    /// Does not read from the socket, so that an idle client cannot block the accept loop.
     async fn accept(&mut self) -> (DualStream, Client) {
         let (stream, address) = self.listener.accept().await;
         let client = Client::new(address);
@@ -86,7 +86,7 @@ async fn negotiate(
     Ok(Box::new(stream))
 }
 
-/// A connection that negotiates when it is first used.
+/// A connection that detects HTTP or HTTPS on its first read or write.
 pub enum DualStream {
     Opening(BoxFuture<'static, io::Result<Box<dyn Stream>>>),
     Open(Box<dyn Stream>),

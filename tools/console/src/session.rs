@@ -24,7 +24,7 @@ const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
 const MONITOR_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A cancel request that arrives between two statements has no effect, so it is repeated.
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
-/// After so many the connection is dropped.
+/// After this many cancel requests without effect, the connection is dropped.
 const CANCEL_ATTEMPTS: u32 = 10;
 
 /// Where a statement runs.

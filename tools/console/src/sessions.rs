@@ -17,7 +17,8 @@ const MAXIMUM_SESSIONS: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// Sign-ins that run at once. The node derives a key for each, which an SQL client would do itself.
+/// Limits concurrent sign-ins, because the node derives a SCRAM key for each, which an SQL client
+/// would do itself.
 const CONCURRENT_LOGINS: usize = 2;
 const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a failure, the next attempt from the same address waits this long.
@@ -106,7 +107,8 @@ impl LoginQueue {
         let permits = async { (own.acquire_owned().await, self.running.acquire().await) };
         let permits = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, permits).await;
         let (own_permit, running_permit) = permits.map_err(|_| ApiError::TooManyLogins)?;
-        // The delay is served by a task, so that a client cannot skip it by hanging up.
+        // A separate task holds the permit during the delay, so that a client cannot skip it by
+        // disconnecting.
         let (succeeded, success) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             if success.await.is_err() {
@@ -116,7 +118,7 @@ impl LoginQueue {
         });
         login.await?;
         drop(running_permit);
-        // The task only ends early when the runtime does.
+        // The send fails only during the runtime's shutdown.
         let _ = succeeded.send(());
         Ok(())
     }

@@ -1,25 +1,28 @@
 //! The consistency conditions 3.3.2.1 to 3.3.2.12.
 //!
-//! Each is a query that returns what violates it in one warehouse. All twelve relate rows of one warehouse only, so those
-//! of a warehouse are looked at in one snapshot, and hold at any time, also while transactions run. 3.3.2.11 speaks of the
-//! tables as they were loaded (2,100 delivered orders in a district); here what was delivered since then is added.
+//! Each is a query that returns its violations in one warehouse. A warehouse is checked in one
+//! snapshot, so the conditions also hold while transactions run. 3.3.2.11 describes the freshly
+//! loaded tables (2,100 delivered orders per district); here it also counts the deliveries since
+//! the load.
 
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::error::{BenchError, while_doing};
 use crate::tpcc::Tpcc;
 
-/// Violations of one condition in one warehouse that are shown.
+/// The number of violations reported per condition and warehouse.
 const SHOWN: usize = 3;
 
-/// What was delivered to customers, line by line.
+/// The delivered order lines, with their customers.
 const RECEIVED: &str = "select o_d_id as d, o_c_id as c, ol_amount as amount \
      from tpcc_orders join tpcc_order_line on ol_d_id = o_d_id and ol_o_id = o_id \
      where o_w_id = {w} and ol_w_id = {w} and ol_delivery_d is not null";
 
-/// What belongs to one order or one customer is put together by UNION ALL and GROUP BY: a join of grouped subqueries is
-/// planned by guesses of their size, and where the guess is one row it takes minutes.
-/// `{received}` is [`RECEIVED`], `{w}` the warehouse, `{delivered}` the number of orders of a district that were loaded as delivered.
+/// Per-order and per-customer sums use UNION ALL and GROUP BY, because a join of grouped subqueries
+/// takes minutes if the planner estimates one row.
+///
+/// `{received}` is [`RECEIVED`], `{w}` the warehouse, and `{delivered}` the number of a district's
+/// orders that were loaded as delivered.
 const CONDITIONS: [(&str, &str); 12] = [
     (
         "3.3.2.1",
@@ -126,7 +129,7 @@ const CONDITIONS: [(&str, &str); 12] = [
     ),
 ];
 
-/// How many conditions were looked at, and what violates them.
+/// Returns the number of conditions checked, and their violations.
 pub(crate) async fn check(client: &Client, tpcc: Tpcc) -> Result<(u64, Vec<String>), BenchError> {
     let (mut checks, mut violations) = (0, Vec::new());
     for warehouse in 1..=tpcc.warehouses {
@@ -171,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_twelve_conditions_are_there_and_complete() {
+    fn all_twelve_conditions_expand_their_placeholders() {
         let tpcc = Tpcc { warehouses: 3, items: 100, customers: 30 };
         for (number, (clause, condition)) in (1..).zip(CONDITIONS) {
             assert_eq!(clause, format!("3.3.2.{number}"));

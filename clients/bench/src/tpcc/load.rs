@@ -18,13 +18,13 @@ use crate::tpcc::population::{self, Batch};
 use crate::tpcc::{DISTRICTS, TABLES, Tpcc};
 
 const LOADERS: usize = 4;
-/// Rows of items and stock that are made at once.
+/// The number of item or stock rows in a [`Unit`].
 const ROWS_PER_UNIT: i32 = 5_000;
-/// One COPY is one transaction: far below what a transaction may write.
+/// The size of one COPY, which is one transaction, well below the size limit.
 const COPY_BYTES: usize = 1024 * 1024;
 const COPY_CHUNK_BYTES: usize = 64 * 1024;
 
-/// What one loader makes and sends at a time.
+/// A part of the data that one loader generates and sends.
 #[derive(Clone, Copy, Debug)]
 enum Unit {
     Items { from: i32, to: i32 },
@@ -70,7 +70,7 @@ impl Unit {
     }
 }
 
-/// About how many rows there will be: orders have ten lines on average.
+/// The approximate number of rows, at an average of ten lines per order.
 pub(crate) fn row_count(tpcc: Tpcc) -> u64 {
     let (items, customers) = (tpcc.items.unsigned_abs(), tpcc.customers.unsigned_abs());
     let district = u64::from(customers) * 13 + u64::from(customers) * 3 / 10;
@@ -128,7 +128,7 @@ async fn copy(client: &Client, table: &str, rows: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whole lines of at most so many bytes each, unless one line alone is longer.
+/// Splits at line ends into pieces of at most `limit` bytes. A longer line is a piece of its own.
 fn pieces(text: &str, limit: usize) -> Vec<&str> {
     let mut found = Vec::new();
     let (mut start, mut end) = (0, 0);
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_whole_lines_and_lose_none() {
+    fn copy_pieces_split_at_line_ends() {
         let text = "one\ntwo\nthree\n";
         assert_eq!(pieces(text, 8), ["one\ntwo\n", "three\n"]);
         assert_eq!(pieces(text, 1), ["one\n", "two\n", "three\n"]);

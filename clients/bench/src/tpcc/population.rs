@@ -1,4 +1,4 @@
-//! The rows that the tables have at first (clause 4.3.3), as lines for COPY.
+//! The initial rows of the tables (clause 4.3.3), in COPY's text format.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use crate::tpcc::random::{
 };
 use crate::tpcc::{DISTRICTS, Tpcc};
 
-/// When everything was loaded. A fixed time, so that the same seed makes the same rows.
+/// The timestamp in loaded rows. It is fixed, so that a seed always produces the same rows.
 const LOADED: &str = "2026-01-01 00:00:00";
 const INITIAL_PAYMENT_CENTS: i64 = 1_000;
 
@@ -28,9 +28,9 @@ impl Batch {
         Self { table, text: String::new(), rows: 0 }
     }
 
-    /// Adds a row. No value here holds a character that COPY would need escaped.
+    /// Adds a row. No generated value needs escaping for COPY.
     fn row(&mut self, values: std::fmt::Arguments<'_>) {
-        self.text.write_fmt(values).expect("a string takes everything");
+        self.text.write_fmt(values).expect("writing to a String cannot fail");
         self.text.push('\n');
         self.rows += 1;
     }
@@ -97,7 +97,7 @@ pub(crate) fn customers(
     let (mut customers, mut history) = (Batch::new("tpcc_customer"), Batch::new("tpcc_history"));
     let paid = money(INITIAL_PAYMENT_CENTS);
     for customer in 1..=tpcc.customers {
-        // Every name exists: the first thousand customers have one each.
+        // The first thousand customers cover all last names.
         let name = last_name(if customer <= 1_000 {
             customer - 1
         } else {

@@ -10,8 +10,8 @@ const SYLLABLES: [&str; 10] =
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 
-/// The constants C of NURand. That for last names differs between population and run, by a distance that 2.1.6.1
-/// allows: 65 to 119, but neither 96 nor 112.
+/// The constants C of NURand. The two for last names must differ by 65 to 119, but not by 96 or 112
+/// (2.1.6.1).
 pub(crate) const LAST_NAME_AT_LOAD: i32 = 157;
 pub(crate) const LAST_NAME_IN_RUN: i32 = 223;
 const CUSTOMER: i32 = 259;
@@ -29,12 +29,12 @@ pub(crate) fn non_uniform(
     (mixed + constant) % (high - low + 1) + low
 }
 
-/// A customer of a district that has so many.
+/// A customer number in `1..=customers`.
 pub(crate) fn customer(random: &mut impl Rng, customers: i32) -> i32 {
     non_uniform(random, 1_023, (1, customers), CUSTOMER)
 }
 
-/// An item, of so many.
+/// An item number in `1..=items`.
 pub(crate) fn item(random: &mut impl Rng, items: i32) -> i32 {
     non_uniform(random, 8_191, (1, items), ITEM)
 }
@@ -52,13 +52,12 @@ pub(crate) fn last_name(number: i32) -> String {
         .collect()
 }
 
-/// Letters and digits, so many or some number in between.
+/// A random alphanumeric string whose length is in `least..=most`.
 pub(crate) fn letters(random: &mut impl Rng, least: usize, most: usize) -> String {
     let length = random.random_range(least..=most);
     (0..length).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()
 }
 
-/// Digits only.
 pub(crate) fn digits(random: &mut impl Rng, length: usize) -> String {
     (0..length).map(|_| char::from(b'0' + random.random_range(0..10u8))).collect()
 }
@@ -68,7 +67,7 @@ pub(crate) fn zip(random: &mut impl Rng) -> String {
     digits(random, 4) + "11111"
 }
 
-/// The data of an item or a stock: one in ten contains ORIGINAL (4.3.3.1).
+/// A value for `i_data` or `s_data`. One in ten contains ORIGINAL (4.3.3.1).
 pub(crate) fn original(random: &mut impl Rng) -> String {
     let mut text = letters(random, 26, 50);
     if random.random_range(0..10) == 0 {
@@ -99,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn the_distance_of_the_constants_is_a_legal_one() {
+    fn last_name_constants_differ_as_the_standard_requires() {
         let distance = LAST_NAME_IN_RUN - LAST_NAME_AT_LOAD;
         assert!((65..=119).contains(&distance) && distance != 96 && distance != 112);
     }
 
     #[test]
-    fn what_is_chosen_lies_in_its_range_and_prefers_some() {
+    fn nurand_is_skewed_and_stays_in_range() {
         let mut random = StdRng::seed_from_u64(3);
         let mut seen = vec![0u32; 3_001];
         for _ in 0..300_000 {
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_have_the_length_and_the_mark_asked_for() {
+    fn generated_strings_have_the_specified_format() {
         let mut random = StdRng::seed_from_u64(4);
         let data: Vec<String> = (0..1_000).map(|_| original(&mut random)).collect();
         assert!(data.iter().all(|text| (26..=50).contains(&text.len())));

@@ -1,6 +1,6 @@
 //! The five transactions (clauses 2.4 to 2.8), one statement at a time over the protocol, as an application would.
 //!
-//! Rows that many transactions change (warehouse, district) are changed as late as the transaction allows.
+//! The contended rows (warehouse, district) are updated as late as the transaction allows.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -26,7 +26,7 @@ pub(crate) struct NewOrder {
     pub(crate) district: i32,
     pub(crate) customer: i32,
     pub(crate) lines: Vec<Line>,
-    /// Its last item does not exist.
+    /// The last item does not exist, so the transaction rolls back.
     pub(crate) is_rolled_back: bool,
 }
 
@@ -74,7 +74,8 @@ pub(crate) struct StockLevel {
 }
 
 impl Transaction {
-    /// A New-Order that is to be rolled back is told apart, as it is no order.
+    /// The name in the report. New-Orders that roll back are listed separately and do not count for
+    /// tpmC.
     pub(crate) fn operation(&self) -> &'static str {
         match self {
             Self::NewOrder(NewOrder { is_rolled_back: false, .. }) => "new_order",
@@ -86,12 +87,12 @@ impl Transaction {
         }
     }
 
-    /// Whether it ends in ROLLBACK when all goes well.
+    /// Whether the transaction is meant to end in ROLLBACK.
     pub(crate) fn is_rolled_back(&self) -> bool {
         matches!(self, Self::NewOrder(NewOrder { is_rolled_back: true, .. }))
     }
 
-    /// Seconds that an operator types before it, and thinks after it (5.2.5).
+    /// The keying time before the transaction and the think time after it, in seconds (5.2.5).
     pub(crate) fn operator_seconds(&self, random: &mut StdRng) -> (f64, f64) {
         let (keying, mean) = match self {
             Self::NewOrder(_) => (18.0, 12.0),
@@ -104,7 +105,7 @@ impl Transaction {
     }
 }
 
-/// The statements, by their place in [`statements`].
+/// Indexes into [`statements`].
 #[derive(Clone, Copy)]
 enum Text {
     CustomerByName,
@@ -132,7 +133,7 @@ enum Text {
     CreditCustomer,
     DistrictNext,
     LowStock,
-    /// And nine more, for the districts after the first.
+    /// The first of ten statements, one per district.
     TakeStock,
 }
 
@@ -185,7 +186,7 @@ const TEXTS: [&str; Text::TakeStock as usize] = [
      and ol_o_id >= $3 and ol_o_id < $4 and s_quantity < $5",
 ];
 
-/// What to prepare on each session.
+/// The statements to prepare in each session.
 pub(crate) fn statements() -> Vec<String> {
     let take_stock = (1..=DISTRICTS).map(|district| {
         format!(
@@ -199,12 +200,12 @@ pub(crate) fn statements() -> Vec<String> {
     TEXTS.iter().map(|text| (*text).to_owned()).chain(take_stock).collect()
 }
 
-/// How the body of a transaction wants it ended.
+/// The statement that ends a transaction.
 type End = &'static str;
 const COMMIT: End = "commit";
 const ROLLBACK: End = "rollback";
 
-/// One try.
+/// Runs one attempt of the transaction.
 pub(crate) async fn attempt(
     client: &Client,
     prepared: &[Statement],
@@ -244,13 +245,14 @@ impl Terminal<'_> {
         self.client.execute(&self.prepared[text as usize], values).await
     }
 
-    /// Of several of one name the one in the middle, by first name (2.5.2.2). Every name exists in every district.
+    /// Among customers with the same last name, picks the middle one by first name (2.5.2.2). Every
+    /// name exists in every district.
     async fn customer(&self, w: i32, d: i32, choice: &CustomerChoice) -> Result<i32, Error> {
         match choice {
             CustomerChoice::Number(number) => Ok(*number),
             CustomerChoice::LastName(name) => {
                 let rows = self.rows(Text::CustomerByName, &[&w, &d, name]).await?;
-                // Without any, the statements that follow find no row and fail, which is reported.
+                // If no row matches, customer 0 makes the next statement fail, which is reported.
                 rows.get(rows.len().saturating_sub(1) / 2).map_or(Ok(0), |row| row.try_get(0))
             }
         }
@@ -292,7 +294,7 @@ impl Terminal<'_> {
             self.change(Text::InsertLine, values).await?;
             sum += cents;
         }
-        // What the terminal would show.
+        // The total that a terminal would display.
         let _total = sum as f64 * (1.0 - discount) * (1.0 + warehouse_tax + district_tax);
         Ok(COMMIT)
     }
@@ -313,7 +315,7 @@ impl Terminal<'_> {
         if customer.try_get::<_, &str>(10)? == "BC" {
             let data = self.row(Text::CustomerData, &[&cw, &cd, &c]).await?;
             let old: &str = data.try_get(0)?;
-            // All of it is ASCII, so any cut is between characters.
+            // The text is ASCII, so it can be truncated at any byte.
             let mut new = format!("{c} {cd} {cw} {d} {w} {amount} {old}");
             new.truncate(500);
             self.change(Text::UpdateCustomerData, &[&cw, &cd, &c, &new]).await?;
@@ -343,7 +345,8 @@ impl Terminal<'_> {
             let Some(order) = oldest.first() else { continue };
             let order: i32 = order.try_get(0)?;
             if self.change(Text::DeleteOpen, &[&w, &d, &order]).await? == 0 {
-                // Somebody else delivered it meanwhile, which a server with locks shows to each statement.
+                // A concurrent transaction delivered the order, which is visible under READ
+                // COMMITTED.
                 continue;
             }
             let carried = self.row(Text::Carry, &[&w, &d, &order, &delivery.carrier]).await?;
@@ -365,7 +368,7 @@ impl Terminal<'_> {
     }
 }
 
-/// The cents of a decimal number with two digits behind the point.
+/// Parses a decimal number with two fractional digits as cents.
 fn cents_of(text: &str) -> i64 {
     text.chars()
         .filter_map(|character| character.to_digit(10))
@@ -377,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_one_statement_for_stock_of_each_district() {
+    fn each_district_has_a_stock_statement() {
         let all = statements();
         assert_eq!(all.len(), TEXTS.len() + 10);
         assert!(all[Text::TakeStock as usize].contains("s_dist_01"));

@@ -12,7 +12,8 @@ use super::{MAXIMUM_NODES, Ring};
 use super::{resources, series};
 use crate::host::{Host, Report};
 
-/// Browsers share reports of up to this age, so that more of them cause no more traffic between nodes.
+/// Reports up to this age are shared among browsers, so more browsers cause no more traffic between
+/// nodes.
 const MAXIMUM_AGE: Duration = Duration::from_millis(900);
 /// How many slots the charts wait for a node whose samples are late.
 const MAXIMUM_DELAY_SLOTS: u64 = 2;
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn charts_wait_briefly_for_a_late_node_and_not_for_a_silent_one() {
+    fn charts_wait_for_late_nodes_but_not_for_unreachable_ones() {
         let mut collector = Collector::default();
         collector.absorb(vec![report(1, 10), report(2, 9)]);
         assert_eq!(collector.points(300).len(), 9);

@@ -14,7 +14,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A process's counters start at zero, so the first sample has all that it counted before.
+    /// Counters start at zero, so the first sample includes everything since the process started.
     pub fn new(now: Duration) -> Recorder {
         let slot = now.div_duration_f64(INTERVAL) as u64;
         Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]), previous_cpu: None }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::series::POINTS;
 use super::{INTERVAL, Ring, SLOTS};
 
-/// What a node and its query processors use at one moment.
+/// The resource usage of a node and its query processors at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// Since the node started.
@@ -21,7 +21,7 @@ pub struct Usage {
 /// One node's use in one slot or period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Of one core.
+    /// 100 is one fully used core.
     cpu_percent: f32,
     memory_bytes: f32,
     disk_percent: f32,
@@ -83,7 +83,7 @@ mod tests {
     use crate::history::{COUNTERS, Sample};
 
     #[test]
-    fn each_node_has_its_own_line_and_an_earlier_release_has_none() {
+    fn resource_points_are_per_node_and_skip_older_releases() {
         let ring = |last: u64, cpu_seconds: Option<u64>| {
             let resources = cpu_seconds.map(|seconds| {
                 let cpu = Duration::from_secs(seconds);

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_add_up_and_a_failed_node_stays_in_the_past() {
+    fn points_sum_all_nodes_and_keep_a_failed_nodes_history() {
         let rings = [ring(1..=5, 2.0), ring(1..=2, 20.0)];
         let found = points(rings.iter(), 4, 300);
         let writes: Vec<_> = found.iter().map(|point| (point.time, point.writes)).collect();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn any_range_has_few_points_and_the_same_rate() {
+    fn downsampling_bounds_points_and_preserves_rates() {
         let rings = [ring(1..=5_003, 6.0)];
         for seconds in [0, 7, 300, 900, 3_600, u64::MAX] {
             let found = points(rings.iter(), 5_003, seconds);

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 const MAXIMUM_ROWS: usize = 1_000;
 /// Bytes kept of all rows, column names and notices together.
 pub const MAXIMUM_BYTES: usize = 2 << 20;
-/// What a value costs besides its text.
+/// The memory of a value besides its text.
 const VALUE_OVERHEAD_BYTES: usize = size_of::<Option<String>>();
 /// Results kept of a script: the first ones, and the last.
 const MAXIMUM_TABLES: usize = 100;

@@ -16,7 +16,8 @@ pub fn find(name: &str) -> Option<&'static str> {
     VIEWS.iter().find(|(own, _)| *own == name).map(|(_, sql)| *sql)
 }
 
-/// Each names its main relation `console_view`, by which `statements` leaves them out. `$1` is the OID of a relation.
+/// Each query aliases its main relation `console_view`, so that the `statements` view can filter
+/// them out. `$1` is the OID of a relation.
 const VIEWS: &[(&str, &str)] = &[
     (
         "sessions",
