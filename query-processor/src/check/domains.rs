@@ -6,8 +6,7 @@ use std::collections::hash_map::Entry;
 use catalog::user_values::{composite_fields, range_element};
 use catalog::{Generated, UserType, UserTypeKind, quote_identifier};
 use functions::type_catalog::element_type;
-use planner::bind::Binder;
-use planner::bind::scope::Clause;
+use planner::bind::coerce::bind_domain_condition;
 use planner::expression::Expr;
 use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 
@@ -117,10 +116,12 @@ impl DomainCheck {
         for (name, text) in checks.iter().filter(|check| !domain.unvalidated.contains(&check.0)) {
             let condition = match self.bound.entry((domain.oid, text.clone())) {
                 Entry::Occupied(known) => Ok(known.into_mut()),
-                Entry::Vacant(free) => {
-                    bind(environment, SqlType::with_modifier(*base, *modifier), text)
-                        .map(|bound| free.insert(bound))
-                }
+                Entry::Vacant(free) => bind_domain_condition(
+                    environment,
+                    SqlType::with_modifier(*base, *modifier),
+                    text,
+                )
+                .map(|bound| free.insert(bound)),
             };
             let result = condition.and_then(|condition| {
                 expressions::value(condition, std::slice::from_ref(value), environment)
@@ -131,11 +132,4 @@ impl DomainCheck {
             }
         }
     }
-}
-
-fn bind(environment: &StatementEnvironment, ty: SqlType, text: &str) -> SqlResult<Expr> {
-    let mut binder = Binder::new(environment, &[]);
-    binder.domain_value = Some(Expr::Column { index: 0, ty });
-    let condition = binder.stored_expression(catalog::bound::Owner::None, text, Clause::Check)?;
-    binder.boolean(condition, "CHECK", 0)
 }

@@ -1,7 +1,7 @@
-//! What the planner asks of the catalog and the session.
+//! The planner's interface to the catalog and the session.
 //!
-//! The session implements it over its catalog snapshot; nothing here waits for the network. Answers must not change
-//! while one statement is planned.
+//! The session implements it over its catalog snapshot, and no method waits for the network.
+//! Results must not change while one statement is planned.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,19 +15,21 @@ use crate::optimize::cost::Settings;
 
 /// The catalog as one statement sees it.
 pub trait CatalogView {
-    /// Facts about all types, those that users made included.
+    /// All types, including user-defined ones.
     fn types(&self) -> &dyn TypeCatalog;
 
-    /// The session around constants: literals are read with its settings, as PostgreSQL does while it analyzes.
+    /// The context for evaluating constants. As in PostgreSQL, literals are parsed under the
+    /// session's settings during analysis.
     fn evaluation(&self) -> &dyn EvalContext;
 
-    /// Reads a literal in the statement's own text. A prepared statement reads it as it did when it was prepared.
+    /// Parses a literal in the statement's own text. A prepared statement gets the value that the
+    /// literal had when it was prepared.
     fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
         functions::input_output::input(self.evaluation(), type_oid, text, modifier)
     }
 
-    /// A relation by name, along the search path (with the implicit `pg_catalog`) if no schema is given. An error only
-    /// for a schema that does not exist (3F000); a relation that does not exist is `None`.
+    /// Looks up a relation, using the search path (with the implicit `pg_catalog`) if no schema is
+    /// given. A missing schema is an error (3F000); a missing relation is `None`.
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>>;
 
     /// Fails with 42501 unless the current role may qualify a name with this schema.
@@ -35,22 +37,23 @@ pub trait CatalogView {
         Ok(())
     }
 
-    /// Functions and procedures that users made, by name along the search path if no schema is given.
+    /// User-defined functions and procedures with this name, using the search path if no schema is
+    /// given.
     fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<functions::FunctionRef> {
         Vec::new()
     }
 
-    /// Operators that users made, by name along the search path if no schema is given.
+    /// User-defined operators with this name, using the search path if no schema is given.
     fn operators(&self, _schema: Option<&str>, _name: &str) -> Vec<OperatorDef> {
         Vec::new()
     }
 
-    /// A function by its number, whoever made it.
+    /// A built-in or user-defined function, by OID.
     fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
         functions::tables::function(function).map(functions::FunctionRef::BuiltIn)
     }
 
-    /// Whether the schema is the one that this extension (see [`functions::extensions`]) was created in.
+    /// Whether the extension (see [`functions::extensions`]) is installed in this schema.
     fn has_extension(&self, _schema: &str, _extension: &str) -> bool {
         false
     }
@@ -63,8 +66,9 @@ pub trait CatalogView {
 
     fn relation_by_oid(&self, relation: Oid) -> Option<Arc<Relation>>;
 
-    /// The policies of a table that a role (`None` is the current one) is subject to, in the order of their names; `None`
-    /// if it may see and write all rows. Fails (42501) if the session wants to be told rather than to miss rows.
+    /// The table's policies that apply to a role (`None` is the current one), ordered by name.
+    /// Returns `None` if row-level security does not restrict the role. Fails with 42501 if it does
+    /// and `row_security` is off.
     fn policies(&self, _relation: &Relation, _role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
         Ok(None)
     }
@@ -73,10 +77,12 @@ pub trait CatalogView {
 
     fn schema_name(&self, schema: Oid) -> Option<String>;
 
-    /// A type that a user made, by name along the search path. Row types of relations answer as composite types.
+    /// A user-defined type by name, using the search path. A relation's row type is returned as a
+    /// composite type.
     fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>>;
 
-    /// As [`CatalogView::user_type`]; array types of user types answer `None` (their facts are in `types`).
+    /// Like [`CatalogView::user_type`], by OID. Returns `None` for array types, which
+    /// [`CatalogView::types`] describes.
     fn user_type_by_oid(&self, type_oid: Oid) -> Option<Arc<UserType>>;
 
     /// A collation by name, along the search path if no schema is given.
@@ -85,7 +91,7 @@ pub trait CatalogView {
             .filter(|_| schema.is_none_or(|schema| schema == "pg_catalog"))
     }
 
-    /// A collation that a user made.
+    /// A user-defined collation.
     fn collation(&self, _oid: Oid) -> Option<&catalog::collations::Collation> {
         None
     }
@@ -99,12 +105,13 @@ pub trait CatalogView {
         None
     }
 
-    /// What ANALYZE found; `None` if it never ran.
+    /// The relation's statistics. `None` if it was never analyzed.
     fn statistics(&self, _relation: Oid) -> Option<Arc<Statistics>> {
         None
     }
 
-    /// The rows that a table is known to have gained over the `analyzed` ones. Unlike other answers, it may change at any time.
+    /// The number of rows known to have been added since ANALYZE counted `analyzed`. Unlike other
+    /// results, it may change during planning.
     fn added_rows(&self, _relation: Oid, _analyzed: f64) -> f64 {
         0.0
     }
@@ -114,42 +121,44 @@ pub trait CatalogView {
         None
     }
 
-    /// Those of them that plans are priced with. Reading them takes a microsecond or two: a session may keep them.
+    /// The settings of the cost model. Parsing them takes a microsecond or two, so a session may
+    /// cache them.
     fn cost_settings(&self) -> Settings {
         Settings::read(&|name| self.planner_setting(name))
     }
 
-    /// The database, for three-part names; other databases are 0A000.
+    /// The current database. A name qualified by another database fails with 0A000.
     fn database_name(&self) -> String {
         self.evaluation().current_database()
     }
 }
 
-/// What ANALYZE knows about a relation.
+/// The statistics that ANALYZE collects for a relation.
 #[derive(Clone, Debug, Default)]
 pub struct Statistics {
     pub rows: f64,
-    /// Bytes of all rows, for the number of pages.
+    /// The total size of the rows, from which the page count is estimated.
     pub size_bytes: f64,
     pub columns: Vec<ColumnStatistics>,
-    /// What CREATE STATISTICS asked for.
+    /// Extended statistics, defined by CREATE STATISTICS.
     pub groups: Vec<GroupStatistics>,
 }
 
-/// What ANALYZE knows about a column.
+/// The statistics that ANALYZE collects for a column.
 #[derive(Clone, Debug)]
 pub struct ColumnStatistics {
     pub attribute: AttributeNumber,
     pub null_fraction: f64,
     /// Average bytes of a value.
     pub width: f64,
-    /// Positive: how many distinct values; negative: that fraction of the rows, as in `pg_stats`.
+    /// As in `pg_stats`: if positive, the number of distinct values; if negative, minus their ratio
+    /// to the row count.
     pub distinct: f64,
     /// Values with the fraction of rows that have them.
     pub most_common: Vec<(Datum, f64)>,
-    /// Bounds of ranges with equally many of the other values, ascending.
+    /// Ascending bounds of an equi-depth histogram over the values not in `most_common`.
     pub histogram: Vec<Datum>,
-    /// Between row order and value order, −1 to 1.
+    /// The correlation between row order and value order, from −1 to 1.
     pub correlation: f64,
 }
 

@@ -29,6 +29,11 @@ use std::sync::Arc;
 use catalog::Relation;
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
+use bind::Binder;
+use bind::coerce::{
+    coerce_for_assignment, display_type, explicit_cast, try_coerce, unknown_to_text,
+};
+use bind::expressions::bind_expr;
 pub use bind::expressions::location_of;
 pub use bind::type_names::resolve_type;
 pub use catalog_view::{CatalogView, ColumnStatistics, Statistics};
@@ -64,18 +69,11 @@ pub fn plan_statement(
     options: &PlanOptions<'_>,
 ) -> SqlResult<plan::Statement> {
     limits::catch(|| {
-        let mut binder = bind::Binder::new(catalog, options.parameter_types);
-        binder.fills = options.fills;
-        binder.in_stored_text = options.fills || options.ignores_policies || options.is_stored;
-        binder.ignores_policies = options.ignores_policies;
-        binder.variables = options.variables;
-        binder.prefers_variables = options.prefers_variables;
-        binder.without_parameters = options.without_parameters;
-        let mut bound = binder.statement(statement)?;
+        let mut bound = bind::bind(statement, catalog, options)?;
         if !options.parameter_values.is_empty() {
-            parameters::substitute(&mut bound, &mut binder.columns, options.parameter_values);
+            parameters::substitute(&mut bound.root, &mut bound.columns, options.parameter_values);
         }
-        let mut planned = optimize::modify::plan_statement(binder, bound, options.is_cursor)?;
+        let mut planned = optimize::modify::plan_statement(bound, catalog, options.is_cursor)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;
             (planned.is_trivial, planned.is_self_contained) = (false, false);
@@ -92,7 +90,7 @@ pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::
             format!("relation with OID {relation} does not exist"),
         )
     })?;
-    bind::Binder::new(catalog, &[]).target(&relation)
+    bind::target::bind_write_target(&mut Binder::new(catalog), &relation)
 }
 
 /// Binds a stored expression (a check, a default, an index key) over the full row of a relation. With
@@ -106,9 +104,9 @@ pub fn bind_expression_for_relation(
     let owner = catalog::bound::Owner::Relation(relation);
     let parsed = catalog::bound::expression(catalog.catalog_snapshot(), owner, sql)?;
     let clause = bind::scope::Clause::Other;
-    let mut binder = bind::Binder::new(catalog, &[]);
-    binder.in_stored_text = true;
-    bind_over_row(binder, relation, &parsed, target, clause).map_err(|mut failure| {
+    let bound = Binder::new(catalog)
+        .stored_text(|binder| bind_over_row(binder, catalog, relation, &parsed, target, clause));
+    bound.map_err(|mut failure| {
         failure.fields_mut().location = None;
         failure
     })
@@ -122,22 +120,22 @@ pub fn bind_syntax_for_relation(
     clause: bind::scope::Clause,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    bind_over_row(bind::Binder::new(catalog, &[]), relation, expr, target, clause)
+    bind_over_row(&mut Binder::new(catalog), catalog, relation, expr, target, clause)
 }
 
 fn bind_over_row(
-    mut binder: bind::Binder<'_>,
+    binder: &mut Binder<'_>,
+    catalog: &dyn CatalogView,
     relation: &Arc<Relation>,
     expr: &syntax::ast::Expr,
     target: Option<SqlType>,
     clause: bind::scope::Clause,
 ) -> SqlResult<expression::Expr> {
-    let catalog = binder.catalog;
-    let (first, _) = binder.open_row(relation)?;
-    let bound = binder.in_clause(clause, |binder| binder.expr(expr))?;
+    let (first, _) = bind::target::open_row_scope(binder, relation)?;
+    let bound = binder.in_clause(clause, |binder| bind_expr(binder, expr))?;
     let mut bound = match target {
-        Some(ty) => binder.assign(bound, ty, &relation.name, 0)?,
-        None => binder.settle(bound, 0)?,
+        Some(ty) => coerce_for_assignment(binder, bound, ty, &relation.name, 0)?,
+        None => unknown_to_text(binder, bound, 0)?,
     };
     bind::target::shift_columns(&mut bound, first);
     optimize::fold::fold(&mut bound, catalog.evaluation());
@@ -151,19 +149,16 @@ pub fn bind_argument(
     ty: SqlType,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    let mut binder = bind::Binder::new(catalog, &[]);
-    let mut level = bind::scope::Level::new(bind::scope::Boundary::Open);
-    level.clause = bind::scope::Clause::Execute;
-    binder.levels.push(level);
-    let bound = binder.expr(expr)?;
+    let binder = &mut Binder::new(catalog);
+    let bound = binder.in_clause(bind::scope::Clause::Execute, |binder| bind_expr(binder, expr))?;
     let location = bind::expressions::location_of(expr);
     let source = walk::type_of(&bound).oid;
     let context = functions::CastContext::Assignment;
-    let mut bound = binder.try_coerce(bound, ty, context, location)?.ok_or_else(|| {
+    let mut bound = try_coerce(binder, bound, ty, context, location)?.ok_or_else(|| {
         let message = format!(
             "parameter ${number} of type {} cannot be coerced to the expected type {}",
-            binder.type_name(source),
-            binder.type_name(ty.oid)
+            display_type(catalog, source),
+            display_type(catalog, ty.oid)
         );
         SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             .hint("You will need to rewrite or cast the expression.")
@@ -176,9 +171,9 @@ pub fn bind_argument(
 /// Binds the conditions of a domain over a row of one value of the type under it.
 pub fn bind_domain_check(domain: Oid, catalog: &dyn CatalogView) -> SqlResult<expression::Expr> {
     let base = functions::type_catalog::base_type(catalog.types(), domain);
-    let mut binder = bind::Binder::new(catalog, &[]);
+    let binder = &mut Binder::new(catalog);
     let value = expression::Expr::Column { index: 0, ty: SqlType::new(base) };
-    let mut bound = binder.explicit_cast(value, SqlType::new(domain), 0)?;
+    let mut bound = explicit_cast(binder, value, SqlType::new(domain), 0)?;
     optimize::fold::fold(&mut bound, catalog.evaluation());
     Ok(bound)
 }

@@ -1,6 +1,6 @@
-//! How many later rows of its partition the result of a window function depends on.
+//! Computes how many following rows of its partition a window function needs.
 //!
-//! If that is bounded, the first results can be computed before the whole partition is read.
+//! If that number is bounded, results can be emitted before the whole partition is read.
 
 use functions::FunctionBody;
 use types::{Datum, oid};
@@ -11,11 +11,12 @@ use crate::walk;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lookahead {
     pub rows: usize,
-    /// Also all rows that sort as the current one does.
+    /// The peers of the current row are needed as well.
     pub has_peers: bool,
 }
 
-/// The lookahead of all calls together. `None` if one needs the whole partition, or must not be evaluated twice.
+/// The combined lookahead of the calls. `None` if one needs the whole partition, or must not be
+/// evaluated twice.
 pub fn lookahead<'c>(calls: impl IntoIterator<Item = &'c WindowCall>) -> Option<Lookahead> {
     calls.into_iter().try_fold(Lookahead::default(), |all, call| {
         let own = of_call(call)?;
@@ -41,7 +42,8 @@ fn of_call(call: &WindowCall) -> Option<Lookahead> {
         _ => return None,
     };
     let rows = usize::try_from(forward).unwrap_or(0);
-    // At the end of a partition's beginning, the default is evaluated for rows that do not need it.
+    // At the end of a partly read partition, `lead` evaluates its default for rows that do not need
+    // it, so the default must be trivial.
     let is_plain = |value: &Expr| matches!(value, Expr::Constant { .. } | Expr::Column { .. });
     (rows == 0 || !call.ignore_nulls && call.arguments.get(2).is_none_or(is_plain))
         .then_some(Lookahead { rows, has_peers: false })

@@ -1,4 +1,5 @@
-//! Custom plans: puts the values of parameters into a statement, and tells from a generic plan whether they could change it.
+//! Custom plans: substitutes parameter values into a statement, and estimates whether they could
+//! change its generic plan.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -14,14 +15,17 @@ use crate::optimize::selectivity;
 use crate::plan::{EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// From these costs on, planning is cheap beside a scan that filters by a parameter: of a whole table, and of a range.
+/// The costs of a full scan and of a range scan above which replanning is cheap by comparison, if
+/// the scan filters by a parameter.
 const COSTLY_FULL_SCAN: f64 = 50.0;
 const COSTLY_RANGE_SCAN: f64 = 1_000.0;
-/// A value is unusually common if a search for it finds so many times the average rows, and at least so many.
+/// A value is unusually common if it matches `COMMON_FACTOR` times the average number of rows, and
+/// at least `COMMON_ROWS`.
 const COMMON_FACTOR: f64 = 4.0;
 const COMMON_ROWS: f64 = 100.0;
 
-/// Replaces parameters by constants. Those outside of the statement's queries stay, since no plan depends on them.
+/// Replaces parameters by constants. Parameters outside the statement's query trees remain, since
+/// they cannot affect the plan.
 pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datum]) {
     let mut constant = |part: &Expr| match part {
         Expr::Parameter { number, ty } if !matches!(ty.oid, 0 | oid::UNKNOWN) => {
@@ -37,13 +41,13 @@ pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datu
     }
 }
 
-/// How likely other values of the parameters have another best plan.
+/// How likely it is that the best plan depends on the parameter values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sensitivity {
-    /// They are only stored, returned or looked up in an index.
+    /// The parameters are only stored, returned or looked up in an index.
     #[default]
     None,
-    /// They bound a range, filter rows, limit them or choose their order.
+    /// A parameter bounds a range, filters or limits rows, or determines their order.
     Possible,
     /// The generic plan reads many rows only to filter them by a parameter, or expects far too few rows for this value.
     High,
@@ -53,7 +57,8 @@ pub enum Sensitivity {
 #[derive(Default)]
 pub struct Dependence {
     sensitivity: Sensitivity,
-    /// Parameters that an index is searched by, each with a value that is unusually common there.
+    /// Parameters used as index keys, each paired with a value that is unusually common in that
+    /// column.
     common_values: Vec<(usize, Datum)>,
 }
 
@@ -79,7 +84,7 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     if generic.is_trivial || generic.parameters.is_empty() || generic.relations.is_empty() {
         return found;
     }
-    // If each table is read by a unique key from a known number of rows, there is nothing to choose.
+    // If every table is read by a unique key for a known number of rows, there is no better plan.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, deciding| {
         let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
@@ -206,7 +211,7 @@ fn visit_subqueries(expr: &Expr, visit: &mut dyn FnMut(&Plan, &[&Expr])) {
 struct Parts<'p> {
     inputs: Vec<&'p Plan>,
     deciding: Vec<&'p Expr>,
-    /// Other expressions in which subqueries are usual.
+    /// Other expressions that commonly contain subqueries.
     others: Vec<&'p Expr>,
 }
 
@@ -255,7 +260,7 @@ fn parts(plan: &Plan) -> Parts<'_> {
             parts.inputs.push(input);
             for expr in expressions {
                 match expr {
-                    // It may choose a sort key, or which subquery runs.
+                    // A CASE may select a sort key, or which subquery runs.
                     Expr::Case { .. } => parts.deciding.push(expr),
                     _ => parts.others.push(expr),
                 }

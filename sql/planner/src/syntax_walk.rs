@@ -1,8 +1,8 @@
-//! Walks over the syntax tree: every expression and FROM item below a node.
+//! Visits every expression and FROM item below a node of the syntax tree.
 
 use syntax::ast::*;
 
-/// A place that a walk comes by, before what is below it.
+/// A node passed to the visitor, before its children are visited.
 pub enum Place<'n> {
     Expr(&'n mut Expr),
     From(&'n mut FromItem),
@@ -10,7 +10,7 @@ pub enum Place<'n> {
 
 pub type Visit<'v> = &'v mut dyn FnMut(Place<'_>);
 
-/// Visits the expression and all below it, subqueries too.
+/// Visits the expression and its descendants, including subqueries.
 pub fn expression(expr: &mut Expr, visit: Visit<'_>) {
     limits::check();
     visit(Place::Expr(expr));
@@ -166,7 +166,7 @@ fn window(definition: &mut WindowDefinition, visit: Visit<'_>) {
     }
 }
 
-/// Visits the query and all below it.
+/// Visits every expression and FROM item in the query.
 pub fn query(whole: &mut Query, visit: Visit<'_>) {
     ctes(&mut whole.with, visit);
     body(&mut whole.body, visit);

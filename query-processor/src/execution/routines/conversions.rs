@@ -5,7 +5,7 @@ use std::sync::Arc;
 use functions::{
     BuiltinTypes, CastContext, CastPath, EvalContext, apply_cast, find_cast, input_output,
 };
-use planner::bind::Binder;
+use planner::bind::coerce::bind_assignment_cast;
 use planner::expression::{AssignmentTarget, ElementAssignment, Expr, SubscriptBounds};
 use procedures::{Host, SliceBounds};
 use types::{Datum, Oid, SqlResult, SqlType, oid};
@@ -71,10 +71,7 @@ impl Call {
         if let Some(known) = self.casts.lock().get(&(from, to)) {
             return Ok(known.clone());
         }
-        let value = Expr::Column { index: 0, ty: SqlType::new(from) };
-        let cast = Binder::new(&*environment, &[])
-            .try_coerce(value, to, CastContext::Assignment, 0)?
-            .map(Arc::new);
+        let cast = bind_assignment_cast(&*environment, from, to)?.map(Arc::new);
         self.casts.lock().insert((from, to), cast.clone());
         Ok(cast)
     }

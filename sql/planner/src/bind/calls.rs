@@ -1,4 +1,4 @@
-//! Function calls: which function, with which arguments, and what kind of call it is.
+//! Function calls: overload resolution, argument coercion, and dispatch by the kind of function.
 
 use catalog::bound::Owner;
 use functions::polymorphism::bind;
@@ -9,22 +9,32 @@ use functions::{
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use super::expressions::location_of;
-use super::json::takes_fields;
+use super::aggregate::bind_aggregate_call;
+use super::coerce::{
+    coerce, coerce_for_assignment, composite_fields, display_type, element_of, explicit_cast,
+};
+use super::collations::{collate_call, with_derived_collation};
+use super::expressions::{bind_expr, location_of, select_field, typed_array};
+use super::json::{populated_fields, row_shape, takes_fields};
+use super::locales::locale_variant;
+use super::qualified_name::QualifiedName;
+use super::stored::notes::note_call;
+use super::window::bind_window_call;
 use super::{Binder, error, unsupported};
+use crate::CatalogView;
 use crate::expression::{Call, Expr};
 use crate::plan::SetCall;
 use crate::walk::type_of;
 
-/// A resolved call with its arguments as the function wants them.
-pub struct ReadyCall {
+/// A resolved call whose arguments are coerced to the function's parameter types.
+pub struct CoercedCall {
     pub resolved: ResolvedFunction,
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
 }
 
-/// Built-in functions outside of `pg_catalog`.
-fn lives_in(schema: &str, name: &str) -> bool {
+/// Whether a built-in function with this name is in `schema`, which is not `pg_catalog`.
+fn is_builtin_in(schema: &str, name: &str) -> bool {
     match schema {
         "information_schema" => name.starts_with("_pg_"),
         "sys" => {
@@ -34,430 +44,460 @@ fn lives_in(schema: &str, name: &str) -> bool {
     }
 }
 
-/// Where the arguments of a call stand in the statement.
+/// The text locations of a call's arguments.
 pub fn argument_places(call: &ast::FunctionCall) -> Vec<u32> {
     call.arguments.iter().map(|argument| location_of(&argument.value)).collect()
 }
 
-impl Binder<'_> {
-    pub fn function_call(&mut self, call: &ast::FunctionCall) -> SqlResult<Expr> {
-        let name = call.name.name();
-        let location = call.location;
-        if let Some(schema) = call.name.schema()
-            && schema != "pg_catalog"
-            && !lives_in(schema, name)
-            && !functions::extensions::of_function_name(name)
-                .is_some_and(|extension| self.catalog.has_extension(schema, extension))
-            && self.catalog.routines(Some(schema), name).is_empty()
-        {
-            return Err(if self.catalog.schema_by_name(schema).is_none() {
-                error(
-                    sqlstate::INVALID_SCHEMA_NAME,
-                    format!("schema \"{schema}\" does not exist"),
-                    location,
-                )
-            } else {
-                let types = self.argument_types_of(call)?;
-                undefined(self, &format!("{schema}.{name}"), &types, location)
-            });
-        }
-        let kinds = self.kinds_of(call);
-        if call.over.is_some() {
-            return self.window_call(call);
-        }
-        if kinds.contains(&FunctionKind::Window) && !call.within_group {
-            return Err(error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("window function {name} requires an OVER clause"),
-                location,
-            ));
-        }
-        if kinds.contains(&FunctionKind::Aggregate) && self.means_aggregate(call, &kinds) {
-            return self.aggregate_call(call);
-        }
-        let refuse = |what: &str| {
+pub(super) fn bind_function_call(
+    binder: &mut Binder<'_>,
+    call: &ast::FunctionCall,
+) -> SqlResult<Expr> {
+    let name = call.name.name();
+    let location = call.location;
+    if let Some(schema) = call.name.schema()
+        && schema != "pg_catalog"
+        && !is_builtin_in(schema, name)
+        && !functions::extensions::of_function_name(name)
+            .is_some_and(|extension| binder.catalog.has_extension(schema, extension))
+        && binder.catalog.routines(Some(schema), name).is_empty()
+    {
+        return Err(if binder.catalog.schema_by_name(schema).is_none() {
             error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("{what} specified, but {name} is not an aggregate function"),
+                sqlstate::INVALID_SCHEMA_NAME,
+                format!("schema \"{schema}\" does not exist"),
                 location,
             )
-        };
-        if call.star {
-            return Err(error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("{name}(*) specified, but {name} is not an aggregate function"),
-                location,
-            ));
-        }
-        if call.distinct {
-            return Err(refuse("DISTINCT"));
-        }
-        if call.within_group {
-            return Err(refuse("WITHIN GROUP"));
-        }
-        if !call.order_by.is_empty() {
-            return Err(refuse("ORDER BY"));
-        }
-        if call.filter.is_some() {
-            return Err(refuse("FILTER"));
-        }
-        let (arguments, names) = self.call_arguments(call)?;
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        if let Some(field) = self.as_field(name, &arguments, location)? {
-            return Ok(field);
-        }
-        let places = argument_places(call);
-        self.qualify_call(call);
-        match self.ready_call(name, arguments, &names, &places, call.variadic, location)? {
-            Ready::Cast(expr) => Ok(expr),
-            Ready::Call(ready) => self.finish_call(ready, location),
-        }
+        } else {
+            let types = argument_types_of(binder, call)?;
+            undefined(binder.catalog, &format!("{schema}.{name}"), &types, location)
+        });
     }
-
-    /// What there is of the call's name.
-    pub fn kinds_of(&self, call: &ast::FunctionCall) -> Vec<FunctionKind> {
-        let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
-        let made =
-            self.user_routines(call.name.schema(), call.name.name(), super::pins::pin_of(call));
-        let mut kinds = match schema {
-            Some(_) if !made.is_empty() => Vec::new(),
-            _ => functions::resolve::kinds_of(call.name.name()),
-        };
-        for kind in made.iter().map(|routine| routine.kind) {
-            if !kinds.contains(&kind) {
-                kinds.push(kind);
-            }
-        }
-        kinds
+    let kinds = function_kinds(binder.catalog, call);
+    if call.over.is_some() {
+        return bind_window_call(binder, call);
     }
-
-    /// Whether the call is of an aggregate, where plain functions have the name, too.
-    fn means_aggregate(&mut self, call: &ast::FunctionCall, kinds: &[FunctionKind]) -> bool {
-        let is_plain =
-            |kind: &FunctionKind| !matches!(kind, FunctionKind::Aggregate | FunctionKind::Window);
-        let aggregates_only =
-            call.star || call.distinct || call.within_group || !call.order_by.is_empty();
-        if aggregates_only || call.filter.is_some() || !kinds.iter().any(is_plain) {
-            return true;
-        }
-        let Ok((arguments, names)) = self.tried(|binder| binder.call_arguments(call)) else {
-            return false;
-        };
-        let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
-        let routines =
-            self.user_routines(call.name.schema(), call.name.name(), super::pins::pin_of(call));
-        let given = GivenCall {
-            name: call.name.name(),
-            arguments: &types,
-            names: &names,
-            variadic: call.variadic,
-            routines: &routines,
-            routines_only: schema.is_some() && !routines.is_empty(),
-        };
-        matches!(
-            resolve_function(self.catalog.types(), &given),
-            Ok(Resolution::Function(found)) if found.definition.kind == FunctionKind::Aggregate
+    if kinds.contains(&FunctionKind::Window) && !call.within_group {
+        return Err(error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("window function {name} requires an OVER clause"),
+            location,
+        ));
+    }
+    if kinds.contains(&FunctionKind::Aggregate) && resolves_to_aggregate(binder, call, &kinds) {
+        return bind_aggregate_call(binder, call);
+    }
+    let reject = |what: &str| {
+        error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("{what} specified, but {name} is not an aggregate function"),
+            location,
         )
+    };
+    if call.star {
+        return Err(error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("{name}(*) specified, but {name} is not an aggregate function"),
+            location,
+        ));
     }
+    if call.distinct {
+        return Err(reject("DISTINCT"));
+    }
+    if call.within_group {
+        return Err(reject("WITHIN GROUP"));
+    }
+    if !call.order_by.is_empty() {
+        return Err(reject("ORDER BY"));
+    }
+    if call.filter.is_some() {
+        return Err(reject("FILTER"));
+    }
+    let (arguments, names) = bind_call_arguments(binder, call)?;
+    if let Some(field) = as_field_selection(binder.catalog, name, &arguments, location)? {
+        return Ok(field);
+    }
+    match resolve_written_call(binder, call, arguments, &names)? {
+        CallOrCast::Cast(expr) => Ok(expr),
+        CallOrCast::Call(coerced) => finish_call(binder, coerced, location),
+    }
+}
 
-    /// Whoever runs the statement needs the right to call the function.
-    pub fn uses_function(&mut self, function: &functions::FunctionDef) {
-        if function.oid >= oid::FIRST_USER_OID && !self.columns.routines.contains(&function.oid) {
-            self.columns.routines.push(function.oid);
+/// The kinds (scalar, aggregate, window and so on) of the functions that have the call's name.
+pub(super) fn function_kinds(
+    catalog: &dyn CatalogView,
+    call: &ast::FunctionCall,
+) -> Vec<FunctionKind> {
+    let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
+    let user_defined = QualifiedName::of_call(call).user_routines(catalog);
+    let mut kinds = match schema {
+        Some(_) if !user_defined.is_empty() => Vec::new(),
+        _ => functions::resolve::kinds_of(call.name.name()),
+    };
+    for kind in user_defined.iter().map(|routine| routine.kind) {
+        if !kinds.contains(&kind) {
+            kinds.push(kind);
         }
     }
+    kinds
+}
 
-    /// `f(row)` means the field `f` if no function of this name exists.
-    fn as_field(
-        &mut self,
-        name: &str,
-        arguments: &[Expr],
-        location: u32,
-    ) -> SqlResult<Option<Expr>> {
-        let [only] = arguments else {
-            return Ok(None);
-        };
-        let takes_row =
-            |routine: &functions::FunctionRef| *routine.arguments == [type_of(only).oid];
-        if !functions::tables::functions_named(name).is_empty()
-            || self.catalog.routines(None, name).iter().any(takes_row)
-        {
-            return Ok(None);
-        }
-        match self.composite_fields(type_of(only).oid) {
-            Some(fields) if fields.iter().any(|field| field.0 == name) => {
-                self.field(only.clone(), name, location).map(Some)
-            }
-            _ => Ok(None),
-        }
+/// Whether the call resolves to an aggregate. Plain functions may share the aggregate's name.
+fn resolves_to_aggregate(
+    binder: &mut Binder<'_>,
+    call: &ast::FunctionCall,
+    kinds: &[FunctionKind],
+) -> bool {
+    let is_plain =
+        |kind: &FunctionKind| !matches!(kind, FunctionKind::Aggregate | FunctionKind::Window);
+    let aggregates_only =
+        call.star || call.distinct || call.within_group || !call.order_by.is_empty();
+    if aggregates_only || call.filter.is_some() || !kinds.iter().any(is_plain) {
+        return true;
     }
+    let Ok((arguments, names)) = binder.on_trial(|binder| bind_call_arguments(binder, call)) else {
+        return false;
+    };
+    let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let schema = call.name.schema().filter(|schema| *schema != "pg_catalog");
+    let routines = QualifiedName::of_call(call).user_routines(binder.catalog);
+    let given = GivenCall {
+        name: call.name.name(),
+        arguments: &types,
+        names: &names,
+        variadic: call.variadic,
+        routines: &routines,
+        routines_only: schema.is_some() && !routines.is_empty(),
+    };
+    matches!(
+        resolve_function(binder.catalog.types(), &given),
+        Ok(Resolution::Function(found)) if found.definition.kind == FunctionKind::Aggregate
+    )
+}
 
-    fn argument_types_of(&mut self, call: &ast::FunctionCall) -> SqlResult<Vec<Oid>> {
-        let (arguments, _) = self.call_arguments(call)?;
-        Ok(arguments.iter().map(|argument| type_of(argument).oid).collect())
+/// Binds `f(row)` as a selection of the field `f`, unless a function of that name applies.
+fn as_field_selection(
+    catalog: &dyn CatalogView,
+    name: &str,
+    arguments: &[Expr],
+    location: u32,
+) -> SqlResult<Option<Expr>> {
+    let [only] = arguments else {
+        return Ok(None);
+    };
+    let takes_row = |routine: &functions::FunctionRef| *routine.arguments == [type_of(only).oid];
+    if !functions::tables::functions_named(name).is_empty()
+        || catalog.routines(None, name).iter().any(takes_row)
+    {
+        return Ok(None);
     }
-
-    pub fn call_arguments(
-        &mut self,
-        call: &ast::FunctionCall,
-    ) -> SqlResult<(Vec<Expr>, Vec<String>)> {
-        let mut arguments = Vec::with_capacity(call.arguments.len());
-        let mut names = Vec::new();
-        for argument in &call.arguments {
-            match &argument.name {
-                Some(name) if names.contains(name) => {
-                    let message = format!("argument name \"{name}\" used more than once");
-                    return Err(error(
-                        sqlstate::SYNTAX_ERROR,
-                        message,
-                        location_of(&argument.value),
-                    ));
-                }
-                Some(name) => names.push(name.clone()),
-                None if !names.is_empty() => {
-                    return Err(error(
-                        sqlstate::SYNTAX_ERROR,
-                        "positional argument cannot follow named argument",
-                        location_of(&argument.value),
-                    ));
-                }
-                None => {}
-            }
-            let value = self.expr(&argument.value)?;
-            // As in PostgreSQL: JDBC stands parameters of this type where a called function gives something back.
-            if !matches!(&value, Expr::Parameter { ty, .. } if ty.oid == oid::VOID) {
-                arguments.push(value);
-            }
+    match composite_fields(catalog, type_of(only).oid) {
+        Some(fields) if fields.iter().any(|field| field.0 == name) => {
+            select_field(catalog, only.clone(), name, location).map(Some)
         }
-        Ok((arguments, names))
+        _ => Ok(None),
     }
+}
 
-    /// Resolves a call and makes its arguments fit; `places` is where the arguments stand, as far as that is known.
-    pub fn ready_call(
-        &mut self,
-        name: &str,
-        arguments: Vec<Expr>,
-        names: &[&str],
-        places: &[u32],
-        variadic: bool,
-        location: u32,
-    ) -> SqlResult<Ready> {
-        let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
-        let (schema, pin) = (self.routine_schema.take(), self.pin.take());
-        let routines = self.user_routines(schema.as_deref(), name, pin);
-        self.check_schema_usage(schema.as_deref(), location)?;
-        let schema = schema.as_deref().filter(|schema| *schema != "pg_catalog");
-        let given = GivenCall {
-            name,
-            arguments: &types,
-            names,
-            variadic,
-            routines: &routines,
-            routines_only: schema.is_some() && !routines.is_empty(),
-        };
-        let mut resolved = match resolve_function(self.catalog.types(), &given)
-            .map_err(|failure| failure.located(location))?
-        {
-            Resolution::Coercion { target } => {
-                let Some(argument) = arguments.into_iter().next() else {
-                    return Err(undefined(self, name, &types, location));
-                };
-                return self
-                    .explicit_cast(
-                        argument,
-                        SqlType::new(target),
-                        places.first().copied().unwrap_or(location),
-                    )
-                    .map(Ready::Cast);
+fn argument_types_of(binder: &mut Binder<'_>, call: &ast::FunctionCall) -> SqlResult<Vec<Oid>> {
+    let (arguments, _) = bind_call_arguments(binder, call)?;
+    Ok(arguments.iter().map(|argument| type_of(argument).oid).collect())
+}
+
+pub(super) fn bind_call_arguments(
+    binder: &mut Binder<'_>,
+    call: &ast::FunctionCall,
+) -> SqlResult<(Vec<Expr>, Vec<String>)> {
+    let mut arguments = Vec::with_capacity(call.arguments.len());
+    let mut names = Vec::new();
+    for argument in &call.arguments {
+        match &argument.name {
+            Some(name) if names.contains(name) => {
+                let message = format!("argument name \"{name}\" used more than once");
+                return Err(error(sqlstate::SYNTAX_ERROR, message, location_of(&argument.value)));
             }
-            Resolution::Function(resolved) => resolved,
-        };
-        self.note_call(location, &resolved);
-        let called = resolved.definition.clone();
-        self.uses_function(&called);
-        let mut slots: Vec<Option<Expr>> = arguments.into_iter().map(Some).collect();
-        let mut fitted = Vec::with_capacity(resolved.sources.len());
-        for (source, &wanted) in resolved.sources.iter().zip(&resolved.argument_types) {
-            let mut place = location;
-            let value = match source {
-                ArgumentSource::Given(index) => {
-                    place = places.get(*index).copied().unwrap_or(location);
-                    slots
-                        .get_mut(*index)
-                        .and_then(Option::take)
-                        .ok_or_else(|| undefined(self, name, &types, location))?
-                }
-                ArgumentSource::Default(index) => {
-                    let (snapshot, text) =
-                        (self.catalog.catalog_snapshot(), &called.defaults[*index]);
-                    let parsed = catalog::bound::expression(snapshot, Owner::None, text)?;
-                    let default = self.stored_text(|binder| binder.expr(&parsed))?;
-                    self.assign(default, SqlType::new(wanted), name, location)?
-                }
-            };
-            fitted.push(self.coerce(value, wanted, place)?);
-        }
-        let mut argument_types = resolved.argument_types.clone();
-        if let Some((from, element)) = resolved.pack {
-            let elements = fitted.split_off(from);
-            let array = functions::type_catalog::array_type(self.catalog.types(), element);
-            let built = Expr::Array { elements, element, nested: false };
-            let built = if type_of(&built).oid == array {
-                built
-            } else {
-                self.relabel(built, SqlType::new(array), location)
-            };
-            fitted.push(built);
-            argument_types.truncate(from);
-            argument_types.push(array);
-        }
-        for (ty, argument) in argument_types.iter_mut().zip(&fitted) {
-            if *ty == oid::ANY || *ty == oid::UNKNOWN {
-                *ty = type_of(argument).oid;
-            }
-        }
-        if let Some(made) = &called.aggregate {
-            let bindings = bind(self.catalog.types(), &argument_types, &called.arguments, false)
-                .map_err(|failure| failure.located(location))?;
-            argument_types.extend([bindings.apply(made.state), resolved.result.oid]);
-        }
-        super::record_names::refine(&mut resolved, &mut argument_types, &fitted);
-        if variadic && resolved.definition.variadic == oid::ANY {
-            if argument_types.last().is_some_and(|ty| self.element_of(*ty) == 0) {
-                let place = places.last().copied().unwrap_or(location);
+            Some(name) => names.push(name.clone()),
+            None if !names.is_empty() => {
                 return Err(error(
-                    sqlstate::DATATYPE_MISMATCH,
-                    "VARIADIC argument must be an array",
-                    place,
+                    sqlstate::SYNTAX_ERROR,
+                    "positional argument cannot follow named argument",
+                    location_of(&argument.value),
                 ));
             }
-            // One type more than arguments says that the last is an array to be spread.
-            argument_types.push(oid::ANYARRAY);
+            None => {}
         }
-        Ok(Ready::Call(ReadyCall { resolved, arguments: fitted, argument_types }))
-    }
-
-    fn finish_call(&mut self, mut ready: ReadyCall, location: u32) -> SqlResult<Expr> {
-        let definition = ready.resolved.definition.clone();
-        if takes_fields(definition.oid) {
-            let result = ready.resolved.result.oid;
-            let fields = self.populated_fields(result, &definition.name, location)?;
-            ready.arguments.push(self.row_shape(&definition.name, result, &fields));
-            ready.argument_types.push(oid::JSONB);
-        }
-        match definition.kind {
-            FunctionKind::SetReturning => self.set_call_in_list(ready, location),
-            FunctionKind::Window => Err(error(
-                sqlstate::WRONG_OBJECT_TYPE,
-                format!("window function {} requires an OVER clause", definition.name),
-                location,
-            )),
-            FunctionKind::Procedure => Err(self.procedure_in_expression(&definition, location)),
-            FunctionKind::Aggregate | FunctionKind::Scalar => self.collated_call(Call {
-                function: definition,
-                arguments: ready.arguments,
-                argument_types: ready.argument_types,
-                ty: ready.resolved.result,
-                location,
-            }),
+        let value = bind_expr(binder, &argument.value)?;
+        // As in PostgreSQL, skip `void` parameters: JDBC sends them as placeholders for OUT
+        // arguments.
+        if !matches!(&value, Expr::Parameter { ty, .. } if ty.oid == oid::VOID) {
+            arguments.push(value);
         }
     }
+    Ok((arguments, names))
+}
 
-    /// A set-returning function in the select list: a column of the level's ProjectSet.
-    fn set_call_in_list(&mut self, ready: ReadyCall, location: u32) -> SqlResult<Expr> {
-        let clause = self.level().clause;
-        if !clause.allows_sets() {
-            return Err(unsupported(
-                format!("set-returning functions are not allowed in {}", clause.name()),
-                location,
-            ));
-        }
-        if self.level().in_aggregate {
-            return Err(unsupported(
-                "aggregate function calls cannot contain set-returning function calls",
-                location,
-            )
-            .hint(
-                "You might be able to move the set-returning function into a LATERAL FROM item.",
-            ));
-        }
-        if self.level().in_window {
-            return Err(unsupported(
-                "window function calls cannot contain set-returning function calls",
-                location,
-            )
-            .hint(
-                "You might be able to move the set-returning function into a LATERAL FROM item.",
-            ));
-        }
-        let mut ready = ready;
-        ready.resolved.result = self.derived_type(ready.resolved.result, &ready.arguments)?;
-        let id = self.columns.add(&ready.resolved.definition.name, ready.resolved.result);
-        let call = self.set_call(ready);
-        self.level().sets.push((id, call));
-        self.level().last_set = location;
-        Ok(self.columns.column(id))
-    }
+/// Resolves a call from the statement, whose arguments are bound, and coerces them.
+pub(super) fn resolve_written_call(
+    binder: &mut Binder<'_>,
+    call: &ast::FunctionCall,
+    arguments: Vec<Expr>,
+    names: &[String],
+) -> SqlResult<CallOrCast> {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let (function, places) = (QualifiedName::of_call(call), argument_places(call));
+    resolve_call(binder, function, arguments, &names, &places, call.variadic, call.location)
+}
 
-    /// The fields of an anonymous record, if they are known.
-    pub fn set_fields(&self, operand: &Expr) -> Option<Vec<(String, SqlType)>> {
-        functions::record_shapes::fields(super::record_names::shaped_type(operand))
-    }
-
-    /// A call that makes rows, with the types of its columns.
-    pub fn set_call(&mut self, ready: ReadyCall) -> SetCall {
-        let columns = if ready.resolved.columns.is_empty() {
-            vec![ready.resolved.result]
-        } else {
-            ready.resolved.columns.iter().map(|column| SqlType::new(column.1)).collect()
+/// Resolves a call and coerces its arguments. `places` holds the arguments' text locations, and
+/// may be shorter than `arguments`.
+fn resolve_call(
+    binder: &mut Binder<'_>,
+    function: QualifiedName<'_>,
+    arguments: Vec<Expr>,
+    names: &[&str],
+    places: &[u32],
+    variadic: bool,
+    location: u32,
+) -> SqlResult<CallOrCast> {
+    let name = function.name;
+    let types: Vec<Oid> = arguments.iter().map(|argument| type_of(argument).oid).collect();
+    let routines = function.user_routines(binder.catalog);
+    binder.origin.check_schema_usage(binder.catalog, function.schema, location)?;
+    let schema = function.schema.filter(|schema| *schema != "pg_catalog");
+    let given = GivenCall {
+        name,
+        arguments: &types,
+        names,
+        variadic,
+        routines: &routines,
+        routines_only: schema.is_some() && !routines.is_empty(),
+    };
+    let resolution = resolve_function(binder.catalog.types(), &given)
+        .map_err(|failure| failure.located(location))?;
+    let resolved = match resolution {
+        Resolution::Coercion { target } => {
+            let Some(argument) = arguments.into_iter().next() else {
+                return Err(undefined(binder.catalog, name, &types, location));
+            };
+            let place = places.first().copied().unwrap_or(location);
+            return explicit_cast(binder, argument, SqlType::new(target), place)
+                .map(CallOrCast::Cast);
+        }
+        Resolution::Function(resolved) => resolved,
+    };
+    note_call(binder, location, &resolved);
+    let called = resolved.definition.clone();
+    binder.privileges.require_execute(&called);
+    let mut slots: Vec<Option<Expr>> = arguments.into_iter().map(Some).collect();
+    let mut coerced_arguments = Vec::with_capacity(resolved.sources.len());
+    for (source, &wanted) in resolved.sources.iter().zip(&resolved.argument_types) {
+        let mut place = location;
+        let value = match source {
+            ArgumentSource::Given(index) => {
+                place = places.get(*index).copied().unwrap_or(location);
+                slots
+                    .get_mut(*index)
+                    .and_then(Option::take)
+                    .ok_or_else(|| undefined(binder.catalog, name, &types, location))?
+            }
+            ArgumentSource::Default(index) => {
+                let (snapshot, text) =
+                    (binder.catalog.catalog_snapshot(), &called.defaults[*index]);
+                let parsed = catalog::bound::expression(snapshot, Owner::None, text)?;
+                let default = binder.stored_text(|binder| bind_expr(binder, &parsed))?;
+                coerce_for_assignment(binder, default, SqlType::new(wanted), name, location)?
+            }
         };
-        SetCall {
-            function: self.in_locale(ready.resolved.definition, &ready.arguments),
-            arguments: ready.arguments,
-            argument_types: ready.argument_types,
-            columns,
+        coerced_arguments.push(coerce(binder, value, wanted, place)?);
+    }
+    let mut coerced = with_argument_types(binder.catalog, resolved, coerced_arguments, location)?;
+    if variadic && coerced.resolved.definition.variadic == oid::ANY {
+        if coerced.argument_types.last().is_some_and(|ty| element_of(binder.catalog, *ty) == 0) {
+            let place = places.last().copied().unwrap_or(location);
+            let message = "VARIADIC argument must be an array";
+            return Err(error(sqlstate::DATATYPE_MISMATCH, message, place));
+        }
+        // An extra argument type tells the function to expand its last argument, an array.
+        coerced.argument_types.push(oid::ANYARRAY);
+    }
+    Ok(CallOrCast::Call(coerced))
+}
+
+/// Packs variadic arguments into an array, and derives the argument types that the function
+/// receives at run time.
+fn with_argument_types(
+    catalog: &dyn CatalogView,
+    mut resolved: ResolvedFunction,
+    mut arguments: Vec<Expr>,
+    location: u32,
+) -> SqlResult<CoercedCall> {
+    let mut argument_types = resolved.argument_types.clone();
+    if let Some((from, element)) = resolved.pack {
+        let elements = arguments.split_off(from);
+        let array = functions::type_catalog::array_type(catalog.types(), element);
+        let built = Expr::Array { elements, element, nested: false };
+        arguments.push(typed_array(built, array, location));
+        argument_types.truncate(from);
+        argument_types.push(array);
+    }
+    for (ty, argument) in argument_types.iter_mut().zip(&arguments) {
+        if *ty == oid::ANY || *ty == oid::UNKNOWN {
+            *ty = type_of(argument).oid;
         }
     }
-
-    /// `f(integer, text)`, as messages name what a call means.
-    pub fn signature_of(&self, definition: &functions::FunctionDef) -> String {
-        let types: Vec<String> =
-            definition.arguments.iter().map(|ty| self.type_name(*ty)).collect();
-        format!("{}({})", definition.name, types.join(", "))
+    if let Some(aggregate) = &resolved.definition.aggregate {
+        let declared = &resolved.definition.arguments;
+        let bindings = bind(catalog.types(), &argument_types, declared, false)
+            .map_err(|failure| failure.located(location))?;
+        argument_types.extend([bindings.apply(aggregate.state), resolved.result.oid]);
     }
+    super::record_names::refine(&mut resolved, &mut argument_types, &arguments);
+    Ok(CoercedCall { resolved, arguments, argument_types })
+}
 
-    /// A procedure stands where only a function may.
-    pub fn procedure_in_expression(
-        &self,
-        definition: &functions::FunctionDef,
-        location: u32,
-    ) -> SqlError {
-        let message = format!("{} is a procedure", self.signature_of(definition));
-        error(sqlstate::WRONG_OBJECT_TYPE, message, location).hint("To call a procedure, use CALL.")
+fn finish_call(
+    binder: &mut Binder<'_>,
+    mut coerced: CoercedCall,
+    location: u32,
+) -> SqlResult<Expr> {
+    let definition = coerced.resolved.definition.clone();
+    if takes_fields(definition.oid) {
+        let result = coerced.resolved.result.oid;
+        let fields = populated_fields(binder.catalog, result, &definition.name, location)?;
+        coerced.arguments.push(row_shape(&definition.name, result, &fields));
+        coerced.argument_types.push(oid::JSONB);
     }
-
-    /// A call the binder itself adds.
-    pub fn call_by_name(
-        &mut self,
-        name: &str,
-        arguments: Vec<Expr>,
-        location: u32,
-    ) -> SqlResult<Expr> {
-        match self.ready_call(name, arguments, &[], &[], false, location)? {
-            Ready::Cast(expr) => Ok(expr),
-            Ready::Call(ready) => self.finish_call(ready, location),
+    match definition.kind {
+        FunctionKind::SetReturning => bind_set_returning_call(binder, coerced, location),
+        FunctionKind::Window => Err(error(
+            sqlstate::WRONG_OBJECT_TYPE,
+            format!("window function {} requires an OVER clause", definition.name),
+            location,
+        )),
+        FunctionKind::Procedure => {
+            Err(procedure_in_expression(binder.catalog, &definition, location))
         }
+        FunctionKind::Aggregate | FunctionKind::Scalar => collate_call(
+            binder.catalog,
+            Call {
+                function: definition,
+                arguments: coerced.arguments,
+                argument_types: coerced.argument_types,
+                ty: coerced.resolved.result,
+                location,
+            },
+        ),
     }
 }
 
-pub enum Ready {
+/// Binds a set-returning call in the select list as a column of the level's ProjectSet node.
+fn bind_set_returning_call(
+    binder: &mut Binder<'_>,
+    mut coerced: CoercedCall,
+    location: u32,
+) -> SqlResult<Expr> {
+    let clause = binder.scopes.current().clause;
+    if !clause.allows_sets() {
+        return Err(unsupported(
+            format!("set-returning functions are not allowed in {}", clause.name()),
+            location,
+        ));
+    }
+    if binder.scopes.current().in_aggregate {
+        return Err(unsupported(
+            "aggregate function calls cannot contain set-returning function calls",
+            location,
+        )
+        .hint("You might be able to move the set-returning function into a LATERAL FROM item."));
+    }
+    if binder.scopes.current().in_window {
+        return Err(unsupported(
+            "window function calls cannot contain set-returning function calls",
+            location,
+        )
+        .hint("You might be able to move the set-returning function into a LATERAL FROM item."));
+    }
+
+    coerced.resolved.result =
+        with_derived_collation(binder.catalog, coerced.resolved.result, &coerced.arguments)?;
+    let id = binder.columns.add(&coerced.resolved.definition.name, coerced.resolved.result);
+    let call = to_set_call(binder.catalog, coerced);
+    binder.scopes.current().sets.push((id, call));
+    binder.scopes.current().last_set = location;
+    Ok(binder.columns.column(id))
+}
+
+/// The fields of an anonymous record, if they are known.
+pub(super) fn anonymous_record_fields(operand: &Expr) -> Option<Vec<(String, SqlType)>> {
+    functions::record_shapes::fields(super::record_names::shaped_type(operand))
+}
+
+/// Converts a resolved call into a row source, with the types of its columns.
+pub(super) fn to_set_call(catalog: &dyn CatalogView, coerced: CoercedCall) -> SetCall {
+    let columns = if coerced.resolved.columns.is_empty() {
+        vec![coerced.resolved.result]
+    } else {
+        coerced.resolved.columns.iter().map(|column| SqlType::new(column.1)).collect()
+    };
+    SetCall {
+        function: locale_variant(catalog, coerced.resolved.definition, &coerced.arguments),
+        arguments: coerced.arguments,
+        argument_types: coerced.argument_types,
+        columns,
+    }
+}
+
+/// Formats a function as `f(integer, text)`, for error messages.
+pub(super) fn signature_of(
+    catalog: &dyn CatalogView,
+    definition: &functions::FunctionDef,
+) -> String {
+    let types: Vec<String> =
+        definition.arguments.iter().map(|ty| display_type(catalog, *ty)).collect();
+    format!("{}({})", definition.name, types.join(", "))
+}
+
+/// The error for a procedure that is called as a function.
+pub(super) fn procedure_in_expression(
+    catalog: &dyn CatalogView,
+    definition: &functions::FunctionDef,
+    location: u32,
+) -> SqlError {
+    let message = format!("{} is a procedure", signature_of(catalog, definition));
+    error(sqlstate::WRONG_OBJECT_TYPE, message, location).hint("To call a procedure, use CALL.")
+}
+
+/// Binds a call that the binder generates, by its unqualified name.
+pub(super) fn call_by_name(
+    binder: &mut Binder<'_>,
+    name: &str,
+    arguments: Vec<Expr>,
+    location: u32,
+) -> SqlResult<Expr> {
+    call_qualified(binder, QualifiedName::unqualified(name), arguments, location)
+}
+
+/// Like [`call_by_name`], for a name that may have a schema.
+pub(super) fn call_qualified(
+    binder: &mut Binder<'_>,
+    function: QualifiedName<'_>,
+    arguments: Vec<Expr>,
+    location: u32,
+) -> SqlResult<Expr> {
+    match resolve_call(binder, function, arguments, &[], &[], false, location)? {
+        CallOrCast::Cast(expr) => Ok(expr),
+        CallOrCast::Call(coerced) => finish_call(binder, coerced, location),
+    }
+}
+
+/// The result of resolving call syntax, which may also denote a cast, as in `text(1)`.
+pub enum CallOrCast {
     Cast(Expr),
-    Call(ReadyCall),
+    Call(CoercedCall),
 }
 
-/// Whether a function's rows have several columns.
+/// Whether a function returns a set of rows.
 pub fn is_table_function(body: &FunctionBody) -> bool {
     matches!(
         body,
@@ -465,13 +505,13 @@ pub fn is_table_function(body: &FunctionBody) -> bool {
     )
 }
 
-fn undefined(binder: &Binder<'_>, name: &str, types: &[Oid], location: u32) -> SqlError {
+fn undefined(catalog: &dyn CatalogView, name: &str, types: &[Oid], location: u32) -> SqlError {
     let given = GivenCall { name, arguments: types, names: &[], ..GivenCall::default() };
     error(
         sqlstate::UNDEFINED_FUNCTION,
         format!(
             "function {} does not exist",
-            functions::resolve::signature(binder.catalog.types(), &given)
+            functions::resolve::signature(catalog.types(), &given)
         ),
         location,
     )

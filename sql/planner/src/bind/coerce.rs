@@ -1,411 +1,499 @@
-//! Making an expression have a type: literals read, parameters typed, casts added.
+//! Type coercion: parses untyped literals, infers parameter types and adds casts.
 
 use catalog::bound::Owner;
 use functions::type_catalog::{base_type, element_type};
 use functions::{CastContext, CastPath, apply_cast, find_cast, input_output};
 use types::{Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
+use super::collations::{is_collatable, with_derived_collation};
+use super::expressions::bind_expr;
 use super::scope::Clause;
+use super::state::{Privileges, TextOrigin};
 use super::{Binder, error};
 use crate::expression::{Cast, DomainCheck, Expr};
 use crate::walk::type_of;
+use crate::{CatalogView, walk};
 
-impl Binder<'_> {
-    /// The expression as `target`, or `None` if there is no such cast in this context.
-    pub fn try_coerce(
-        &mut self,
-        expr: Expr,
-        target: SqlType,
-        context: CastContext,
-        location: u32,
-    ) -> SqlResult<Option<Expr>> {
-        limits::check();
-        let source = type_of(&expr);
-        if source.oid == target.oid {
-            return Ok(Some(if target.modifier < 0 || target.modifier == source.modifier {
-                expr
+/// Coerces an expression to `target`. Returns `None` if `context` allows no such cast.
+pub(crate) fn try_coerce(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    target: SqlType,
+    context: CastContext,
+    location: u32,
+) -> SqlResult<Option<Expr>> {
+    limits::check();
+    let source = type_of(&expr);
+    if source.oid == target.oid {
+        return Ok(Some(if target.modifier < 0 || target.modifier == source.modifier {
+            expr
+        } else {
+            cast_node(
+                binder.catalog,
+                &mut binder.privileges,
+                expr,
+                CastPath::Relabel { target: target.oid },
+                target,
+                context,
+                location,
+            )
+        }));
+    }
+    if matches!(target.oid, oid::ANY) || target.oid == 0 {
+        return Ok(Some(expr));
+    }
+    if source.oid == oid::UNKNOWN
+        && let Expr::Parameter { number, .. } = expr
+    {
+        let ty = SqlType::new(base_type(binder.catalog.types(), target.oid));
+        let parameter = binder.parameters.infer(number, ty);
+        return try_coerce(binder, parameter, target, context, location);
+    }
+    if let Some(user) = find_domain(binder.catalog, target.oid) {
+        return coerce_to_domain(binder, expr, target, user, context, location);
+    }
+    if let Expr::Constant { value, ty } = &expr
+        && ty.oid == oid::UNKNOWN
+    {
+        return parse_literal(binder, value, target, context, location).map(Some);
+    }
+    if let Expr::Row { fields, .. } = &expr
+        && let Some(types) = composite_fields(binder.catalog, target.oid)
+    {
+        let fields = fields.clone();
+        if types.len() != fields.len() {
+            return Err(error(
+                sqlstate::CANNOT_COERCE,
+                format!("cannot cast type record to {}", display_type(binder.catalog, target.oid)),
+                location,
+            )
+            .detail(if fields.len() < types.len() {
+                "Input has too few columns."
             } else {
-                self.cast_node(
-                    expr,
-                    CastPath::Relabel { target: target.oid },
-                    target,
-                    context,
-                    location,
-                )
+                "Input has too many columns."
             }));
         }
-        if matches!(target.oid, oid::ANY) || target.oid == 0 {
-            return Ok(Some(expr));
-        }
-        if source.oid == oid::UNKNOWN
-            && let Expr::Parameter { number, .. } = expr
-        {
-            let ty = SqlType::new(target.oid);
-            self.parameters[number] = Some(SqlType::new(base_type(self.catalog.types(), ty.oid)));
-            let parameter = Expr::Parameter { number, ty: self.parameters[number].unwrap_or(ty) };
-            return self.try_coerce(parameter, target, context, location);
-        }
-        if let Some(user) = self.domain(target.oid) {
-            return self.coerce_to_domain(expr, target, user, context, location);
-        }
-        if let Expr::Constant { value, ty } = &expr
-            && ty.oid == oid::UNKNOWN
-        {
-            return self.read_literal(value, target, context, location).map(Some);
-        }
-        if let Expr::Row { fields, .. } = &expr
-            && let Some(types) = self.composite_fields(target.oid)
-        {
-            let fields = fields.clone();
-            if types.len() != fields.len() {
-                return Err(error(
-                    sqlstate::CANNOT_COERCE,
-                    format!("cannot cast type record to {}", self.type_name(target.oid)),
-                    location,
-                )
-                .detail(if fields.len() < types.len() {
-                    "Input has too few columns."
-                } else {
-                    "Input has too many columns."
-                }));
+        let mut cast = Vec::with_capacity(fields.len());
+        for (field, ty) in fields.into_iter().zip(types) {
+            match try_coerce(binder, field, ty.1, context, location)? {
+                Some(field) => cast.push(field),
+                None => return Ok(None),
             }
-            let mut cast = Vec::with_capacity(fields.len());
-            for (field, ty) in fields.into_iter().zip(types) {
-                match self.try_coerce(field, ty.1, context, location)? {
-                    Some(field) => cast.push(field),
-                    None => return Ok(None),
-                }
-            }
-            return Ok(Some(Expr::Row { fields: cast, ty: target }));
-        } else if target.oid == oid::RECORD
-            && self.composite_fields(self.under_domains(source).oid).is_some()
-        {
-            return Ok(Some(expr));
         }
-        let Some(path) = find_cast(self.catalog.types(), source.oid, target.oid, context) else {
-            return Ok(None);
-        };
-        Ok(Some(self.cast_node(expr, path, target, context, location)))
+        return Ok(Some(Expr::Row { fields: cast, ty: target }));
+    } else if target.oid == oid::RECORD
+        && composite_fields(binder.catalog, domain_base(binder.catalog, source).oid).is_some()
+    {
+        return Ok(Some(expr));
     }
+    let Some(path) = find_cast(binder.catalog.types(), source.oid, target.oid, context) else {
+        return Ok(None);
+    };
+    Ok(Some(cast_node(
+        binder.catalog,
+        &mut binder.privileges,
+        expr,
+        path,
+        target,
+        context,
+        location,
+    )))
+}
 
-    fn cast_node(
-        &mut self,
-        operand: Expr,
-        path: CastPath,
-        ty: SqlType,
-        context: CastContext,
-        location: u32,
-    ) -> Expr {
-        let explicit = context == CastContext::Explicit;
-        let made = path.made_function();
-        if let Some(function) = made {
-            self.uses_function(function);
-        }
-        // A string that becomes one of another type orders as before.
-        let ty = if self.is_collatable(ty.oid) && self.is_collatable(type_of(&operand).oid) {
-            ty.collated(type_of(&operand).collation)
-        } else {
-            ty
-        };
-        if let Expr::Constant { value, .. } = &operand
-            && !matches!(path, CastPath::InputOutput { .. })
-            && made.is_none()
-            && let Ok(value) =
-                apply_cast(self.catalog.evaluation(), &path, value, ty.modifier, explicit)
-        {
-            return Expr::Constant { value, ty };
-        }
-        Expr::Cast(Box::new(Cast { operand, path, ty, explicit, location }))
+fn cast_node(
+    catalog: &dyn CatalogView,
+    privileges: &mut Privileges,
+    operand: Expr,
+    path: CastPath,
+    ty: SqlType,
+    context: CastContext,
+    location: u32,
+) -> Expr {
+    let explicit = context == CastContext::Explicit;
+    let user_function = path.made_function();
+    if let Some(function) = user_function {
+        privileges.require_execute(function);
     }
-
-    fn read_literal(
-        &mut self,
-        value: &Datum,
-        target: SqlType,
-        context: CastContext,
-        location: u32,
-    ) -> SqlResult<Expr> {
-        let Datum::Text(text) = value else {
-            return Ok(Expr::Constant { value: Datum::Null, ty: target });
-        };
-        // A modifier of a plain string type is applied as a cast, so that an assignment fails and an explicit cast cuts.
-        let string = matches!(target.oid, oid::VARCHAR | oid::BPCHAR | oid::BIT | oid::VARBIT);
-        let modifier = if string { -1 } else { target.modifier };
-        let evaluation = self.catalog.evaluation();
-        let read = match target.oid {
-            oid::TEXT => Ok(value.clone()),
-            // Stored array constants write null elements as NULL.
-            ty if self.in_stored_text
-                && !evaluation.formats().array_nulls
-                && types::builtin::element_of(ty).is_some() =>
-            {
-                input_output::input(&functions::context::NoSession::default(), ty, text, modifier)
-            }
-            ty if self.in_stored_text => input_output::input(evaluation, ty, text, modifier),
-            ty => self.catalog.read_literal(ty, text, modifier),
-        };
-        let read = read.map_err(|failure| failure.at(location))?;
-        let constant =
-            Expr::Constant { value: read, ty: SqlType::with_modifier(target.oid, modifier) };
-        if string && target.modifier >= 0 {
-            let path = CastPath::Relabel { target: target.oid };
-            return Ok(self.cast_node(constant, path, target, context, location));
-        }
-        Ok(Expr::Constant {
-            value: match constant {
-                Expr::Constant { value, .. } => value,
-                _ => Datum::Null,
-            },
-            ty: target,
-        })
-    }
-
-    fn domain(&self, ty: Oid) -> Option<std::sync::Arc<catalog::UserType>> {
-        if ty < types::oid::FIRST_USER_OID {
-            return None;
-        }
-        let user = self.catalog.user_type_by_oid(ty)?;
-        matches!(user.kind, catalog::UserTypeKind::Domain { .. }).then_some(user)
-    }
-
-    /// The base type of a domain with its modifier; any other type itself.
-    pub(super) fn under_domains(&self, mut ty: SqlType) -> SqlType {
-        while let Some(domain) = self.domain(ty.oid)
-            && let catalog::UserTypeKind::Domain { base, modifier, .. } = domain.kind
-        {
-            (ty.oid, ty.modifier) = (base, modifier);
-        }
+    // A cast between string types keeps the collation.
+    let ty = if is_collatable(catalog, ty.oid) && is_collatable(catalog, type_of(&operand).oid) {
+        ty.collated(type_of(&operand).collation)
+    } else {
         ty
+    };
+    if let Expr::Constant { value, .. } = &operand
+        && !matches!(path, CastPath::InputOutput { .. })
+        && user_function.is_none()
+        && let Ok(value) = apply_cast(catalog.evaluation(), &path, value, ty.modifier, explicit)
+    {
+        return Expr::Constant { value, ty };
     }
+    Expr::Cast(Box::new(Cast { operand, path, ty, explicit, location }))
+}
 
-    fn coerce_to_domain(
-        &mut self,
-        expr: Expr,
-        target: SqlType,
-        user: std::sync::Arc<catalog::UserType>,
-        context: CastContext,
-        location: u32,
-    ) -> SqlResult<Option<Expr>> {
-        // The conditions of the domains under this one come first, and it is this one that errors name.
-        let mut base_ty = target;
-        let mut not_null = false;
-        let mut checks: Vec<(String, String)> = Vec::new();
-        let mut next = Some(std::sync::Arc::clone(&user));
-        while let Some(user) = next.take() {
-            let catalog::UserTypeKind::Domain {
-                base,
-                modifier,
-                not_null: refuses,
-                checks: own,
-                ..
-            } = &user.kind
-            else {
-                break;
-            };
-            base_ty = SqlType::with_modifier(*base, *modifier);
-            not_null |= *refuses;
-            checks.splice(0..0, own.iter().cloned());
-            checks[..own.len()].sort();
-            next = self.domain(*base);
+fn parse_literal(
+    binder: &mut Binder<'_>,
+    value: &Datum,
+    target: SqlType,
+    context: CastContext,
+    location: u32,
+) -> SqlResult<Expr> {
+    let Datum::Text(text) = value else {
+        return Ok(Expr::Constant { value: Datum::Null, ty: target });
+    };
+    // The length limit of a string type is applied by a cast, so that an assignment fails and
+    // an explicit cast truncates.
+    let string = matches!(target.oid, oid::VARCHAR | oid::BPCHAR | oid::BIT | oid::VARBIT);
+    let modifier = if string { -1 } else { target.modifier };
+    let evaluation = binder.catalog.evaluation();
+    let read = match target.oid {
+        oid::TEXT => Ok(value.clone()),
+        // Stored array constants write null elements as NULL.
+        ty if binder.origin.is_stored()
+            && !evaluation.formats().array_nulls
+            && types::builtin::element_of(ty).is_some() =>
+        {
+            input_output::input(&functions::context::NoSession::default(), ty, text, modifier)
         }
-        let Some(operand) = self.try_coerce(expr, base_ty, context, location)? else {
-            return Ok(None);
+        ty if binder.origin.is_stored() => input_output::input(evaluation, ty, text, modifier),
+        ty => binder.catalog.read_literal(ty, text, modifier),
+    };
+    let read = read.map_err(|failure| failure.at(location))?;
+    let constant = Expr::Constant { value: read, ty: SqlType::with_modifier(target.oid, modifier) };
+    if string && target.modifier >= 0 {
+        let path = CastPath::Relabel { target: target.oid };
+        return Ok(cast_node(
+            binder.catalog,
+            &mut binder.privileges,
+            constant,
+            path,
+            target,
+            context,
+            location,
+        ));
+    }
+    Ok(Expr::Constant {
+        value: match constant {
+            Expr::Constant { value, .. } => value,
+            _ => Datum::Null,
+        },
+        ty: target,
+    })
+}
+
+fn find_domain(catalog: &dyn CatalogView, ty: Oid) -> Option<std::sync::Arc<catalog::UserType>> {
+    if ty < types::oid::FIRST_USER_OID {
+        return None;
+    }
+    let user = catalog.user_type_by_oid(ty)?;
+    matches!(user.kind, catalog::UserTypeKind::Domain { .. }).then_some(user)
+}
+
+/// Returns the base type and modifier of a domain. Other types are returned unchanged.
+pub(super) fn domain_base(catalog: &dyn CatalogView, mut ty: SqlType) -> SqlType {
+    while let Some(domain) = find_domain(catalog, ty.oid)
+        && let catalog::UserTypeKind::Domain { base, modifier, .. } = domain.kind
+    {
+        (ty.oid, ty.modifier) = (base, modifier);
+    }
+    ty
+}
+
+fn coerce_to_domain(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    target: SqlType,
+    user: std::sync::Arc<catalog::UserType>,
+    context: CastContext,
+    location: u32,
+) -> SqlResult<Option<Expr>> {
+    // Constraints of base domains are checked first, but errors name the outermost domain.
+    let mut base_ty = target;
+    let mut not_null = false;
+    let mut checks: Vec<(String, String)> = Vec::new();
+    let mut next = Some(std::sync::Arc::clone(&user));
+    while let Some(user) = next.take() {
+        let catalog::UserTypeKind::Domain {
+            base,
+            modifier,
+            not_null: own_not_null,
+            checks: own,
+            ..
+        } = &user.kind
+        else {
+            break;
         };
-        if !not_null && checks.is_empty() {
-            return Ok(Some(self.relabel(operand, target, location)));
-        }
-        let slot = self.columns.slot();
-        let value = Expr::ExecParameter { id: slot, ty: base_ty };
-        let before = self.domain_value.replace(value);
-        let mut bound = Vec::with_capacity(checks.len());
-        for (name, text) in &checks {
-            let condition = self.stored_expression(Owner::None, text, Clause::Check)?;
-            let condition = self.boolean(condition, "CHECK", location)?;
-            bound.push((name.clone(), condition));
-        }
-        self.domain_value = before;
-        Ok(Some(Expr::DomainCheck(Box::new(DomainCheck {
-            operand,
-            domain: target.oid,
-            schema: self.catalog.schema_name(user.schema).unwrap_or_default(),
-            name: user.name.clone(),
-            not_null,
-            checks: bound,
-            slot,
-        }))))
+        base_ty = SqlType::with_modifier(*base, *modifier);
+        not_null |= *own_not_null;
+        checks.splice(0..0, own.iter().cloned());
+        checks[..own.len()].sort();
+        next = find_domain(binder.catalog, *base);
     }
-
-    /// Names and types of a composite type's fields.
-    pub fn composite_fields(&self, ty: Oid) -> Option<Vec<(String, SqlType)>> {
-        if ty < types::oid::FIRST_USER_OID {
-            return None;
-        }
-        match &self.catalog.user_type_by_oid(ty)?.kind {
-            catalog::UserTypeKind::Composite(fields) => Some(
-                fields
-                    .iter()
-                    .map(|(name, ty, modifier)| {
-                        (name.clone(), SqlType::with_modifier(*ty, *modifier))
-                    })
-                    .collect(),
-            ),
-            _ => None,
-        }
+    let Some(operand) = try_coerce(binder, expr, base_ty, context, location)? else {
+        return Ok(None);
+    };
+    if !not_null && checks.is_empty() {
+        return Ok(Some(relabel(operand, target, location)));
     }
-
-    /// As the type that resolution chose: a failure is a bug of the tables rather than of the statement.
-    pub fn coerce(&mut self, expr: Expr, target: Oid, location: u32) -> SqlResult<Expr> {
-        let source = type_of(&expr).oid;
-        self.try_coerce(expr, SqlType::new(target), CastContext::Implicit, location)?.ok_or_else(
-            || {
-                error(
-                    sqlstate::CANNOT_COERCE,
-                    format!(
-                        "cannot cast type {} to {}",
-                        self.type_name(source),
-                        self.type_name(target)
-                    ),
-                    location,
-                )
-            },
-        )
+    let slot = binder.columns.slot();
+    let value = Expr::ExecParameter { id: slot, ty: base_ty };
+    let before = binder.variables.set_domain_value(Some(value));
+    let mut bound = Vec::with_capacity(checks.len());
+    for (name, text) in &checks {
+        let condition = bind_stored_expression(binder, Owner::None, text, Clause::Check)?;
+        let condition = coerce_to_boolean(binder, condition, "CHECK", location)?;
+        bound.push((name.clone(), condition));
     }
+    binder.variables.set_domain_value(before);
+    Ok(Some(Expr::DomainCheck(Box::new(DomainCheck {
+        operand,
+        domain: target.oid,
+        schema: binder.catalog.schema_name(user.schema).unwrap_or_default(),
+        name: user.name.clone(),
+        not_null,
+        checks: bound,
+        slot,
+    }))))
+}
 
-    pub fn explicit_cast(&mut self, expr: Expr, target: SqlType, location: u32) -> SqlResult<Expr> {
-        let source = type_of(&expr).oid;
-        self.try_coerce(expr, target, CastContext::Explicit, location)?.ok_or_else(|| {
+/// Names and types of a composite type's fields.
+pub(super) fn composite_fields(
+    catalog: &dyn CatalogView,
+    ty: Oid,
+) -> Option<Vec<(String, SqlType)>> {
+    if ty < types::oid::FIRST_USER_OID {
+        return None;
+    }
+    match &catalog.user_type_by_oid(ty)?.kind {
+        catalog::UserTypeKind::Composite(fields) => Some(
+            fields
+                .iter()
+                .map(|(name, ty, modifier)| (name.clone(), SqlType::with_modifier(*ty, *modifier)))
+                .collect(),
+        ),
+        _ => None,
+    }
+}
+
+/// Coerces implicitly to a type that overload resolution chose. A failure indicates an error in
+/// the function tables, not in the statement.
+pub(super) fn coerce(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    target: Oid,
+    location: u32,
+) -> SqlResult<Expr> {
+    let source = type_of(&expr).oid;
+    try_coerce(binder, expr, SqlType::new(target), CastContext::Implicit, location)?.ok_or_else(
+        || {
             error(
                 sqlstate::CANNOT_COERCE,
                 format!(
                     "cannot cast type {} to {}",
-                    self.type_name(source),
-                    self.type_name(target.oid)
+                    display_type(binder.catalog, source),
+                    display_type(binder.catalog, target)
                 ),
                 location,
             )
-        })
-    }
+        },
+    )
+}
 
-    /// For a column of a table: the error names the column.
-    pub fn assign(
-        &mut self,
-        expr: Expr,
-        target: SqlType,
-        column: &str,
-        location: u32,
-    ) -> SqlResult<Expr> {
+pub(crate) fn explicit_cast(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    target: SqlType,
+    location: u32,
+) -> SqlResult<Expr> {
+    let source = type_of(&expr).oid;
+    try_coerce(binder, expr, target, CastContext::Explicit, location)?.ok_or_else(|| {
+        error(
+            sqlstate::CANNOT_COERCE,
+            format!(
+                "cannot cast type {} to {}",
+                display_type(binder.catalog, source),
+                display_type(binder.catalog, target.oid)
+            ),
+            location,
+        )
+    })
+}
+
+/// Applies an assignment cast. The error names `column`.
+pub(crate) fn coerce_for_assignment(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    target: SqlType,
+    column: &str,
+    location: u32,
+) -> SqlResult<Expr> {
+    let source = type_of(&expr).oid;
+    try_coerce(binder, expr, target, CastContext::Assignment, location)?.ok_or_else(|| {
+        error(
+            sqlstate::DATATYPE_MISMATCH,
+            format!(
+                "column \"{column}\" is of type {} but expression is of type {}",
+                display_type(binder.catalog, target.oid),
+                display_type(binder.catalog, source)
+            ),
+            location,
+        )
+        .hint("You will need to rewrite or cast the expression.")
+    })
+}
+
+/// Coerces a condition to boolean. `what` names the construct in the error, such as WHERE or
+/// AND.
+pub(super) fn coerce_to_boolean(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    what: &str,
+    location: u32,
+) -> SqlResult<Expr> {
+    let source = type_of(&expr).oid;
+    if source == oid::BOOL {
+        return Ok(expr);
+    }
+    let target = SqlType::new(oid::BOOL);
+    try_coerce(binder, expr, target, CastContext::Assignment, location)?.ok_or_else(|| {
+        error(
+            sqlstate::DATATYPE_MISMATCH,
+            format!(
+                "argument of {what} must be type boolean, not type {}",
+                display_type(binder.catalog, source)
+            ),
+            location,
+        )
+    })
+}
+
+/// Resolves an untyped literal or parameter to `text`. Other expressions are unchanged.
+pub(crate) fn unknown_to_text(
+    binder: &mut Binder<'_>,
+    expr: Expr,
+    location: u32,
+) -> SqlResult<Expr> {
+    if type_of(&expr).oid != oid::UNKNOWN {
+        return Ok(expr);
+    }
+    coerce(binder, expr, oid::TEXT, location)
+}
+
+/// Coerces expressions to their common type. `construct` names the SQL construct in errors.
+pub(super) fn coerce_to_common_type(
+    binder: &mut Binder<'_>,
+    exprs: Vec<Expr>,
+    construct: &str,
+    locations: &[u32],
+) -> SqlResult<(Vec<Expr>, SqlType)> {
+    let members: Vec<Oid> = exprs.iter().map(|expr| type_of(expr).oid).collect();
+    let location = locations.first().copied().unwrap_or(0);
+    let common = match functions::common_type(binder.catalog.types(), &members, construct) {
+        Ok(common) => common,
+        Err(failure) => {
+            // Point the error at the first member that has no common type with those before it.
+            let fits = |count: &usize| {
+                let members = &members[..*count];
+                functions::common_type(binder.catalog.types(), members, construct).is_ok()
+            };
+            let fitting = (1..members.len()).take_while(fits).count();
+            let place = locations.get(fitting).copied().unwrap_or(location);
+            return Err(types::SqlError::from(failure).at(place));
+        }
+    };
+    let mut modifier = exprs.first().map_or(-1, |expr| type_of(expr).modifier);
+    if exprs.iter().any(|expr| !type_of(expr).is_like(SqlType::with_modifier(common, modifier))) {
+        modifier = -1;
+    }
+    if super::record_names::is_anonymous(common) {
+        modifier = super::record_names::common_shape(&exprs);
+    }
+    let mut unified = Vec::with_capacity(exprs.len());
+    for (position, expr) in exprs.into_iter().enumerate() {
+        let at = locations.get(position).copied().unwrap_or(location);
         let source = type_of(&expr).oid;
-        self.try_coerce(expr, target, CastContext::Assignment, location)?.ok_or_else(|| {
+        let cast = try_coerce(binder, expr, SqlType::new(common), CastContext::Implicit, at)?;
+        unified.push(cast.ok_or_else(|| {
             error(
-                sqlstate::DATATYPE_MISMATCH,
+                sqlstate::CANNOT_COERCE,
                 format!(
-                    "column \"{column}\" is of type {} but expression is of type {}",
-                    self.type_name(target.oid),
-                    self.type_name(source)
+                    "{construct} could not convert type {} to {}",
+                    display_type(binder.catalog, source),
+                    display_type(binder.catalog, common)
                 ),
-                location,
+                at,
             )
-            .hint("You will need to rewrite or cast the expression.")
-        })
+        })?);
     }
+    let ty =
+        with_derived_collation(binder.catalog, SqlType::with_modifier(common, modifier), &unified)?;
+    Ok((unified, ty))
+}
 
-    /// A condition: `what` is WHERE, HAVING, AND …
-    pub fn boolean(&mut self, expr: Expr, what: &str, location: u32) -> SqlResult<Expr> {
-        let source = type_of(&expr).oid;
-        if source == oid::BOOL {
-            return Ok(expr);
-        }
-        let target = SqlType::new(oid::BOOL);
-        self.try_coerce(expr, target, CastContext::Assignment, location)?.ok_or_else(|| {
-            error(
-                sqlstate::DATATYPE_MISMATCH,
-                format!(
-                    "argument of {what} must be type boolean, not type {}",
-                    self.type_name(source)
-                ),
-                location,
-            )
-        })
+/// The name of a type for error messages, qualified unless the search path finds the type.
+pub(crate) fn display_type(catalog: &dyn CatalogView, ty: Oid) -> String {
+    if ty >= oid::FIRST_USER_OID
+        && let Ok(name) = input_output::output(catalog.evaluation(), oid::REGTYPE, &Datum::Oid(ty))
+        && !name.starts_with(|first: char| first.is_ascii_digit())
+    {
+        return name.to_string();
     }
+    functions::type_catalog::name_of(catalog.types(), ty)
+}
 
-    /// A literal or parameter whose type nothing says is text.
-    pub fn settle(&mut self, expr: Expr, location: u32) -> SqlResult<Expr> {
-        if type_of(&expr).oid != oid::UNKNOWN {
-            return Ok(expr);
-        }
-        self.coerce(expr, oid::TEXT, location)
-    }
+/// The element type of an array type, or 0.
+pub(super) fn element_of(catalog: &dyn CatalogView, array: Oid) -> Oid {
+    element_type(catalog.types(), array)
+}
 
-    /// One type for several expressions (`construct` names them in the error).
-    pub fn unify(
-        &mut self,
-        exprs: Vec<Expr>,
-        construct: &str,
-        locations: &[u32],
-    ) -> SqlResult<(Vec<Expr>, SqlType)> {
-        let members: Vec<Oid> = exprs.iter().map(|expr| type_of(expr).oid).collect();
-        let location = locations.first().copied().unwrap_or(0);
-        let common = match functions::common_type(self.catalog.types(), &members, construct) {
-            Ok(common) => common,
-            Err(failure) => {
-                // The first member that does not go with those before it is the one at fault.
-                let fits = |count: &usize| {
-                    let members = &members[..*count];
-                    functions::common_type(self.catalog.types(), members, construct).is_ok()
-                };
-                let fitting = (1..members.len()).take_while(fits).count();
-                let place = locations.get(fitting).copied().unwrap_or(location);
-                return Err(types::SqlError::from(failure).at(place));
-            }
-        };
-        let mut modifier = exprs.first().map_or(-1, |expr| type_of(expr).modifier);
-        if exprs.iter().any(|expr| !type_of(expr).is_like(SqlType::with_modifier(common, modifier)))
-        {
-            modifier = -1;
-        }
-        if super::record_names::is_anonymous(common) {
-            modifier = super::record_names::common_shape(&exprs);
-        }
-        let mut unified = Vec::with_capacity(exprs.len());
-        for (position, expr) in exprs.into_iter().enumerate() {
-            let at = locations.get(position).copied().unwrap_or(location);
-            let source = type_of(&expr).oid;
-            let cast = self.try_coerce(expr, SqlType::new(common), CastContext::Implicit, at)?;
-            unified.push(cast.ok_or_else(|| {
-                error(
-                    sqlstate::CANNOT_COERCE,
-                    format!(
-                        "{construct} could not convert type {} to {}",
-                        self.type_name(source),
-                        self.type_name(common)
-                    ),
-                    at,
-                )
-            })?);
-        }
-        let ty = self.derived_type(SqlType::with_modifier(common, modifier), &unified)?;
-        Ok((unified, ty))
-    }
+/// Binds an expression stored in the catalog, in the current scope. Errors carry no
+/// text location.
+pub(super) fn bind_stored_expression(
+    binder: &mut Binder<'_>,
+    owner: Owner<'_>,
+    text: &str,
+    clause: Clause,
+) -> SqlResult<Expr> {
+    let parsed = catalog::bound::expression(binder.catalog.catalog_snapshot(), owner, text)?;
+    let before = std::mem::replace(&mut binder.origin, TextOrigin::TableExpression);
+    let bound = binder.in_clause(clause, |binder| bind_expr(binder, &parsed));
+    binder.origin = before;
+    bound.map_err(|mut failure| {
+        failure.fields_mut().location = None;
+        failure
+    })
+}
 
-    pub fn element_of(&self, array: Oid) -> Oid {
-        element_type(self.catalog.types(), array)
-    }
+/// Binds a domain's stored constraint over a row whose only column is the value, of type `ty`.
+pub fn bind_domain_condition(
+    catalog: &dyn CatalogView,
+    ty: SqlType,
+    text: &str,
+) -> SqlResult<Expr> {
+    let binder = &mut Binder::new(catalog);
+    binder.variables.set_domain_value(Some(Expr::Column { index: 0, ty }));
+    let condition = bind_stored_expression(binder, Owner::None, text, Clause::Check)?;
+    coerce_to_boolean(binder, condition, "CHECK", 0)
+}
 
-    /// Binds an expression stored in the catalog, in the current scope. Errors tell no place in it.
-    pub fn stored_expression(
-        &mut self,
-        owner: Owner<'_>,
-        text: &str,
-        clause: Clause,
-    ) -> SqlResult<Expr> {
-        let parsed = catalog::bound::expression(self.catalog.catalog_snapshot(), owner, text)?;
-        let before = std::mem::replace(&mut self.of_table, true);
-        let bound =
-            self.in_clause(clause, |binder| binder.stored_text(|binder| binder.expr(&parsed)));
-        self.of_table = before;
-        bound.map_err(|mut failure| {
-            failure.fields_mut().location = None;
-            failure
-        })
-    }
+/// Binds the assignment cast of a row's only column. Returns `None` if there is no such cast.
+pub fn bind_assignment_cast(
+    catalog: &dyn CatalogView,
+    from: Oid,
+    to: SqlType,
+) -> SqlResult<Option<Expr>> {
+    let value = Expr::Column { index: 0, ty: SqlType::new(from) };
+    let binder = &mut Binder::new(catalog);
+    try_coerce(binder, value, to, CastContext::Assignment, 0)
+}
+
+/// Changes an expression's declared type without converting its value.
+pub(super) fn relabel(expr: Expr, ty: SqlType, location: u32) -> Expr {
+    let collation = walk::type_of(&expr).collation;
+    Expr::Cast(Box::new(Cast {
+        operand: expr,
+        path: CastPath::Relabel { target: ty.oid },
+        ty: SqlType::new(ty.oid).collated(collation),
+        explicit: false,
+        location,
+    }))
 }

@@ -1,9 +1,9 @@
-//! Which updates add to counters (columns `WITH (merge = delta)`) without depending on them.
+//! Detects updates that can commit as deltas to counters (columns `WITH (merge = delta)`).
 //!
-//! Such an update may be committed whatever others have added meanwhile. That holds if nothing that it decides, checks,
-//! computes or answers depends on a counter, but for the sum itself: `SET n = n + x` or `n - x`, and no counter in `x`, in
-//! WHERE, FROM, RETURNING, an index, a constraint, a generated column; and no trigger that would see it. Any other update
-//! is an ordinary one, and conflicts.
+//! A delta commits regardless of concurrent deltas. That is safe only if nothing but the sum itself
+//! depends on a counter. The update must have the form `SET n = n + x` or `n - x`, with no counter
+//! in `x`, WHERE, FROM, RETURNING, an index, a constraint or a generated column, and the table must
+//! have no triggers. Any other update conflicts as usual.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,8 @@ use crate::walk;
 const SUMS: [&str; 5] = ["int8pl", "int84pl", "int82pl", "int48pl", "int28pl"];
 const DIFFERENCES: [&str; 3] = ["int8mi", "int84mi", "int82mi"];
 
-/// Positions of the counters that the update adds to; none if it is an ordinary update.
-pub fn additions(update: &mut BoundUpdate) -> Vec<usize> {
+/// Positions of the counters that the update changes by deltas. Empty for an ordinary update.
+pub fn delta_columns(update: &mut BoundUpdate) -> Vec<usize> {
     let relation = &update.target.relation;
     let counters: BTreeSet<usize> = relation
         .columns
@@ -33,7 +33,7 @@ pub fn additions(update: &mut BoundUpdate) -> Vec<usize> {
     if counters.is_empty() || !positions.iter().all(|position| counters.contains(position)) {
         return Vec::new();
     }
-    if !update.view_checks.is_empty() || !is_plain(&update.target, &counters) {
+    if !update.view_checks.is_empty() || !ignores_counters(&update.target, &counters) {
         return Vec::new();
     }
     // `xmin` changes with the counters.
@@ -49,20 +49,20 @@ pub fn additions(update: &mut BoundUpdate) -> Vec<usize> {
         return Vec::new();
     }
     let sums = update.assignments.iter().all(|(position, value)| {
-        added(value, old + position).is_some_and(|amount| !depends(amount, old))
+        delta_of(value, old + position).is_some_and(|amount| !depends(amount, old))
     });
-    let told = update
+    let returns_counter = update
         .returning
         .iter()
         .flat_map(|returning| &returning.expressions)
         .any(|expr| depends(expr, new) || depends(expr, old));
-    let mut chosen_by = false;
-    expressions(&mut update.input, &mut |expr| chosen_by |= depends(expr, old));
-    if sums && !told && !chosen_by { positions } else { Vec::new() }
+    let mut filters_by_counter = false;
+    expressions(&mut update.input, &mut |expr| filters_by_counter |= depends(expr, old));
+    if sums && !returns_counter && !filters_by_counter { positions } else { Vec::new() }
 }
 
-/// What the expression adds to the column.
-fn added(value: &Expr, column: ColumnId) -> Option<&Expr> {
+/// Returns `x` if `value` is `column + x`, `x + column` or `column - x`.
+fn delta_of(value: &Expr, column: ColumnId) -> Option<&Expr> {
     let Expr::Call(call) = value else { return None };
     let [left, right] = call.arguments.as_slice() else { return None };
     let is_column = |expr: &Expr| matches!(expr, Expr::Column { index, .. } if *index == column);
@@ -76,10 +76,10 @@ fn added(value: &Expr, column: ColumnId) -> Option<&Expr> {
     }
 }
 
-/// Whether no index, constraint, generated column or trigger looks at the counters.
-fn is_plain(target: &Target, counters: &BTreeSet<usize>) -> bool {
+/// Whether the table has no triggers, and no index, constraint or generated column uses a counter.
+fn ignores_counters(target: &Target, counters: &BTreeSet<usize>) -> bool {
     let relation: &Relation = &target.relation;
-    let looks = |expr: &Expr| !walk::all_columns(expr, &|id| !counters.contains(&id));
+    let uses_counter = |expr: &Expr| !walk::all_columns(expr, &|id| !counters.contains(&id));
     let is_counter = |number: i16| counters.contains(&(number as usize - 1));
     let indexed = relation.indexes.iter().any(|index| {
         index.predicate.is_some()
@@ -94,8 +94,8 @@ fn is_plain(target: &Target, counters: &BTreeSet<usize>) -> bool {
     relation.triggers.is_empty()
         && !indexed
         && !keyed.into_iter().any(|position| counters.contains(position))
-        && !target.checks.iter().any(|check| looks(&check.condition))
-        && !target.generated.iter().any(|(_, expr)| looks(expr))
+        && !target.checks.iter().any(|check| uses_counter(&check.condition))
+        && !target.generated.iter().any(|(_, expr)| uses_counter(expr))
 }
 
 /// Calls `visit` with every expression of a tree.

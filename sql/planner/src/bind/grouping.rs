@@ -1,419 +1,435 @@
-//! GROUP BY: keys, grouping sets, and what may stand beside aggregates.
+//! GROUP BY: keys, grouping sets, and the check for ungrouped columns.
 
 use limits::Checked;
 use syntax::ast;
 use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
-use super::expressions::{constant, location_of};
+use super::coerce::unknown_to_text;
+use super::expressions::{bind_expr, constant, location_of};
+use super::operators::apply_operator;
 use super::scope::Clause;
-use super::select::{Target, has_equality, position, repeated_target};
+use super::select::{Target, position, repeated_target, require_equality};
+use super::state::Scopes;
+use super::stored::notes::note_functional_dependency;
 use super::{Binder, error};
+use crate::CatalogView;
 use crate::expression::Expr;
-use crate::logical::{Aggregation, ColumnId, Logical, SYSTEM_COLUMNS};
+use crate::logical::{Aggregation, ColumnId, Columns, Logical, SYSTEM_COLUMNS};
 use crate::optimize::push::substituted;
 use crate::walk::{self, type_of};
 
-/// Keys with the sets they form.
+/// The grouping keys, and the grouping sets as positions in `keys`.
 #[derive(Default)]
 pub struct Groups {
     pub keys: Vec<(ColumnId, Expr)>,
     pub sets: Vec<Vec<usize>>,
-    /// With grouping sets: the output columns that are named by alias or position, each with its key.
+    /// Only with grouping sets: for each output column named by alias or position, its position and
+    /// that of its key.
     named: Option<Vec<(usize, usize)>>,
 }
 
-/// Grouping sets may multiply; PostgreSQL's bound.
+/// PostgreSQL's limit on the number of expanded grouping sets.
 const MAXIMUM_SETS: usize = 4_096;
 
-impl Binder<'_> {
-    pub fn group_by(&mut self, select: &ast::Select, targets: &mut [Target]) -> SqlResult<Groups> {
-        let has_sets = select.group_by.iter().any(|item| !matches!(item, ast::GroupItem::Expr(_)));
-        let mut groups = Groups { named: has_sets.then(Vec::new), ..Groups::default() };
-        let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
-        for item in &select.group_by {
-            let alternatives = self.group_item(item, targets, &mut groups)?;
-            if sets.len() * alternatives.len() > MAXIMUM_SETS {
-                return Err(error(
-                    sqlstate::STATEMENT_TOO_COMPLEX,
-                    "too many grouping sets present (maximum 4096)",
-                    select.location,
-                ));
-            }
-            let mut product = Vec::with_capacity(sets.len() * alternatives.len());
-            for set in &sets {
-                for alternative in &alternatives {
-                    let mut combined = set.clone();
-                    for key in alternative.iter().checked() {
-                        if !combined.contains(key) {
-                            combined.push(*key);
-                        }
+pub(super) fn bind_group_by(
+    binder: &mut Binder<'_>,
+    select: &ast::Select,
+    targets: &mut [Target],
+) -> SqlResult<Groups> {
+    let has_sets = select.group_by.iter().any(|item| !matches!(item, ast::GroupItem::Expr(_)));
+    let mut groups = Groups { named: has_sets.then(Vec::new), ..Groups::default() };
+    let mut sets: Vec<Vec<usize>> = vec![Vec::new()];
+    for item in &select.group_by {
+        let alternatives = bind_group_item(binder, item, targets, &mut groups)?;
+        if sets.len() * alternatives.len() > MAXIMUM_SETS {
+            return Err(error(
+                sqlstate::STATEMENT_TOO_COMPLEX,
+                "too many grouping sets present (maximum 4096)",
+                select.location,
+            ));
+        }
+        let mut product = Vec::with_capacity(sets.len() * alternatives.len());
+        for set in &sets {
+            for alternative in &alternatives {
+                let mut combined = set.clone();
+                for key in alternative.iter().checked() {
+                    if !combined.contains(key) {
+                        combined.push(*key);
                     }
-                    product.push(combined);
                 }
-            }
-            sets = product;
-        }
-        if select.group_distinct {
-            for set in &mut sets {
-                set.sort_unstable();
-            }
-            let mut seen: Vec<Vec<usize>> = Vec::new();
-            sets.retain(|set| {
-                let new = !seen.contains(set);
-                if new {
-                    seen.push(set.clone());
-                }
-                new
-            });
-        }
-        for &(target, key) in groups.named.iter().flatten() {
-            let (id, expr) = &groups.keys[key];
-            if groups.keys[..key].iter().any(|earlier| walk::same_text(&earlier.1, expr)) {
-                targets[target].expr = self.columns.column(*id);
+                product.push(combined);
             }
         }
-        groups.sets = sets;
-        Ok(groups)
+        sets = product;
     }
-
-    fn group_item(
-        &mut self,
-        item: &ast::GroupItem,
-        targets: &[Target],
-        groups: &mut Groups,
-    ) -> SqlResult<Vec<Vec<usize>>> {
-        limits::check();
-        match item {
-            ast::GroupItem::Expr(expr) => Ok(vec![self.group_keys(expr, targets, groups)?]),
-            ast::GroupItem::Empty { .. } => Ok(vec![Vec::new()]),
-            ast::GroupItem::Rollup { items, .. } => {
-                let mut parts = Vec::with_capacity(items.len());
-                for item in items {
-                    parts.push(self.group_keys(item, targets, groups)?);
-                }
-                Ok((0..=parts.len()).rev().checked().map(|count| parts[..count].concat()).collect())
+    if select.group_distinct {
+        for set in &mut sets {
+            set.sort_unstable();
+        }
+        let mut seen: Vec<Vec<usize>> = Vec::new();
+        sets.retain(|set| {
+            let new = !seen.contains(set);
+            if new {
+                seen.push(set.clone());
             }
-            ast::GroupItem::Cube { items, location } => {
-                if items.len() > 12 {
-                    return Err(error(
-                        sqlstate::TOO_MANY_COLUMNS,
-                        "CUBE is limited to 12 elements",
-                        *location,
-                    ));
-                }
-                let mut parts = Vec::with_capacity(items.len());
-                for item in items {
-                    parts.push(self.group_keys(item, targets, groups)?);
-                }
-                let count = parts.len();
-                Ok((0..1usize << count)
-                    .rev()
-                    .checked()
-                    .map(|mask| {
-                        (0..count)
-                            .filter(|index| mask >> (count - 1 - index) & 1 == 1)
-                            .flat_map(|index| parts[index].clone())
-                            .collect()
-                    })
-                    .collect())
-            }
-            ast::GroupItem::GroupingSets { sets, .. } => {
-                let mut all = Vec::new();
-                for set in sets {
-                    all.extend(self.group_item(set, targets, groups)?);
-                }
-                Ok(all)
-            }
+            new
+        });
+    }
+    for &(target, key) in groups.named.iter().flatten() {
+        let (id, expr) = &groups.keys[key];
+        if groups.keys[..key].iter().any(|earlier| walk::same_text(&earlier.1, expr)) {
+            targets[target].expr = binder.columns.column(*id);
         }
     }
+    groups.sets = sets;
+    Ok(groups)
+}
 
-    /// One expression, or `(a, b)` as several.
-    fn group_keys(
-        &mut self,
-        expr: &ast::Expr,
-        targets: &[Target],
-        groups: &mut Groups,
-    ) -> SqlResult<Vec<usize>> {
-        if let ast::Expr::Row { fields, explicit: false, .. } = expr {
-            let mut keys = Vec::new();
-            for field in fields {
-                keys.extend(self.group_keys(field, targets, groups)?);
+fn bind_group_item(
+    binder: &mut Binder<'_>,
+    item: &ast::GroupItem,
+    targets: &[Target],
+    groups: &mut Groups,
+) -> SqlResult<Vec<Vec<usize>>> {
+    limits::check();
+    match item {
+        ast::GroupItem::Expr(expr) => Ok(vec![bind_group_keys(binder, expr, targets, groups)?]),
+        ast::GroupItem::Empty { .. } => Ok(vec![Vec::new()]),
+        ast::GroupItem::Rollup { items, .. } => {
+            let mut parts = Vec::with_capacity(items.len());
+            for item in items {
+                parts.push(bind_group_keys(binder, item, targets, groups)?);
             }
-            return Ok(keys);
+            Ok((0..=parts.len()).rev().checked().map(|count| parts[..count].concat()).collect())
         }
-        let sets = self.level().sets.len();
-        let (bound, target) = self.group_expression(expr, targets)?;
-        let bound = self.known_set(bound, sets);
-        let location = location_of(expr);
-        let bound = self.settle(bound, location)?;
-        self.check_key(&bound, location)?;
-        let equal = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound));
-        let mut known = equal;
-        // Two output columns with one expression are two keys: a grouping set may make one of them NULL.
-        if let Some((named, target)) = groups.named.as_mut().zip(target) {
-            let own = named.iter().find(|one| one.0 == target).map(|one| one.1);
-            known = own.or(equal.filter(|key| named.iter().all(|one| one.1 != *key)));
-            named.push((target, known.unwrap_or(groups.keys.len())));
-        }
-        if let Some(known) = known {
-            return Ok(vec![known]);
-        }
-        let id = match &bound {
-            Expr::Column { index, .. } if equal.is_none() => *index,
-            _ => self.columns.add("?column?", type_of(&bound)),
-        };
-        groups.keys.push((id, bound));
-        Ok(vec![groups.keys.len() - 1])
-    }
-
-    /// A call that makes rows and stands in the select list too is one call.
-    pub(super) fn known_set(&mut self, bound: Expr, before: usize) -> Expr {
-        let mut known: Vec<(ColumnId, Expr)> = Vec::new();
-        for (id, mut call) in self.level().sets.split_off(before) {
-            call.arguments =
-                call.arguments.into_iter().map(|argument| substituted(argument, &known)).collect();
-            let same = self.level().sets[..before].iter().find(|(_, other)| {
-                call.function == other.function
-                    && call.arguments.len() == other.arguments.len()
-                    && call
-                        .arguments
-                        .iter()
-                        .zip(&other.arguments)
-                        .all(|(a, b)| walk::same_text(a, b))
-            });
-            match same.map(|same| same.0) {
-                Some(same) => known.push((id, self.columns.column(same))),
-                None => self.level().sets.push((id, call)),
-            }
-        }
-        if known.is_empty() { bound } else { substituted(bound, &known) }
-    }
-
-    fn check_key(&mut self, key: &Expr, location: u32) -> SqlResult<()> {
-        let level = self.level();
-        let uses = |ids: Vec<ColumnId>| !walk::all_columns(key, &|id| !ids.contains(&id));
-        if uses(level.aggregates.iter().map(|call| call.0).collect()) {
-            return Err(error(
-                sqlstate::GROUPING_ERROR,
-                "aggregate functions are not allowed in GROUP BY",
-                location,
-            ));
-        }
-        if uses(level.windows.iter().map(|window| window.id).collect()) {
-            return Err(error(
-                sqlstate::WINDOWING_ERROR,
-                "window functions are not allowed in GROUP BY",
-                location,
-            ));
-        }
-        let ty = type_of(key).oid;
-        if !has_equality(ty) {
-            return Err(error(
-                sqlstate::UNDEFINED_FUNCTION,
-                format!("could not identify an equality operator for type {}", self.type_name(ty)),
-                location,
-            ));
-        }
-        Ok(())
-    }
-
-    /// A key, and the output column if it names one.
-    fn group_expression(
-        &mut self,
-        expr: &ast::Expr,
-        targets: &[Target],
-    ) -> SqlResult<(Expr, Option<usize>)> {
-        if let ast::Expr::ColumnRef(reference) = expr
-            && let [name] = reference.fields.as_slice()
-            && !reference.star
-            && !self.level().columns.iter().any(|column| column.name == *name)
-        {
-            let mut matches = targets.iter().enumerate().filter(|(_, target)| target.name == *name);
-            if let Some((place, first)) = matches.next() {
-                if matches.any(|(_, other)| !walk::same_text(&other.expr, &first.expr)) {
-                    return Err(error(
-                        sqlstate::AMBIGUOUS_COLUMN,
-                        format!("GROUP BY \"{name}\" is ambiguous"),
-                        reference.location,
-                    ));
-                }
-                return Ok((first.expr.clone(), Some(place)));
-            }
-        }
-        if let Some(target) = position(expr, targets, "GROUP BY")? {
-            return Ok((targets[target].expr.clone(), Some(target)));
-        }
-        let bound = self.in_clause(Clause::GroupBy, |binder| binder.expr(expr))?;
-        let repeated = repeated_target(expr, &bound, targets);
-        Ok((repeated.map_or(bound, |target| targets[target].expr.clone()), None))
-    }
-
-    /// Puts the aggregation above `input` and makes `all` (everything evaluated above it) refer to its columns.
-    pub fn aggregated(
-        &mut self,
-        input: Logical,
-        groups: &mut Groups,
-        all: Vec<&mut Expr>,
-    ) -> SqlResult<Logical> {
-        let mut aggregates = std::mem::take(&mut self.level().aggregates);
-        let results: Vec<ColumnId> = aggregates.iter().map(|call| call.0).collect();
-        // Direct arguments of ordered-set aggregates are computed once for each group.
-        let mut above: Vec<&mut Expr> = all;
-        above.extend(aggregates.iter_mut().flat_map(|call| &mut call.1.direct));
-        let groupings = std::mem::take(&mut self.level().groupings);
-        let mut keys = std::mem::take(&mut groups.keys);
-        let mut sets = std::mem::take(&mut groups.sets);
-        for (id, key) in &mut keys {
-            // A column of an outer query stays that query's.
-            if matches!(key, Expr::Column { index, .. } if index == id) && !input.makes(*id) {
-                *id = self.columns.add("?column?", type_of(key));
-            }
-        }
-        for (argument, location) in groupings.iter().flat_map(|grouping| &grouping.1) {
-            if !keys.iter().any(|key| walk::same_text(&key.1, argument)) {
+        ast::GroupItem::Cube { items, location } => {
+            if items.len() > 12 {
                 return Err(error(
-                    sqlstate::GROUPING_ERROR,
-                    "arguments to GROUPING must be grouping expressions of the associated query \
-                     level",
+                    sqlstate::TOO_MANY_COLUMNS,
+                    "CUBE is limited to 12 elements",
                     *location,
                 ));
             }
-        }
-        for expr in above {
-            walk::replace(expr, &mut |part| {
-                keys.iter().find(|key| walk::same_text(&key.1, part)).map(|key| {
-                    let column = self.columns.column(key.0);
-                    super::collations::collated(column, walk::type_of(part).collation)
-                })
-            });
-            let mut used = Vec::new();
-            walk::columns(expr, &mut |id| used.push(id));
-            for id in used {
-                let known = keys.iter().any(|key| key.0 == id)
-                    || results.contains(&id)
-                    || groupings.iter().any(|grouping| grouping.0 == id);
-                if known || !input.makes(id) {
-                    continue;
-                }
-                if self.depends_on_keys(id, &keys, &sets) {
-                    self.note_functional_dependency(id);
-                    for set in &mut sets {
-                        set.push(keys.len());
-                    }
-                    keys.push((id, self.columns.column(id)));
-                    continue;
-                }
-                return Err(self.ungrouped(id));
+            let mut parts = Vec::with_capacity(items.len());
+            for item in items {
+                parts.push(bind_group_keys(binder, item, targets, groups)?);
             }
+            let count = parts.len();
+            Ok((0..1usize << count)
+                .rev()
+                .checked()
+                .map(|mask| {
+                    (0..count)
+                        .filter(|index| mask >> (count - 1 - index) & 1 == 1)
+                        .flat_map(|index| parts[index].clone())
+                        .collect()
+                })
+                .collect())
         }
-        let several = sets.len() > 1 || sets.first().is_some_and(|set| set.len() < keys.len());
-        let mask = (several && !groupings.is_empty())
-            .then(|| self.columns.add("grouping", SqlType::new(oid::INT4)));
-        if mask.is_some() && keys.len() > 32 {
-            return Err(super::unsupported(
-                "GROUPING is not supported with more than 32 grouping columns",
-                0,
+        ast::GroupItem::GroupingSets { sets, .. } => {
+            let mut all = Vec::new();
+            for set in sets {
+                all.extend(bind_group_item(binder, set, targets, groups)?);
+            }
+            Ok(all)
+        }
+    }
+}
+
+/// Adds one expression, or each member of `(a, b)`, to the keys. Returns their positions.
+fn bind_group_keys(
+    binder: &mut Binder<'_>,
+    expr: &ast::Expr,
+    targets: &[Target],
+    groups: &mut Groups,
+) -> SqlResult<Vec<usize>> {
+    if let ast::Expr::Row { fields, explicit: false, .. } = expr {
+        let mut keys = Vec::new();
+        for field in fields {
+            keys.extend(bind_group_keys(binder, field, targets, groups)?);
+        }
+        return Ok(keys);
+    }
+    let sets = binder.scopes.current().sets.len();
+    let (bound, target) = bind_group_expression(binder, expr, targets)?;
+    let bound = merge_set_calls(&binder.columns, &mut binder.scopes, bound, sets);
+    let location = location_of(expr);
+    let bound = unknown_to_text(binder, bound, location)?;
+    check_group_key(binder.catalog, &mut binder.scopes, &bound, location)?;
+    let equal = groups.keys.iter().position(|key| walk::same_text(&key.1, &bound));
+    let mut known = equal;
+    // Two output columns with the same expression are separate keys, because a grouping set may
+    // make only one NULL.
+    if let Some((named, target)) = groups.named.as_mut().zip(target) {
+        let own = named.iter().find(|one| one.0 == target).map(|one| one.1);
+        known = own.or(equal.filter(|key| named.iter().all(|one| one.1 != *key)));
+        named.push((target, known.unwrap_or(groups.keys.len())));
+    }
+    if let Some(known) = known {
+        return Ok(vec![known]);
+    }
+    let id = match &bound {
+        Expr::Column { index, .. } if equal.is_none() => *index,
+        _ => binder.columns.add("?column?", type_of(&bound)),
+    };
+    groups.keys.push((id, bound));
+    Ok(vec![groups.keys.len() - 1])
+}
+
+/// Merges the set-returning calls from position `before` on with equal calls of the select
+/// list, so that each is evaluated once.
+pub(super) fn merge_set_calls(
+    plan_columns: &Columns,
+    scopes: &mut Scopes,
+    bound: Expr,
+    before: usize,
+) -> Expr {
+    let mut known: Vec<(ColumnId, Expr)> = Vec::new();
+    for (id, mut call) in scopes.current().sets.split_off(before) {
+        call.arguments =
+            call.arguments.into_iter().map(|argument| substituted(argument, &known)).collect();
+        let same = scopes.current().sets[..before].iter().find(|(_, other)| {
+            call.function == other.function
+                && call.arguments.len() == other.arguments.len()
+                && call.arguments.iter().zip(&other.arguments).all(|(a, b)| walk::same_text(a, b))
+        });
+        match same.map(|same| same.0) {
+            Some(same) => known.push((id, plan_columns.column(same))),
+            None => scopes.current().sets.push((id, call)),
+        }
+    }
+    if known.is_empty() { bound } else { substituted(bound, &known) }
+}
+
+fn check_group_key(
+    catalog: &dyn CatalogView,
+    scopes: &mut Scopes,
+    key: &Expr,
+    location: u32,
+) -> SqlResult<()> {
+    let level = scopes.current();
+    let uses = |ids: Vec<ColumnId>| !walk::all_columns(key, &|id| !ids.contains(&id));
+    if uses(level.aggregates.iter().map(|call| call.0).collect()) {
+        return Err(error(
+            sqlstate::GROUPING_ERROR,
+            "aggregate functions are not allowed in GROUP BY",
+            location,
+        ));
+    }
+    if uses(level.windows.iter().map(|window| window.id).collect()) {
+        return Err(error(
+            sqlstate::WINDOWING_ERROR,
+            "window functions are not allowed in GROUP BY",
+            location,
+        ));
+    }
+    require_equality(catalog, type_of(key).oid, location)
+}
+
+/// Binds a grouping expression. Also returns the position of the output column that it names,
+/// if any.
+fn bind_group_expression(
+    binder: &mut Binder<'_>,
+    expr: &ast::Expr,
+    targets: &[Target],
+) -> SqlResult<(Expr, Option<usize>)> {
+    if let ast::Expr::ColumnRef(reference) = expr
+        && let [name] = reference.fields.as_slice()
+        && !reference.star
+        && !binder.scopes.current().columns.iter().any(|column| column.name == *name)
+    {
+        let mut matches = targets.iter().enumerate().filter(|(_, target)| target.name == *name);
+        if let Some((place, first)) = matches.next() {
+            if matches.any(|(_, other)| !walk::same_text(&other.expr, &first.expr)) {
+                return Err(error(
+                    sqlstate::AMBIGUOUS_COLUMN,
+                    format!("GROUP BY \"{name}\" is ambiguous"),
+                    reference.location,
+                ));
+            }
+            return Ok((first.expr.clone(), Some(place)));
+        }
+    }
+    if let Some(target) = position(expr, targets, "GROUP BY")? {
+        return Ok((targets[target].expr.clone(), Some(target)));
+    }
+    let bound = binder.in_clause(Clause::GroupBy, |binder| bind_expr(binder, expr))?;
+    let repeated = repeated_target(expr, &bound, targets);
+    Ok((repeated.map_or(bound, |target| targets[target].expr.clone()), None))
+}
+
+/// Adds the aggregation above `input`, and rewrites `all`, the expressions evaluated above it,
+/// to use its output columns.
+pub(super) fn add_aggregation(
+    binder: &mut Binder<'_>,
+    input: Logical,
+    groups: &mut Groups,
+    all: Vec<&mut Expr>,
+) -> SqlResult<Logical> {
+    let mut aggregates = std::mem::take(&mut binder.scopes.current().aggregates);
+    let results: Vec<ColumnId> = aggregates.iter().map(|call| call.0).collect();
+    // Direct arguments of ordered-set aggregates are computed once for each group.
+    let mut above: Vec<&mut Expr> = all;
+    above.extend(aggregates.iter_mut().flat_map(|call| &mut call.1.direct));
+    let groupings = std::mem::take(&mut binder.scopes.current().groupings);
+    let mut keys = std::mem::take(&mut groups.keys);
+    let mut sets = std::mem::take(&mut groups.sets);
+    for (id, key) in &mut keys {
+        // A key that is a column of an outer query needs its own id, since the aggregation
+        // outputs it.
+        if matches!(key, Expr::Column { index, .. } if index == id) && !input.makes(*id) {
+            *id = binder.columns.add("?column?", type_of(key));
+        }
+    }
+    for (argument, location) in groupings.iter().flat_map(|grouping| &grouping.1) {
+        if !keys.iter().any(|key| walk::same_text(&key.1, argument)) {
+            return Err(error(
+                sqlstate::GROUPING_ERROR,
+                "arguments to GROUPING must be grouping expressions of the associated query \
+                 level",
+                *location,
             ));
         }
-        let mut items = Vec::with_capacity(groupings.len());
-        for (id, arguments) in groupings {
-            let value = self.grouping_value(&arguments, &keys, mask)?;
-            items.push((id, value));
-        }
-        // HAVING without GROUP BY or aggregates needs no input rows.
-        let input =
-            if keys.is_empty() && aggregates.is_empty() { Logical::one_row() } else { input };
-        let aggregation = Aggregation { input, keys, sets, aggregates, mask, failed: None };
-        Ok(Logical::Aggregate(Box::new(aggregation)).projected(items))
     }
-
-    fn grouping_value(
-        &mut self,
-        arguments: &[(Expr, u32)],
-        keys: &[(ColumnId, Expr)],
-        mask: Option<ColumnId>,
-    ) -> SqlResult<Expr> {
-        let int = |value: i32| constant(Datum::Int4(value), oid::INT4);
-        let mut value: Option<Expr> = None;
-        for (argument, _) in arguments {
-            let key = keys.iter().position(|key| walk::same_text(&key.1, argument));
-            let (Some(key), Some(mask)) = (key, mask) else {
-                continue;
-            };
-            let shift = (keys.len() - 1 - key).min(31) as i32;
-            let mask = self.columns.column(mask);
-            let shifted = self.operator(">>", Some(mask), int(shift), 0)?;
-            let bit = self.operator("&", Some(shifted), int(1), 0)?;
-            value = Some(match value {
-                None => bit,
-                Some(before) => {
-                    let before = self.operator("<<", Some(before), int(1), 0)?;
-                    self.operator("|", Some(before), bit, 0)?
-                }
-            });
-        }
-        Ok(value.unwrap_or_else(|| int(0)))
-    }
-
-    /// Whether all columns of the primary key of the column's table are keys of every set.
-    fn depends_on_keys(
-        &self,
-        id: ColumnId,
-        keys: &[(ColumnId, Expr)],
-        sets: &[Vec<usize>],
-    ) -> bool {
-        let facts = &self.columns.facts[id];
-        if facts.table == 0 {
-            return false;
-        }
-        let Some(relation) = self.catalog.relation_by_oid(facts.table) else {
-            return false;
-        };
-        let system = SYSTEM_COLUMNS.iter().position(|column| column.0 == facts.name);
-        let first = match (facts.attribute, system) {
-            (1.., _) => id - (facts.attribute as usize - 1),
-            (_, Some(offset)) => id - offset - relation.columns.len(),
-            (_, None) => return false,
-        };
-        let Some(primary) = relation.primary_key() else {
-            return false;
-        };
-        primary.columns.iter().all(|column| match &column.key {
-            catalog::IndexKey::Column(number) => {
-                let wanted = first + *number as usize - 1;
-                keys.iter().enumerate().any(|(position, key)| {
-                    matches!(key.1, Expr::Column { index, .. } if index == wanted)
-                        && sets.iter().all(|set| set.contains(&position))
-                })
-            }
-            catalog::IndexKey::Expression { .. } => false,
-        })
-    }
-
-    fn ungrouped(&mut self, id: ColumnId) -> types::SqlError {
-        let location =
-            self.level().references.iter().find(|known| known.0 == id).map(|known| known.1);
-        let item = self
-            .level()
-            .items
-            .iter()
-            .find(|item| {
-                item.columns
-                    .iter()
-                    .any(|column| matches!(column.expr, Expr::Column { index, .. } if index == id))
+    for expr in above {
+        walk::replace(expr, &mut |part| {
+            keys.iter().find(|key| walk::same_text(&key.1, part)).map(|key| {
+                let column = binder.columns.column(key.0);
+                super::collations::collated(column, walk::type_of(part).collation)
             })
-            .map(|item| item.name.clone());
-        let name = match item {
-            Some(item) => format!("{item}.{}", self.columns.facts[id].name),
-            None => self.columns.facts[id].name.clone(),
-        };
-        error(
-            sqlstate::GROUPING_ERROR,
-            format!(
-                "column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate \
-                 function"
-            ),
-            location.unwrap_or(0),
-        )
+        });
+        let mut used = Vec::new();
+        walk::columns(expr, &mut |id| used.push(id));
+        for id in used {
+            let known = keys.iter().any(|key| key.0 == id)
+                || results.contains(&id)
+                || groupings.iter().any(|grouping| grouping.0 == id);
+            if known || !input.makes(id) {
+                continue;
+            }
+            if depends_on_keys(binder.catalog, &binder.columns, id, &keys, &sets) {
+                note_functional_dependency(binder, id);
+                for set in &mut sets {
+                    set.push(keys.len());
+                }
+                keys.push((id, binder.columns.column(id)));
+                continue;
+            }
+            return Err(ungrouped_column_error(&binder.columns, &mut binder.scopes, id));
+        }
     }
+    let several = sets.len() > 1 || sets.first().is_some_and(|set| set.len() < keys.len());
+    let mask = (several && !groupings.is_empty())
+        .then(|| binder.columns.add("grouping", SqlType::new(oid::INT4)));
+    if mask.is_some() && keys.len() > 32 {
+        return Err(super::unsupported(
+            "GROUPING is not supported with more than 32 grouping columns",
+            0,
+        ));
+    }
+    let mut items = Vec::with_capacity(groupings.len());
+    for (id, arguments) in groupings {
+        let value = grouping_value(binder, &arguments, &keys, mask)?;
+        items.push((id, value));
+    }
+    // HAVING without GROUP BY or aggregates needs no input rows.
+    let input = if keys.is_empty() && aggregates.is_empty() { Logical::one_row() } else { input };
+    let aggregation = Aggregation { input, keys, sets, aggregates, mask, failed: None };
+    Ok(Logical::Aggregate(Box::new(aggregation)).projected(items))
+}
+
+fn grouping_value(
+    binder: &mut Binder<'_>,
+    arguments: &[(Expr, u32)],
+    keys: &[(ColumnId, Expr)],
+    mask: Option<ColumnId>,
+) -> SqlResult<Expr> {
+    let int = |value: i32| constant(Datum::Int4(value), oid::INT4);
+    let mut value: Option<Expr> = None;
+    for (argument, _) in arguments {
+        let key = keys.iter().position(|key| walk::same_text(&key.1, argument));
+        let (Some(key), Some(mask)) = (key, mask) else {
+            continue;
+        };
+        let shift = (keys.len() - 1 - key).min(31) as i32;
+        let mask = binder.columns.column(mask);
+        let shifted = apply_operator(binder, ">>", Some(mask), int(shift), 0)?;
+        let bit = apply_operator(binder, "&", Some(shifted), int(1), 0)?;
+        value = Some(match value {
+            None => bit,
+            Some(before) => {
+                let before = apply_operator(binder, "<<", Some(before), int(1), 0)?;
+                apply_operator(binder, "|", Some(before), bit, 0)?
+            }
+        });
+    }
+    Ok(value.unwrap_or_else(|| int(0)))
+}
+
+/// Whether the column is functionally dependent on the keys: every grouping set contains the
+/// primary key of its table.
+fn depends_on_keys(
+    catalog: &dyn CatalogView,
+    plan_columns: &Columns,
+    id: ColumnId,
+    keys: &[(ColumnId, Expr)],
+    sets: &[Vec<usize>],
+) -> bool {
+    let facts = &plan_columns.facts[id];
+    if facts.table == 0 {
+        return false;
+    }
+    let Some(relation) = catalog.relation_by_oid(facts.table) else {
+        return false;
+    };
+    let system = SYSTEM_COLUMNS.iter().position(|column| column.0 == facts.name);
+    let first = match (facts.attribute, system) {
+        (1.., _) => id - (facts.attribute as usize - 1),
+        (_, Some(offset)) => id - offset - relation.columns.len(),
+        (_, None) => return false,
+    };
+    let Some(primary) = relation.primary_key() else {
+        return false;
+    };
+    primary.columns.iter().all(|column| match &column.key {
+        catalog::IndexKey::Column(number) => {
+            let wanted = first + *number as usize - 1;
+            keys.iter().enumerate().any(|(position, key)| {
+                matches!(key.1, Expr::Column { index, .. } if index == wanted)
+                    && sets.iter().all(|set| set.contains(&position))
+            })
+        }
+        catalog::IndexKey::Expression { .. } => false,
+    })
+}
+
+fn ungrouped_column_error(
+    plan_columns: &Columns,
+    scopes: &mut Scopes,
+    id: ColumnId,
+) -> types::SqlError {
+    let location =
+        scopes.current().references.iter().find(|known| known.0 == id).map(|known| known.1);
+    let item = scopes
+        .current()
+        .items
+        .iter()
+        .find(|item| {
+            item.columns
+                .iter()
+                .any(|column| matches!(column.expr, Expr::Column { index, .. } if index == id))
+        })
+        .map(|item| item.name.clone());
+    let name = match item {
+        Some(item) => format!("{item}.{}", plan_columns.facts[id].name),
+        None => plan_columns.facts[id].name.clone(),
+    };
+    error(
+        sqlstate::GROUPING_ERROR,
+        format!(
+            "column \"{name}\" must appear in the GROUP BY clause or be used in an aggregate \
+             function"
+        ),
+        location.unwrap_or(0),
+    )
 }

@@ -7,8 +7,8 @@ use types::{Oid, SqlType, oid};
 use crate::expression::Expr;
 use crate::walk::type_of;
 
-/// Gives a call's result the shape of its OUT parameters or of its polymorphic arguments, and tells functions that need
-/// field names which record they get.
+/// Gives a call's result the record shape of its OUT parameters or polymorphic arguments. For
+/// functions that need field names, replaces `record` in `argument_types` by the argument's shape.
 pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], arguments: &[Expr]) {
     let function = &resolved.definition;
     if resolved.result.oid == oid::RECORD && !resolved.columns.is_empty() {
@@ -24,7 +24,7 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         resolved.result.modifier = common_shape(arguments);
     }
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
-        // An array records the shape as its element type.
+        // `array_agg` stores the shape as the array's element type.
         if *ty == oid::RECORD
             && (function.name.contains("json")
                 || matches!(&*function.name, "array_agg" | "hstore" | "populate_record"))
@@ -38,7 +38,7 @@ pub fn is_anonymous(ty: Oid) -> bool {
     matches!(ty, oid::RECORD | oid::RECORD_ARRAY)
 }
 
-/// The type modifier that all records and arrays of records among the values have, or −1.
+/// The shape (a type modifier) shared by all records and record arrays among the values, or −1.
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
     let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);

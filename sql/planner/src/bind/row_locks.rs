@@ -2,7 +2,8 @@
 //!
 //! The rules are those of PostgreSQL's `transformLockingClause`. A clause applies to the FROM items that it names, or to
 //! all of them. Through a view or a subquery it applies to every table in that query's FROM, but never to a WITH query or
-//! to a subquery of an expression. Tables are marked while FROM is bound, so no shape of plan can hide one.
+//! to a subquery of an expression. Tables are marked while FROM is bound, so the shape of the plan
+//! does not matter.
 
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ use catalog::{Relation, RelationKind};
 use syntax::ast::{self, LockStrength, LockWait};
 use types::{SqlResult, sqlstate};
 
+use super::row_security::apply_target_policies;
+use super::state::Enclosing;
 use super::{Binder, error, unsupported};
 use crate::logical::{ColumnId, Logical};
 use crate::plan::Access;
@@ -20,7 +23,7 @@ use crate::plan::Access;
 pub struct RowLock {
     strength: LockStrength,
     wait: LockWait,
-    /// The lock has passed through a view on its way here.
+    /// The lock was inherited through a view.
     in_view: bool,
 }
 
@@ -30,8 +33,8 @@ pub struct RowLocks {
     clauses: Vec<ast::LockingClause>,
     /// Set if this query is a locked FROM item of another.
     inherited: Option<RowLock>,
-    /// [`Binder::nullable_joins`] at the start of the query.
-    nullable_joins: usize,
+    /// The context at the start of the query.
+    enclosing: Enclosing,
     /// Names of the lockable FROM items bound so far.
     names: Vec<String>,
     /// Tables that still need a lock node, each with the column of its row key.
@@ -39,7 +42,30 @@ pub struct RowLocks {
 }
 
 impl RowLocks {
-    /// Fails if the query is locked, because `what` makes rows that belong to no table.
+    /// Returns the strongest lock that applies to the FROM item with this name.
+    pub fn lock_for(
+        &mut self,
+        item: Option<&str>,
+        enclosing: Enclosing,
+    ) -> SqlResult<Option<RowLock>> {
+        let applies = |clause: &&ast::LockingClause| {
+            clause.of.is_empty() || clause.of.iter().any(|name| Some(name.name()) == item)
+        };
+        let own = self.clauses.iter().filter(applies);
+        let own = own.map(|one| RowLock { strength: one.strength, wait: one.wait, in_view: false });
+        let Some(lock) = own.chain(self.inherited).reduce(combine) else { return Ok(None) };
+        if enclosing.is_nullable_since(self.enclosing) {
+            let keywords = keywords(lock.strength);
+            let message =
+                format!("{keywords} cannot be applied to the nullable side of an outer join");
+            return Err(unsupported(message, 0));
+        }
+        self.names.extend(item.map(str::to_owned));
+        Ok(Some(lock))
+    }
+
+    /// Fails if the query is locked. `what` is a construct whose output rows are not table rows,
+    /// such as GROUP BY.
     pub fn forbid(&self, what: &str) -> SqlResult<()> {
         let own = self.clauses.first().map(|clause| clause.strength);
         match own.or(self.inherited.map(|lock| lock.strength)) {
@@ -58,7 +84,7 @@ impl RowLocks {
         self.forbid("UNION/INTERSECT/EXCEPT")
     }
 
-    /// VALUES has no rows to lock, which is an error only for a clause of its own.
+    /// Rejects a locking clause directly on VALUES. An inherited lock is ignored.
     pub fn check_values(&self) -> SqlResult<()> {
         let Some(clause) = self.clauses.first() else { return Ok(()) };
         Err(unsupported(format!("{} cannot be applied to VALUES", keywords(clause.strength)), 0))
@@ -106,7 +132,8 @@ impl RowLocks {
         Logical::Lock { input: Box::new(input), tables: std::mem::take(&mut self.tables) }
     }
 
-    /// The state for a query in parentheses that is this query's whole body: it takes over the clauses.
+    /// The state for a parenthesized query that is this query's whole body, and so inherits its
+    /// locking clauses.
     pub fn for_parenthesized(&self, inner: &ast::Query) -> RowLocks {
         RowLocks::new([&self.clauses[..], &inner.locking].concat(), self.inherited)
     }
@@ -116,70 +143,55 @@ impl RowLocks {
     }
 }
 
-impl Binder<'_> {
-    /// Binds a query with its own locking state. Tables that it marks but does not lock pass to the outer query.
-    pub fn with_row_locks<T>(&mut self, locks: RowLocks, bind: impl FnOnce(&mut Self) -> T) -> T {
-        let locks = RowLocks { nullable_joins: self.nullable_joins, ..locks };
-        let outer = std::mem::replace(&mut self.row_locks, locks);
-        let bound = bind(self);
-        let inner = std::mem::replace(&mut self.row_locks, outer);
-        self.row_locks.tables.extend(inner.tables);
-        bound
-    }
+/// Binds a query with its own locking state. Tables that it marks but does not lock pass to the outer query.
+pub(super) fn with_row_locks<T>(
+    binder: &mut Binder<'_>,
+    locks: RowLocks,
+    bind: impl FnOnce(&mut Binder<'_>) -> T,
+) -> T {
+    let locks = RowLocks { enclosing: binder.enclosing, ..locks };
+    let outer = std::mem::replace(&mut binder.row_locks, locks);
+    let bound = bind(binder);
+    let inner = std::mem::replace(&mut binder.row_locks, outer);
+    binder.row_locks.tables.extend(inner.tables);
+    bound
+}
 
-    /// The strongest lock on the table, view or subquery that has this name in FROM.
-    pub fn row_lock(&mut self, item: Option<&str>) -> SqlResult<Option<RowLock>> {
-        let locks = &mut self.row_locks;
-        let applies = |clause: &&ast::LockingClause| {
-            clause.of.is_empty() || clause.of.iter().any(|name| Some(name.name()) == item)
-        };
-        let own = locks.clauses.iter().filter(applies);
-        let own = own.map(|one| RowLock { strength: one.strength, wait: one.wait, in_view: false });
-        let Some(lock) = own.chain(locks.inherited).reduce(combine) else { return Ok(None) };
-        if self.nullable_joins > locks.nullable_joins {
-            let keywords = keywords(lock.strength);
-            let message =
-                format!("{keywords} cannot be applied to the nullable side of an outer join");
-            return Err(unsupported(message, 0));
-        }
-        locks.names.extend(item.map(str::to_owned));
-        Ok(Some(lock))
+/// Like [`RowLocks::lock_for`] for a relation. A locked relation requires the UPDATE privilege.
+pub(super) fn relation_lock(
+    binder: &mut Binder<'_>,
+    relation: &Arc<Relation>,
+    alias: Option<&ast::Alias>,
+) -> SqlResult<Option<RowLock>> {
+    let name = alias.map_or(relation.name.as_str(), |alias| alias.name.as_str());
+    let Some(mut lock) = binder.row_locks.lock_for(Some(name), binder.enclosing)? else {
+        return Ok(None);
+    };
+    let reject = |kind: &str| {
+        let message = format!("cannot lock rows in {kind} \"{}\"", relation.name);
+        Err(error(sqlstate::WRONG_OBJECT_TYPE, message, 0))
+    };
+    match relation.kind {
+        RelationKind::Table => {}
+        RelationKind::View => lock.in_view = true,
+        RelationKind::Virtual | RelationKind::VirtualView => return Ok(None),
+        RelationKind::MaterializedView => return reject("materialized view"),
+        RelationKind::Sequence => return reject("sequence"),
     }
+    binder.privileges.require(relation, Access::Lock);
+    Ok(Some(lock))
+}
 
-    /// As [`Binder::row_lock`] for a relation, which then requires the UPDATE privilege.
-    pub fn relation_lock(
-        &mut self,
-        relation: &Arc<Relation>,
-        alias: Option<&ast::Alias>,
-    ) -> SqlResult<Option<RowLock>> {
-        let name = alias.map_or(relation.name.as_str(), |alias| alias.name.as_str());
-        let Some(mut lock) = self.row_lock(Some(name))? else { return Ok(None) };
-        let refuse = |kind: &str| {
-            let message = format!("cannot lock rows in {kind} \"{}\"", relation.name);
-            Err(error(sqlstate::WRONG_OBJECT_TYPE, message, 0))
-        };
-        match relation.kind {
-            RelationKind::Table => {}
-            RelationKind::View => lock.in_view = true,
-            RelationKind::Virtual | RelationKind::VirtualView => return Ok(None),
-            RelationKind::MaterializedView => return refuse("materialized view"),
-            RelationKind::Sequence => return refuse("sequence"),
-        }
-        self.uses(relation, Access::Lock);
-        Ok(Some(lock))
-    }
-
-    /// Marks the table, plain or partitioned, whose columns begin at `first`. Its UPDATE policies apply as well.
-    pub fn mark_locked(
-        &mut self,
-        input: &mut Logical,
-        (relation, first): (&Arc<Relation>, ColumnId),
-        lock: RowLock,
-    ) -> SqlResult<()> {
-        let key = first + relation.columns.len();
-        self.row_locks.tables.push((Arc::clone(relation), key, lock.strength, lock.wait));
-        self.touchable(input, (relation, first), false, Some(PolicyCommand::Update))
-    }
+/// Marks for locking the table whose columns begin at `first`, and applies its UPDATE policies.
+pub(super) fn mark_locked(
+    binder: &mut Binder<'_>,
+    input: &mut Logical,
+    (relation, first): (&Arc<Relation>, ColumnId),
+    lock: RowLock,
+) -> SqlResult<()> {
+    let key = first + relation.columns.len();
+    binder.row_locks.tables.push((Arc::clone(relation), key, lock.strength, lock.wait));
+    apply_target_policies(binder, input, (relation, first), false, Some(PolicyCommand::Update))
 }
 
 /// The stronger lock. NOWAIT takes precedence over SKIP LOCKED, and that over waiting.

@@ -1,9 +1,10 @@
-//! SEARCH and CYCLE: columns that a recursive query gets beside its own.
+//! The columns that SEARCH and CYCLE clauses add to a recursive query.
 //!
-//! Each is an expression over a row of the non-recursive term, and one over a row of the recursive term and what the column
-//! was in the row that it came from. `*` in the recursive term omits them; they travel with the rows of the working table.
+//! Each column has one expression for the non-recursive term and one for the recursive term. The
+//! latter may use `before`, the column's value in the row of the working table. `*` in the
+//! recursive term omits these columns.
 //!
-//! | clause | column | at the start | then |
+//! | clause | column | non-recursive term | recursive term |
 //! | --- | --- | --- | --- |
 //! | SEARCH DEPTH FIRST | sequence | `ARRAY[ROW(by)]` | `before ‖ ROW(by)` |
 //! | SEARCH BREADTH FIRST | depth, not shown | 0 | `before + 1` |
@@ -11,25 +12,30 @@
 //! | CYCLE | mark | default | value if `ROW(of)` is in the path, otherwise default |
 //! | | path | `ARRAY[ROW(of)]` | `before ‖ ROW(of)` |
 //!
-//! Rows that are marked lead nowhere.
+//! Rows marked as cycles are not expanded further.
 
 use syntax::ast;
 use types::{SqlResult, SqlType, sqlstate};
 
-use super::scope::{Boundary, Clause, Level};
+use super::coerce::unknown_to_text;
+use super::expressions::bind_expr;
+use super::from::query_as_source;
+use super::scope::{Boundary, Clause};
 use super::select::BoundQuery;
+use super::state::Scopes;
 use super::{Binder, error};
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Logical, Output};
+use crate::logical::{ColumnId, Columns, Logical, Output};
 use crate::walk::type_of;
 
-/// A name that no query text gives to a column by accident.
+/// The name of the hidden depth column. The control character avoids collisions with users' names.
 const DEPTH: &str = "\u{1}depth";
-/// What the columns of the row before are called.
+/// The qualifier of the added columns in the row of the working table.
 const BEFORE: &str = "\u{1}before";
 
-/// One more column.
-pub struct Extra {
+/// An added column, with its SQL for the non-recursive term (`start`) and the recursive term
+/// (`step`).
+pub struct AddedColumn {
     name: String,
     start: String,
     step: String,
@@ -37,9 +43,9 @@ pub struct Extra {
 
 /// All columns that the clauses of one WITH query add.
 #[derive(Default)]
-pub struct Extras {
-    pub columns: Vec<Extra>,
-    /// Rows of which this holds lead nowhere.
+pub struct AddedColumns {
+    pub columns: Vec<AddedColumn>,
+    /// The condition that keeps only rows whose predecessor is not marked as a cycle.
     stop: Option<String>,
 }
 
@@ -52,9 +58,10 @@ fn before(name: &str) -> String {
     format!("{}.{}", syntax::quote_always(BEFORE), syntax::quote_always(name))
 }
 
-/// What the clauses of a WITH query ask for; `names` are its own columns.
-pub fn extras(table: &ast::CommonTable, names: &[String]) -> SqlResult<Extras> {
-    let mut extras = Extras::default();
+/// Validates the SEARCH and CYCLE clauses and returns the columns that they add. `names` are the
+/// query's own columns.
+pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<AddedColumns> {
+    let mut added_columns = AddedColumns::default();
     let check = |columns: &[String], kind: &str, location: u32| {
         for (position, column) in columns.iter().enumerate() {
             if !names.contains(column) {
@@ -85,18 +92,18 @@ pub fn extras(table: &ast::CommonTable, names: &[String]) -> SqlResult<Extras> {
                 search.columns.iter().map(|name| syntax::quote_always(name)).collect();
             let names = names.join(", ");
             let next = format!("{} + 1", before(DEPTH));
-            extras.columns.push(Extra {
+            added_columns.columns.push(AddedColumn {
                 name: DEPTH.to_owned(),
                 start: "0::pg_catalog.int8".to_owned(),
                 step: next.clone(),
             });
-            extras.columns.push(Extra {
+            added_columns.columns.push(AddedColumn {
                 name: name.clone(),
                 start: format!("ROW(0::pg_catalog.int8, {names})"),
                 step: format!("ROW({next}, {names})"),
             });
         } else {
-            extras.columns.push(Extra {
+            added_columns.columns.push(AddedColumn {
                 name: name.clone(),
                 start: format!("ARRAY[{row}]"),
                 step: format!("{} || {row}", before(name)),
@@ -129,26 +136,26 @@ pub fn extras(table: &ast::CommonTable, names: &[String]) -> SqlResult<Extras> {
             Some((value, default)) => (value.to_string(), default.to_string()),
             None => ("true".to_owned(), "false".to_owned()),
         };
-        // Both values in one expression, so that both have the type of the column.
+        // One CASE holds both values, so that they are coerced to a common type.
         let marked =
             |condition: &str| format!("CASE WHEN {condition} THEN {value} ELSE {default} END");
         let row = row_of(&cycle.columns);
-        extras.columns.push(Extra {
+        added_columns.columns.push(AddedColumn {
             name: mark.clone(),
             start: marked("false"),
             step: marked(&format!("{row} = ANY ({})", before(path))),
         });
-        extras.columns.push(Extra {
+        added_columns.columns.push(AddedColumn {
             name: path.clone(),
             start: format!("ARRAY[{row}]"),
             step: format!("{} || {row}", before(path)),
         });
-        extras.stop = Some(format!("{} <> {value}", before(mark)));
+        added_columns.stop = Some(format!("{} <> {value}", before(mark)));
     }
-    Ok(extras)
+    Ok(added_columns)
 }
 
-/// Refuses the clauses where there is no recursion that they could be about.
+/// Rejects SEARCH and CYCLE on a query that is not recursive.
 pub fn require_recursion(table: &ast::CommonTable) -> SqlResult<()> {
     if table.search.is_none() && table.cycle.is_none() {
         return Ok(());
@@ -156,7 +163,7 @@ pub fn require_recursion(table: &ast::CommonTable) -> SqlResult<()> {
     Err(error(sqlstate::SYNTAX_ERROR, "WITH query is not recursive", table.location))
 }
 
-/// Both terms have to be plain.
+/// Rejects a term that is itself a set operation.
 pub fn require_plain_terms(operation: &ast::SetOperation) -> SqlResult<()> {
     for (side, term) in [("left", &operation.left), ("right", &operation.right)] {
         if matches!(*term, ast::QueryBody::SetOperation(_)) {
@@ -177,97 +184,104 @@ pub fn require_plain_terms(operation: &ast::SetOperation) -> SqlResult<()> {
     Ok(())
 }
 
-impl Extras {
+impl AddedColumns {
     pub fn is_empty(&self) -> bool {
         self.columns.is_empty()
     }
 
-    /// The columns that the query shows.
+    /// For each added column, whether it is an output of the WITH query.
     pub fn shown(&self) -> impl Iterator<Item = bool> + '_ {
-        self.columns.iter().map(|extra| extra.name != DEPTH)
+        self.columns.iter().map(|added| added.name != DEPTH)
     }
 }
 
-impl Binder<'_> {
-    /// Binds expressions over rows of a term, and over what the added columns were in the row before.
-    fn over_term(
-        &mut self,
-        term: &[(String, ColumnId)],
-        before: &[(String, ColumnId)],
-        texts: &[&str],
-    ) -> SqlResult<Vec<Expr>> {
-        self.levels.push(Level::new(Boundary::Open));
-        let mut bound = self.in_scope(term, "\u{1}term");
-        if bound.is_ok() {
-            bound = self.in_scope(before, BEFORE);
-        }
-        let bound = bound.and_then(|()| {
-            texts
-                .iter()
-                .map(|text| {
-                    let parsed = syntax::parse_expression(text).map_err(|failure| {
-                        error(sqlstate::INTERNAL_ERROR, format!("{text}: {failure}"), 0)
-                    })?;
-                    let bound = self.in_clause(Clause::Select, |binder| binder.expr(&parsed))?;
-                    self.settle(bound, 0)
-                })
-                .collect::<SqlResult<Vec<Expr>>>()
-        });
-        self.levels.pop();
-        bound
+/// Binds expressions over the columns of a term and the added columns of the working table.
+fn bind_over_term(
+    binder: &mut Binder<'_>,
+    term: &[(String, ColumnId)],
+    before: &[(String, ColumnId)],
+    texts: &[&str],
+) -> SqlResult<Vec<Expr>> {
+    binder.scopes.push(Boundary::Open);
+    let mut bound = add_to_scope(&mut binder.columns, &mut binder.scopes, term, "\u{1}term");
+    if bound.is_ok() {
+        bound = add_to_scope(&mut binder.columns, &mut binder.scopes, before, BEFORE);
     }
-
-    /// Columns under a name in the innermost level.
-    fn in_scope(&mut self, columns: &[(String, ColumnId)], name: &str) -> SqlResult<()> {
-        let outputs = columns.iter().map(|(name, id)| Output { id: *id, name: name.clone() });
-        let query = BoundQuery { input: Logical::one_row(), outputs: outputs.collect() };
-        let source = self.named_query(query, None, name)?;
-        let level = self.level();
-        level.columns.extend(source.columns);
-        level.items.extend(source.items);
-        Ok(())
-    }
-
-    /// The added columns of the non-recursive term: what is to be computed, with names and types.
-    pub fn extras_at_start(
-        &mut self,
-        extras: &Extras,
-        term: &[(String, ColumnId)],
-    ) -> SqlResult<Vec<(String, SqlType, (ColumnId, Expr))>> {
-        let texts: Vec<&str> = extras.columns.iter().map(|extra| extra.start.as_str()).collect();
-        let bound = self.over_term(term, &[], &texts)?;
-        let columns = extras.columns.iter().zip(bound);
-        Ok(columns
-            .map(|(extra, expr)| {
-                let ty = type_of(&expr);
-                (extra.name.clone(), ty, (self.columns.add(&extra.name, ty), expr))
-            })
-            .collect())
-    }
-
-    /// The added columns of the recursive term over its rows, and the term without rows that lead nowhere.
-    pub fn extras_of_step(
-        &mut self,
-        extras: &Extras,
-        mut input: Logical,
-        term: &[(String, ColumnId)],
-        before: &[(String, ColumnId)],
-    ) -> SqlResult<(Logical, Vec<ColumnId>)> {
-        let mut texts: Vec<&str> = extras.columns.iter().map(|extra| extra.step.as_str()).collect();
-        texts.extend(extras.stop.as_deref());
-        let mut bound = self.over_term(term, before, &texts)?;
-        if extras.stop.is_some()
-            && let Some(stop) = bound.pop()
-        {
-            input = input.filtered(vec![stop]);
-        }
-        let items: Vec<(ColumnId, Expr)> = extras
-            .columns
+    let bound = bound.and_then(|()| {
+        texts
             .iter()
-            .zip(bound)
-            .map(|(extra, expr)| (self.columns.add(&extra.name, type_of(&expr)), expr))
-            .collect();
-        let ids = items.iter().map(|item| item.0).collect();
-        Ok((input.projected(items), ids))
+            .map(|text| {
+                let parsed = syntax::parse_expression(text).map_err(|failure| {
+                    error(sqlstate::INTERNAL_ERROR, format!("{text}: {failure}"), 0)
+                })?;
+                let bound =
+                    binder.in_clause(Clause::Select, |binder| bind_expr(binder, &parsed))?;
+                unknown_to_text(binder, bound, 0)
+            })
+            .collect::<SqlResult<Vec<Expr>>>()
+    });
+    binder.scopes.pop();
+    bound
+}
+
+/// Adds the columns to the current level, qualified by `name`.
+fn add_to_scope(
+    plan_columns: &mut Columns,
+    scopes: &mut Scopes,
+    columns: &[(String, ColumnId)],
+    name: &str,
+) -> SqlResult<()> {
+    let outputs = columns.iter().map(|(name, id)| Output { id: *id, name: name.clone() });
+    let query = BoundQuery { input: Logical::one_row(), outputs: outputs.collect() };
+    let source = query_as_source(plan_columns, query, None, name)?;
+    let level = scopes.current();
+    level.columns.extend(source.columns);
+    level.items.extend(source.items);
+    Ok(())
+}
+
+/// Binds the added columns for the non-recursive term. Returns the name, type and projection of
+/// each.
+pub(super) fn bind_start_columns(
+    binder: &mut Binder<'_>,
+    added_columns: &AddedColumns,
+    term: &[(String, ColumnId)],
+) -> SqlResult<Vec<(String, SqlType, (ColumnId, Expr))>> {
+    let texts: Vec<&str> = added_columns.columns.iter().map(|added| added.start.as_str()).collect();
+    let bound = bind_over_term(binder, term, &[], &texts)?;
+    let columns = added_columns.columns.iter().zip(bound);
+    Ok(columns
+        .map(|(added, expr)| {
+            let ty = type_of(&expr);
+            (added.name.clone(), ty, (binder.columns.add(&added.name, ty), expr))
+        })
+        .collect())
+}
+
+/// Projects the added columns over the recursive term, and filters out the successors of
+/// cycles. Also returns the columns' ids.
+pub(super) fn bind_step_columns(
+    binder: &mut Binder<'_>,
+    added_columns: &AddedColumns,
+    mut input: Logical,
+    term: &[(String, ColumnId)],
+    before: &[(String, ColumnId)],
+) -> SqlResult<(Logical, Vec<ColumnId>)> {
+    let mut texts: Vec<&str> =
+        added_columns.columns.iter().map(|added| added.step.as_str()).collect();
+    texts.extend(added_columns.stop.as_deref());
+    let mut bound = bind_over_term(binder, term, before, &texts)?;
+    if added_columns.stop.is_some()
+        && let Some(stop) = bound.pop()
+    {
+        input = input.filtered(vec![stop]);
     }
+    let items: Vec<(ColumnId, Expr)> = added_columns
+        .columns
+        .iter()
+        .zip(bound)
+        .map(|(added, expr)| (binder.columns.add(&added.name, type_of(&expr)), expr))
+        .collect();
+    let ids = items.iter().map(|item| item.0).collect();
+    Ok((input.projected(items), ids))
 }

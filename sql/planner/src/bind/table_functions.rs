@@ -1,4 +1,4 @@
-//! Functions in FROM: which columns they give, and what these are called.
+//! Functions in FROM, and the names and types of their columns.
 
 use std::borrow::Cow;
 
@@ -6,16 +6,23 @@ use functions::FunctionKind;
 use syntax::ast;
 use types::{SqlResult, SqlType, oid, sqlstate};
 
-use super::calls::{Ready, argument_places};
-use super::from::{Source, rename};
-use super::json::row_source;
+use super::calls::{
+    CallOrCast, bind_call_arguments, procedure_in_expression, resolve_written_call, to_set_call,
+};
+use super::coerce::composite_fields;
+use super::collations::with_derived_collation;
+use super::column_names::figure_name;
+use super::expressions::bind_expr;
+use super::from::{Source, null_of, rename};
+use super::json::{populated_fields, row_shape, row_source};
 use super::scope::{Clause, Item, ScopeColumn};
-use super::select::figure_name;
+use super::state::StatementContext;
 use super::type_names::resolve_type;
 use super::{Binder, error, unsupported};
+use crate::CatalogView;
 use crate::expression::Expr;
 use crate::intrinsics::{self, CHECK_RECORD, IDENTITY};
-use crate::logical::{ColumnId, Logical};
+use crate::logical::{ColumnId, Columns, Logical};
 use crate::plan::SetCall;
 use crate::walk::type_of;
 
@@ -38,211 +45,210 @@ enum Shape {
     Composite(Fields),
 }
 
-impl Binder<'_> {
-    pub(super) fn table_function(&mut self, function: &ast::FromFunction) -> SqlResult<Source> {
-        let items = each_array(&function.functions);
-        let alias = function.alias.as_ref().map(|alias| alias.name.clone());
-        let name = alias
-            .or_else(|| items.first().map(|item| figure_name(&item.function).0))
-            .unwrap_or_default();
-        let (mut calls, mut returned, mut fields) = (Vec::new(), Vec::new(), Vec::new());
-        let mut shown: Vec<ColumnId> = Vec::new();
-        let (mut scalar, mut row_type) = (false, 0);
-        for item in items.iter() {
-            let mut bound =
-                self.in_clause(Clause::FromFunction, |binder| binder.row_function(&item.function))?;
-            let definitions = if item.column_definitions.is_empty() {
-                &function.column_definitions
-            } else {
-                &item.column_definitions
-            };
-            let shape = self.function_shape(&mut bound, definitions, function.location)?;
-            if items.len() == 1 && !function.with_ordinality {
-                scalar = matches!(shape, Shape::Scalar);
-                if self.composite_fields(bound.result.oid).is_some() {
-                    row_type = bound.result.oid;
-                }
+pub(super) fn bind_table_function(
+    binder: &mut Binder<'_>,
+    function: &ast::FromFunction,
+) -> SqlResult<Source> {
+    let items = each_array(&function.functions);
+    let alias = function.alias.as_ref().map(|alias| alias.name.clone());
+    let name = alias
+        .or_else(|| items.first().map(|item| figure_name(&item.function).0))
+        .unwrap_or_default();
+    let (mut calls, mut returned, mut fields) = (Vec::new(), Vec::new(), Vec::new());
+    let mut shown: Vec<ColumnId> = Vec::new();
+    let (mut scalar, mut row_type) = (false, 0);
+    for item in items.iter() {
+        let mut bound = binder
+            .in_clause(Clause::FromFunction, |binder| bind_row_function(binder, &item.function))?;
+        let definitions = if item.column_definitions.is_empty() {
+            &function.column_definitions
+        } else {
+            &item.column_definitions
+        };
+        let shape = function_shape(
+            binder.catalog,
+            &binder.statement,
+            &mut bound,
+            definitions,
+            function.location,
+        )?;
+        if items.len() == 1 && !function.with_ordinality {
+            scalar = matches!(shape, Shape::Scalar);
+            if composite_fields(binder.catalog, bound.result.oid).is_some() {
+                row_type = bound.result.oid;
             }
-            let columns = match shape {
-                Shape::Scalar => {
-                    let default =
-                        if items.len() == 1 { name.clone() } else { figure_name(&item.function).0 };
-                    vec![(bound.names.pop().unwrap_or(default), bound.result)]
-                }
-                Shape::Columns(columns) => columns,
-                Shape::Composite(columns) => {
-                    let row = self.columns.add(&name, bound.result);
-                    let spread = self.spread(row, &columns);
-                    returned.push(row);
-                    shown.extend(spread.iter().map(|field| field.0));
-                    fields.extend(spread);
-                    Vec::new()
-                }
-            };
-            for (name, ty) in columns {
-                let id = self.columns.add(&name, ty);
-                returned.push(id);
-                shown.push(id);
-            }
-            calls.push(bound.call);
         }
-        if function.with_ordinality {
-            let id = self.columns.add("ordinality", SqlType::new(oid::INT8));
+        let columns = match shape {
+            Shape::Scalar => {
+                let default =
+                    if items.len() == 1 { name.clone() } else { figure_name(&item.function).0 };
+                vec![(bound.names.pop().unwrap_or(default), bound.result)]
+            }
+            Shape::Columns(columns) => columns,
+            Shape::Composite(columns) => {
+                let row = binder.columns.add(&name, bound.result);
+                let spread = spread_fields(&mut binder.columns, row, &columns);
+                returned.push(row);
+                shown.extend(spread.iter().map(|field| field.0));
+                fields.extend(spread);
+                Vec::new()
+            }
+        };
+        for (name, ty) in columns {
+            let id = binder.columns.add(&name, ty);
             returned.push(id);
             shown.push(id);
         }
-        // Views stored by earlier releases name a function's only result `alias.alias`, even if it has fields or a name of its own.
-        if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
-            let column = ScopeColumn { name: name.clone(), expr: self.columns.column(only) };
-            self.level().unlisted.push((name.clone(), column));
-        }
-        let column = |id: ColumnId| ScopeColumn {
-            name: self.columns.facts[id].name.clone(),
-            expr: self.columns.column(id),
-        };
-        let mut columns: Vec<ScopeColumn> = shown.into_iter().map(column).collect();
-        self.row_locks.check_not_named(&name, "a function")?;
-        rename(&mut columns, function.alias.as_ref(), &name)?;
-        let item = Item {
-            name,
-            schema: None,
-            hidden_name: None,
-            columns: columns.clone(),
-            row_type,
-            stored: None,
-            scalar,
-            may_be_missing: false,
-        };
-        let input =
-            Logical::Function { calls, ordinality: function.with_ordinality, columns: returned };
-        Ok(Source { input: input.projected(fields), items: vec![item], columns })
+        calls.push(bound.call);
     }
-
-    /// A column for each field of a composite value.
-    fn spread(&mut self, row: ColumnId, fields: &[(String, SqlType)]) -> Vec<(ColumnId, Expr)> {
-        let mut row = self.columns.column(row);
-        if type_of(&row).oid == oid::RECORD {
-            let arguments = [row].into_iter().chain(fields.iter().map(|field| self.null(field.1)));
-            row = intrinsics::call(&CHECK_RECORD, arguments.collect(), SqlType::new(oid::RECORD));
-        }
-        let fields = fields.iter().enumerate().map(|(index, (name, ty))| {
-            (
-                self.columns.add(name, *ty),
-                Expr::Field { operand: Box::new(row.clone()), index, ty: *ty },
-            )
-        });
-        fields.collect()
+    if function.with_ordinality {
+        let id = binder.columns.add("ordinality", SqlType::new(oid::INT8));
+        returned.push(id);
+        shown.push(id);
     }
-
-    fn function_shape(
-        &mut self,
-        function: &mut RowFunction,
-        definitions: &[ast::ColumnDefinition],
-        location: u32,
-    ) -> SqlResult<Shape> {
-        let RowFunction { call, result, names } = function;
-        let base = functions::type_catalog::base_type(self.catalog.types(), result.oid);
-        let composite = self.composite_fields(base);
-        let is_undescribed = result.oid == oid::RECORD && names.is_empty();
-        if is_undescribed == definitions.is_empty() {
-            let location = definitions.first().map_or(location, |first| first.location);
-            let problem = match (is_undescribed, result.oid, &composite) {
-                (true, _, _) => "required for functions returning \"record\"",
-                (_, oid::RECORD, _) => "redundant for a function with OUT parameters",
-                (_, _, Some(_)) => "redundant for a function returning a named composite type",
-                (_, _, None) => "only allowed for functions returning \"record\"",
-            };
-            return Err(error(
-                sqlstate::SYNTAX_ERROR,
-                format!("a column definition list is {problem}"),
-                location,
-            ));
-        }
-        let mut defined = Vec::with_capacity(definitions.len());
-        for definition in definitions {
-            let Some(type_name) = &definition.type_name else {
-                return Err(unsupported("a column needs a type here", location));
-            };
-            defined.push((definition.name.clone(), resolve_type(type_name, self.catalog)?));
-        }
-        if let Some(source) = row_source(call.function.oid) {
-            if !is_undescribed {
-                defined = self.populated_fields(result.oid, &call.function.name, location)?;
-            }
-            call.arguments.push(self.row_shape(&call.function.name, result.oid, &defined));
-            call.argument_types.push(oid::JSONB);
-            call.function = source.into();
-        } else if is_undescribed && call.function.result != oid::RECORD {
-            return Ok(Shape::Composite(defined));
-        } else if !is_undescribed {
-            let has_columns = self.calls_procedure
-                || !matches!(&call.columns[..], [only] if only.oid == result.oid);
-            return Ok(match composite {
-                _ if has_columns && !names.is_empty() => Shape::Columns(
-                    names.iter().cloned().zip(call.columns.iter().copied()).collect(),
-                ),
-                Some(fields) => Shape::Composite(fields),
-                None => Shape::Scalar,
-            });
-        }
-        call.columns = defined.iter().map(|column| column.1).collect();
-        Ok(Shape::Columns(defined))
+    // Views stored by earlier releases refer to a function's only result as `alias.alias`, even
+    // if it has fields or its own name.
+    if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
+        let column = ScopeColumn { name: name.clone(), expr: binder.columns.column(only) };
+        binder.scopes.current().unlisted.push((name.clone(), column));
     }
-
-    fn row_function(&mut self, expr: &ast::Expr) -> SqlResult<RowFunction> {
-        if let ast::Expr::Function(call) = expr
-            && call.over.is_none()
-            && !call.star
-            && !call.distinct
-            && call.order_by.is_empty()
-        {
-            let (arguments, names) = self.call_arguments(call)?;
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let (name, location) = (call.name.name(), call.location);
-            self.qualify_call(call);
-            if let Ready::Call(ready) = self.ready_call(
-                name,
-                arguments,
-                &names,
-                &argument_places(call),
-                call.variadic,
-                location,
-            )? {
-                let definition = &ready.resolved.definition;
-                match definition.kind {
-                    FunctionKind::Aggregate => {
-                        let message = "aggregate functions are not allowed in functions in FROM";
-                        return Err(error(sqlstate::GROUPING_ERROR, message, location));
-                    }
-                    FunctionKind::Window => {
-                        let message = format!("window function {name} requires an OVER clause");
-                        return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, location));
-                    }
-                    FunctionKind::Procedure if !self.calls_procedure => {
-                        return Err(self.procedure_in_expression(definition, location));
-                    }
-                    FunctionKind::Procedure | FunctionKind::Scalar | FunctionKind::SetReturning => {
-                    }
-                }
-                let names = ready.resolved.columns.iter().map(|column| column.0.clone()).collect();
-                let result = self.derived_type(ready.resolved.result, &ready.arguments)?;
-                return Ok(RowFunction { call: self.set_call(ready), result, names });
-            }
-        }
-        // Any other expression, such as CURRENT_DATE or a cast, gives one row.
-        let value = self.expr(expr)?;
-        let result = type_of(&value);
-        let call = SetCall {
-            function: (&IDENTITY).into(),
-            arguments: vec![value],
-            argument_types: vec![result.oid],
-            columns: vec![result],
-        };
-        Ok(RowFunction { call, result, names: Vec::new() })
-    }
+    let column = |id: ColumnId| ScopeColumn {
+        name: binder.columns.facts[id].name.clone(),
+        expr: binder.columns.column(id),
+    };
+    let mut columns: Vec<ScopeColumn> = shown.into_iter().map(column).collect();
+    binder.row_locks.check_not_named(&name, "a function")?;
+    rename(&mut columns, function.alias.as_ref(), &name)?;
+    let item = Item { row_type, scalar, ..Item::derived(name, columns.clone()) };
+    let input =
+        Logical::Function { calls, ordinality: function.with_ordinality, columns: returned };
+    Ok(Source { input: input.projected(fields), items: vec![item], columns })
 }
 
-/// `unnest(a, b)` as one call for each array, side by side.
+/// Allocates a column for each field of a composite value.
+fn spread_fields(
+    plan_columns: &mut Columns,
+    row: ColumnId,
+    fields: &[(String, SqlType)],
+) -> Vec<(ColumnId, Expr)> {
+    let mut row = plan_columns.column(row);
+    if type_of(&row).oid == oid::RECORD {
+        let arguments = [row].into_iter().chain(fields.iter().map(|field| null_of(field.1)));
+        row = intrinsics::call(&CHECK_RECORD, arguments.collect(), SqlType::new(oid::RECORD));
+    }
+    let fields = fields.iter().enumerate().map(|(index, (name, ty))| {
+        (
+            plan_columns.add(name, *ty),
+            Expr::Field { operand: Box::new(row.clone()), index, ty: *ty },
+        )
+    });
+    fields.collect()
+}
+
+fn function_shape(
+    catalog: &dyn CatalogView,
+    statement_context: &StatementContext,
+    function: &mut RowFunction,
+    definitions: &[ast::ColumnDefinition],
+    location: u32,
+) -> SqlResult<Shape> {
+    let RowFunction { call, result, names } = function;
+    let base = functions::type_catalog::base_type(catalog.types(), result.oid);
+    let composite = composite_fields(catalog, base);
+    let is_undescribed = result.oid == oid::RECORD && names.is_empty();
+    if is_undescribed == definitions.is_empty() {
+        let location = definitions.first().map_or(location, |first| first.location);
+        let problem = match (is_undescribed, result.oid, &composite) {
+            (true, _, _) => "required for functions returning \"record\"",
+            (_, oid::RECORD, _) => "redundant for a function with OUT parameters",
+            (_, _, Some(_)) => "redundant for a function returning a named composite type",
+            (_, _, None) => "only allowed for functions returning \"record\"",
+        };
+        return Err(error(
+            sqlstate::SYNTAX_ERROR,
+            format!("a column definition list is {problem}"),
+            location,
+        ));
+    }
+    let mut defined = Vec::with_capacity(definitions.len());
+    for definition in definitions {
+        let Some(type_name) = &definition.type_name else {
+            return Err(unsupported("a column needs a type here", location));
+        };
+        defined.push((definition.name.clone(), resolve_type(type_name, catalog)?));
+    }
+    if let Some(source) = row_source(call.function.oid) {
+        if !is_undescribed {
+            defined = populated_fields(catalog, result.oid, &call.function.name, location)?;
+        }
+        call.arguments.push(row_shape(&call.function.name, result.oid, &defined));
+        call.argument_types.push(oid::JSONB);
+        call.function = source.into();
+    } else if is_undescribed && call.function.result != oid::RECORD {
+        return Ok(Shape::Composite(defined));
+    } else if !is_undescribed {
+        let has_columns = statement_context.is_call()
+            || !matches!(&call.columns[..], [only] if only.oid == result.oid);
+        return Ok(match composite {
+            _ if has_columns && !names.is_empty() => {
+                Shape::Columns(names.iter().cloned().zip(call.columns.iter().copied()).collect())
+            }
+            Some(fields) => Shape::Composite(fields),
+            None => Shape::Scalar,
+        });
+    }
+    call.columns = defined.iter().map(|column| column.1).collect();
+    Ok(Shape::Columns(defined))
+}
+
+fn bind_row_function(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<RowFunction> {
+    if let ast::Expr::Function(call) = expr
+        && call.over.is_none()
+        && !call.star
+        && !call.distinct
+        && call.order_by.is_empty()
+    {
+        let (arguments, names) = bind_call_arguments(binder, call)?;
+
+        let (name, location) = (call.name.name(), call.location);
+        if let CallOrCast::Call(coerced) = resolve_written_call(binder, call, arguments, &names)? {
+            let definition = &coerced.resolved.definition;
+            match definition.kind {
+                FunctionKind::Aggregate => {
+                    let message = "aggregate functions are not allowed in functions in FROM";
+                    return Err(error(sqlstate::GROUPING_ERROR, message, location));
+                }
+                FunctionKind::Window => {
+                    let message = format!("window function {name} requires an OVER clause");
+                    return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, location));
+                }
+                FunctionKind::Procedure if !binder.statement.is_call() => {
+                    return Err(procedure_in_expression(binder.catalog, definition, location));
+                }
+                FunctionKind::Procedure | FunctionKind::Scalar | FunctionKind::SetReturning => {}
+            }
+            let names = coerced.resolved.columns.iter().map(|column| column.0.clone()).collect();
+            let result = with_derived_collation(
+                binder.catalog,
+                coerced.resolved.result,
+                &coerced.arguments,
+            )?;
+            return Ok(RowFunction { call: to_set_call(binder.catalog, coerced), result, names });
+        }
+    }
+    // Any other expression, such as CURRENT_DATE or a cast, gives one row.
+    let value = bind_expr(binder, expr)?;
+    let result = type_of(&value);
+    let call = SetCall {
+        function: (&IDENTITY).into(),
+        arguments: vec![value],
+        argument_types: vec![result.oid],
+        columns: vec![result],
+    };
+    Ok(RowFunction { call, result, names: Vec::new() })
+}
+
+/// Rewrites `unnest(a, b)` as `ROWS FROM (unnest(a), unnest(b))`.
 pub(super) fn each_array(items: &[ast::RowsFromItem]) -> Cow<'_, [ast::RowsFromItem]> {
     let several = |item: &ast::RowsFromItem| {
         let ast::Expr::Function(call) = &item.function else { return false };

@@ -2,64 +2,70 @@
 
 use types::{Datum, oid};
 
-use super::Binder;
 use super::expressions::constant;
+use crate::CatalogView;
 use crate::expression::{Expr, SubPlan};
 use crate::intrinsics::{self, RESOLVE_TID};
-use crate::logical::ColumnId;
+use crate::logical::{ColumnId, Columns};
 use crate::plan::Operator;
 use crate::walk::type_of;
 
-impl Binder<'_> {
-    fn is_system_column(&self, id: ColumnId) -> bool {
-        self.columns.facts.get(id).is_some_and(|facts| facts.table != 0 && facts.attribute == 0)
-    }
+fn is_system_column(plan_columns: &Columns, id: ColumnId) -> bool {
+    plan_columns.facts.get(id).is_some_and(|facts| facts.table != 0 && facts.attribute == 0)
+}
 
-    /// `xmin = pg_current_xact_id()::xid` asks whether this transaction wrote the row, which its stamp tells.
-    pub(super) fn compare_with_own_stamp(&self, operands: &mut [Expr]) {
-        let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && self.is_system_column(*index));
-        if operands.iter().any(is_stamp) {
-            for operand in operands.iter_mut().filter(|operand| {
-                type_of(operand).oid == oid::XID && is_current_transaction(operand)
-            }) {
-                *operand =
-                    intrinsics::call(&intrinsics::CURRENT_STAMP, Vec::new(), type_of(operand));
-            }
+/// Rewrites `xmin = pg_current_xact_id()::xid`, which tests whether this transaction wrote the
+/// row, to compare with the stamp that such rows have in `xmin`.
+pub(super) fn rewrite_xmin_comparison(plan_columns: &Columns, operands: &mut [Expr]) {
+    let is_stamp = |operand: &Expr| matches!(operand, Expr::Column { index, ty } if ty.oid == oid::XID && is_system_column(plan_columns, *index));
+    if operands.iter().any(is_stamp) {
+        for operand in operands
+            .iter_mut()
+            .filter(|operand| type_of(operand).oid == oid::XID && is_current_transaction(operand))
+        {
+            *operand = intrinsics::call(&intrinsics::CURRENT_STAMP, Vec::new(), type_of(operand));
         }
     }
+}
 
-    /// Whether a subquery of type `tid` returns a table's `ctid` unchanged.
-    pub(super) fn selects_row_keys(&self, plan: &SubPlan) -> bool {
-        let Operator::CteScan { id } = plan.plan.operator else { return false };
-        self.columns.subqueries[id]
-            .as_ref()
-            .is_some_and(|query| query.columns.iter().all(|id| self.is_system_column(*id)))
-    }
+/// Whether a subquery of type `tid` returns a table's `ctid` unchanged.
+pub(super) fn selects_row_keys(plan_columns: &Columns, plan: &SubPlan) -> bool {
+    let Operator::CteScan { id } = plan.plan.operator else { return false };
+    plan_columns.subqueries[id]
+        .as_ref()
+        .is_some_and(|query| query.columns.iter().all(|id| is_system_column(plan_columns, *id)))
+}
 
-    /// An operand of `operator`, resolved against the tables whose `ctid` the statement names if it is a `tid` or `tid[]`.
-    pub(super) fn resolved_tid(&self, operator: &str, operand: Expr) -> Expr {
-        if self.columns.addressed_tables.is_empty() {
-            return operand;
-        }
-        let ty = type_of(&operand);
-        let is_row_key =
-            matches!(&operand, Expr::Column { index, .. } if self.is_system_column(*index));
-        if is_row_key || !matches!(ty.oid, oid::TID | oid::TID_ARRAY) {
-            return operand;
-        }
-        // A handle without a row equals no ctid, but it has no place in their order.
-        let must_exist = matches!(operator, "<" | "<=" | ">" | ">=");
-        let mut arguments = vec![operand, constant(Datum::Bool(must_exist), oid::BOOL)];
-        let mut pending = self.columns.addressed_tables.clone();
-        while let Some(table) = pending.pop() {
-            limits::check();
-            if let Some(relation) = self.catalog.relation_by_oid(table) {
-                arguments.push(constant(Datum::Oid(relation.table_id.0), oid::OID));
-                pending.extend(relation.partitions.iter().copied().chain(relation.children()));
-            }
-        }
-        intrinsics::call(&RESOLVE_TID, arguments, ty)
+/// Resolves a `tid` or `tid[]` operand against the tables whose `ctid` the statement names.
+/// Other operands are unchanged.
+pub(super) fn resolve_tid(
+    catalog: &dyn CatalogView,
+    plan_columns: &Columns,
+    operator: &str,
+    operand: Expr,
+) -> Expr {
+    if plan_columns.addressed_tables.is_empty() {
+        return operand;
     }
+    let ty = type_of(&operand);
+    let is_row_key =
+        matches!(&operand, Expr::Column { index, .. } if is_system_column(plan_columns, *index));
+    if is_row_key || !matches!(ty.oid, oid::TID | oid::TID_ARRAY) {
+        return operand;
+    }
+    // A `tid` that resolves to no row is unequal to every `ctid`, but cannot be ordered against
+    // one.
+    let must_exist = matches!(operator, "<" | "<=" | ">" | ">=");
+    let mut arguments = vec![operand, constant(Datum::Bool(must_exist), oid::BOOL)];
+    let mut pending = plan_columns.addressed_tables.clone();
+    while let Some(table) = pending.pop() {
+        limits::check();
+        if let Some(relation) = catalog.relation_by_oid(table) {
+            arguments.push(constant(Datum::Oid(relation.table_id.0), oid::OID));
+            pending.extend(relation.partitions.iter().copied().chain(relation.children()));
+        }
+    }
+    intrinsics::call(&RESOLVE_TID, arguments, ty)
 }
 
 fn is_current_transaction(mut expr: &Expr) -> bool {

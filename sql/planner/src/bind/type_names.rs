@@ -1,13 +1,13 @@
-//! Type names with their modifiers.
+//! Resolves type names and their modifiers.
 
 use functions::type_catalog::{array_type, builtin_type_by_name};
 use syntax::ast::{self, IntervalFields};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
 use super::error;
-use crate::catalog_view::CatalogView;
+use crate::CatalogView;
 
-/// The type a name means, with its modifier as PostgreSQL encodes it.
+/// Resolves a type name. The modifier is encoded as in PostgreSQL.
 pub fn resolve_type(name: &ast::TypeName, catalog: &dyn CatalogView) -> SqlResult<SqlType> {
     let location = name.location;
     if name.percent_type {
@@ -32,11 +32,7 @@ pub fn resolve_type(name: &ast::TypeName, catalog: &dyn CatalogView) -> SqlResul
             SqlType::with_modifier(builtin, modifier(builtin, name)?)
         }
         _ => {
-            let user = catalog.user_type(schema, last).or({
-                // `_name` is how PostgreSQL spells the array of a user type.
-                None
-            });
-            let Some(user) = user else {
+            let Some(user) = catalog.user_type(schema, last) else {
                 return Err(error(
                     sqlstate::UNDEFINED_OBJECT,
                     format!("type \"{}\" does not exist", name.names.join(".")),

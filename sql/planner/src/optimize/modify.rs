@@ -3,13 +3,14 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use types::{SqlResult, SqlType};
+use types::SqlResult;
 
 use super::effort::{self, Effort};
 use super::fold;
 use super::inline_ctes::inline_ctes;
 use super::physical::{Need, Physical, Planner};
-use crate::bind::Binder;
+use crate::CatalogView;
+use crate::bind::BoundStatement;
 use crate::expression::Expr;
 use crate::logical::{Bound, BoundMergeAction, ColumnId, Columns, Logical, system_columns};
 use crate::plan::{
@@ -18,19 +19,22 @@ use crate::plan::{
 };
 
 /// Plans a bound statement.
-pub fn plan_statement(binder: Binder<'_>, bound: Bound, is_cursor: bool) -> SqlResult<Statement> {
-    let parameters: Vec<SqlType> = binder.parameter_types()?;
+pub fn plan_statement(
+    statement: BoundStatement,
+    catalog: &dyn CatalogView,
+    is_cursor: bool,
+) -> SqlResult<Statement> {
+    let BoundStatement { root: mut bound, columns, parameter_types: parameters } = statement;
     let mut planner = Planner {
-        catalog: binder.catalog,
-        settings: binder.catalog.cost_settings(),
-        columns: binder.columns,
+        catalog,
+        settings: catalog.cost_settings(),
+        columns,
         frames: Vec::new(),
         cte_rows: Vec::new(),
         working_rows: Vec::new(),
         shapes: RefCell::default(),
         init_plans: HashMap::new(),
     };
-    let mut bound = bound;
     if !planner.settings.is_reference {
         inline_ctes(&mut bound, &mut planner.columns);
     }

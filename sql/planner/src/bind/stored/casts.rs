@@ -1,4 +1,4 @@
-//! Makes coercions explicit, and judges whether they depend on the session.
+//! Makes coercions explicit, and determines whether they depend on the session.
 
 use catalog::bound::Reference;
 use catalog::bound::tree::Node;
@@ -8,6 +8,7 @@ use functions::type_catalog::{base_type, category, element_type, is_polymorphic}
 use functions::{CastContext, CastPath, TypeCatalog, find_cast};
 use types::{Oid, SqlResult, SqlType, oid};
 
+use super::constants::parse_constant;
 use super::{Builder, Typed};
 
 /// Whether a type's text form depends on settings or on the catalog.
@@ -45,124 +46,132 @@ pub fn is_mutable_cast(types: &dyn TypeCatalog, source: Oid, target: Oid) -> boo
         .is_some_and(|path| is_mutable(types, &path))
 }
 
-/// Types that accept a value as it is.
+/// Whether the type accepts any value without a cast.
 fn is_pseudo(ty: Oid) -> bool {
     matches!(ty, 0 | oid::ANY | oid::UNKNOWN | oid::RECORD | oid::RECORD_ARRAY)
         || is_polymorphic(ty)
 }
 
-impl Builder<'_> {
-    /// An implicit coercion.
-    pub(super) fn coerce(&mut self, value: Typed, to: Oid) -> SqlResult<Node> {
-        if is_pseudo(to) {
-            return Ok(value.node);
-        }
-        let converts = value.ty.oid != to;
-        let mut node = self.cast(value, SqlType::new(to))?.node;
-        if let Node::Cast { implicit, .. } = &mut node {
-            *implicit |= converts;
-        }
-        Ok(node)
+/// Applies an implicit coercion.
+pub(super) fn add_implicit_cast(
+    builder: &mut Builder<'_>,
+    value: Typed,
+    to: Oid,
+) -> SqlResult<Node> {
+    if is_pseudo(to) {
+        return Ok(value.node);
     }
-
-    /// A coercion that the context applies by itself: literals get their type, but no cast is stored.
-    pub(super) fn assigned(&mut self, value: Typed, to: SqlType) -> SqlResult<Node> {
-        let base = base_type(self.context.catalog, to.oid);
-        let types = composite_fields(self.context.catalog, base).unwrap_or_default();
-        match (&value.node, value.ty.oid) {
-            _ if is_pseudo(base) => Ok(value.node),
-            (_, oid::UNKNOWN) if base == oid::INTERVAL => {
-                Ok(self.cast(value, SqlType { oid: base, ..to })?.node)
-            }
-            (_, oid::UNKNOWN) => self.coerce(value, base),
-            (Node::Row(fields), _) if fields.len() == types.len() => {
-                let fields = self.each(fields.iter().zip(types), |builder, (field, ty)| {
-                    builder.assigned(row_field(field.clone()), SqlType::new(ty.1))
-                });
-                fields.map(Node::Row)
-            }
-            (_, source) => {
-                self.depends_on_cast(source, base);
-                let converts =
-                    source != to.oid || to.modifier >= 0 && to.modifier != value.ty.modifier;
-                let is_constant = matches!(value.node, Node::Constant { .. });
-                Ok(if converts && source != 0 && !is_constant {
-                    Node::Assigned(Box::new(value.node))
-                } else {
-                    value.node
-                })
-            }
-        }
+    let converts = value.ty.oid != to;
+    let mut node = add_cast(builder, value, SqlType::new(to))?.node;
+    if let Node::Cast { implicit, .. } = &mut node {
+        *implicit |= converts;
     }
+    Ok(node)
+}
 
-    pub(super) fn settle(&mut self, value: Typed) -> SqlResult<Typed> {
-        match value.ty.oid {
-            oid::UNKNOWN => self.cast(value, SqlType::new(oid::TEXT)),
-            _ => Ok(value),
+/// Applies an assignment coercion, which the context repeats at each use: literals get their
+/// type, but no cast is stored.
+pub(super) fn assign_to(builder: &mut Builder<'_>, value: Typed, to: SqlType) -> SqlResult<Node> {
+    let base = base_type(builder.context.catalog, to.oid);
+    let types = composite_fields(builder.context.catalog, base).unwrap_or_default();
+    match (&value.node, value.ty.oid) {
+        _ if is_pseudo(base) => Ok(value.node),
+        (_, oid::UNKNOWN) if base == oid::INTERVAL => {
+            Ok(add_cast(builder, value, SqlType { oid: base, ..to })?.node)
         }
-    }
-
-    pub(super) fn cast(&mut self, mut value: Typed, to: SqlType) -> SqlResult<Typed> {
-        limits::check();
-        let catalog = self.context.catalog;
-        let base = base_type(catalog, to.oid);
-        value = match value.node {
-            Node::Constant { ty, value } if ty.oid == oid::UNKNOWN && to.oid != oid::UNKNOWN => {
-                self.read(value, SqlType { oid: base, ..to })?
-            }
-            Node::Constant { ty, value } if ty.oid == to.oid && ty.modifier < 0 => {
-                super::constants::constant(to, value)
-            }
-            Node::Row(fields) if composite_fields(catalog, base).is_some() => {
-                self.composite(fields.into_iter().map(row_field).collect(), base)?
-            }
-            node => Typed { node, ty: value.ty },
-        };
-        if value.ty.oid == to.oid && (to.modifier < 0 || to.modifier == value.ty.modifier) {
-            return Ok(value);
+        (_, oid::UNKNOWN) => add_implicit_cast(builder, value, base),
+        (Node::Row(fields), _) if fields.len() == types.len() => {
+            let fields = builder.each(fields.iter().zip(types), |builder, (field, ty)| {
+                assign_to(builder, row_field(field.clone()), SqlType::new(ty.1))
+            });
+            fields.map(Node::Row)
         }
-        self.depends_on_type(to.oid);
-        let path = self.depends_on_cast(value.ty.oid, base);
-        self.properties.reads_session |=
-            path.as_ref().is_some_and(|path| is_mutable(catalog, path));
-        let calls = matches!(&path, Some(CastPath::Function { cast }) if cast.function != 0)
-            || to.modifier >= 0 && element_type(catalog, to.oid) == 0;
-        let (operand, by_function) = (Box::new(value.node), calls && base == to.oid);
-        Ok(Typed {
-            node: Node::Cast { operand, ty: to.into(), by_function, implicit: false },
-            ty: to,
-        })
-    }
-
-    /// A row constructor as a value of a composite type. A field of type 0 is left to the row's own cast.
-    pub(super) fn composite(&mut self, values: Vec<Typed>, ty: Oid) -> SqlResult<Typed> {
-        self.depends_on_type(ty);
-        let fields = composite_fields(self.context.catalog, ty).unwrap_or_default();
-        let fields =
-            self.each(fields.iter().zip(values), |builder, ((name, to, modifier), value)| {
-                let value = match value.ty.oid {
-                    0 => value,
-                    _ => builder.cast(value, SqlType::with_modifier(*to, *modifier))?,
-                };
-                Ok((builder.field(ty, name), value.node))
-            })?;
-        Ok(Typed { node: Node::Composite { ty, fields }, ty: SqlType::new(ty) })
-    }
-
-    fn depends_on_cast(&mut self, source: Oid, target: Oid) -> Option<CastPath> {
-        let catalog = self.context.catalog;
-        let path = find_cast(catalog, source, target, CastContext::Explicit)?;
-        let elements = (element_type(catalog, source), element_type(catalog, target));
-        for (source, target) in [(base_type(catalog, source), target), elements] {
-            let cast = catalog.cast_between(source, target);
-            self.references.extend(cast.map(|cast| Reference::Cast(cast.oid)));
+        (_, source) => {
+            depends_on_cast(builder, source, base);
+            let converts = source != to.oid || to.modifier >= 0 && to.modifier != value.ty.modifier;
+            let is_constant = matches!(value.node, Node::Constant { .. });
+            Ok(if converts && source != 0 && !is_constant {
+                Node::Assigned(Box::new(value.node))
+            } else {
+                value.node
+            })
         }
-        self.properties.functions.extend(path.made_function().cloned());
-        Some(path)
     }
 }
 
-/// A field of a row constructor, with as much of its type as the node itself says.
+pub(super) fn resolve_unknown(builder: &mut Builder<'_>, value: Typed) -> SqlResult<Typed> {
+    match value.ty.oid {
+        oid::UNKNOWN => add_cast(builder, value, SqlType::new(oid::TEXT)),
+        _ => Ok(value),
+    }
+}
+
+pub(super) fn add_cast(
+    builder: &mut Builder<'_>,
+    mut value: Typed,
+    to: SqlType,
+) -> SqlResult<Typed> {
+    limits::check();
+    let catalog = builder.context.catalog;
+    let base = base_type(catalog, to.oid);
+    value = match value.node {
+        Node::Constant { ty, value } if ty.oid == oid::UNKNOWN && to.oid != oid::UNKNOWN => {
+            parse_constant(builder, value, SqlType { oid: base, ..to })?
+        }
+        Node::Constant { ty, value } if ty.oid == to.oid && ty.modifier < 0 => {
+            super::constants::constant(to, value)
+        }
+        Node::Row(fields) if composite_fields(catalog, base).is_some() => {
+            cast_to_composite(builder, fields.into_iter().map(row_field).collect(), base)?
+        }
+        node => Typed { node, ty: value.ty },
+    };
+    if value.ty.oid == to.oid && (to.modifier < 0 || to.modifier == value.ty.modifier) {
+        return Ok(value);
+    }
+    builder.depends_on_type(to.oid);
+    let path = depends_on_cast(builder, value.ty.oid, base);
+    builder.properties.reads_session |= path.as_ref().is_some_and(|path| is_mutable(catalog, path));
+    let calls = matches!(&path, Some(CastPath::Function { cast }) if cast.function != 0)
+        || to.modifier >= 0 && element_type(catalog, to.oid) == 0;
+    let (operand, by_function) = (Box::new(value.node), calls && base == to.oid);
+    Ok(Typed { node: Node::Cast { operand, ty: to.into(), by_function, implicit: false }, ty: to })
+}
+
+/// Casts a row constructor to a composite type. A field whose type is not known (OID 0) gets no
+/// cast of its own.
+pub(super) fn cast_to_composite(
+    builder: &mut Builder<'_>,
+    values: Vec<Typed>,
+    ty: Oid,
+) -> SqlResult<Typed> {
+    builder.depends_on_type(ty);
+    let fields = composite_fields(builder.context.catalog, ty).unwrap_or_default();
+    let fields =
+        builder.each(fields.iter().zip(values), |builder, ((name, to, modifier), value)| {
+            let value = match value.ty.oid {
+                0 => value,
+                _ => add_cast(builder, value, SqlType::with_modifier(*to, *modifier))?,
+            };
+            Ok((builder.field(ty, name), value.node))
+        })?;
+    Ok(Typed { node: Node::Composite { ty, fields }, ty: SqlType::new(ty) })
+}
+
+fn depends_on_cast(builder: &mut Builder<'_>, source: Oid, target: Oid) -> Option<CastPath> {
+    let catalog = builder.context.catalog;
+    let path = find_cast(catalog, source, target, CastContext::Explicit)?;
+    let elements = (element_type(catalog, source), element_type(catalog, target));
+    for (source, target) in [(base_type(catalog, source), target), elements] {
+        let cast = catalog.cast_between(source, target);
+        builder.references.extend(cast.map(|cast| Reference::Cast(cast.oid)));
+    }
+    builder.properties.functions.extend(path.made_function().cloned());
+    Some(path)
+}
+
+/// Recovers the type of a row constructor's field from its node. The OID is 0 if the node does not
+/// record it.
 fn row_field(node: Node) -> Typed {
     let ty = match &node {
         Node::Constant { ty, .. } => SqlType::with_modifier(ty.oid, ty.modifier),

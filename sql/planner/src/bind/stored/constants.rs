@@ -11,7 +11,9 @@ use types::io::InputContext;
 use types::range::Range;
 use types::{Datum, Oid, SqlResult, SqlType, oid};
 
+use super::casts::add_cast;
 use super::{Builder, Input, Typed, unstorable};
+use crate::bind::expressions::bind_expr;
 use crate::expression::Expr;
 
 pub(super) fn constant(ty: SqlType, value: Value) -> Typed {
@@ -53,83 +55,87 @@ fn ambiguity(ty: Oid, text: &str) -> (bool, bool) {
     (plain != read(&other, 0), plain != read(&Formats::default(), 1 << 40))
 }
 
-impl Builder<'_> {
-    pub(super) fn literal(&mut self, literal: &ast::Expr) -> SqlResult<Typed> {
-        match self.binder.expr(literal)? {
-            Expr::Constant { value, ty } => Ok(constant(ty, self.value(ty.oid, &value)?)),
-            _ => Err(unstorable("this literal")),
+pub(super) fn build_literal(builder: &mut Builder<'_>, literal: &ast::Expr) -> SqlResult<Typed> {
+    match bind_expr(&mut builder.binder, literal)? {
+        Expr::Constant { value, ty } => Ok(constant(ty, build_value(builder, ty.oid, &value)?)),
+        _ => Err(unstorable("this literal")),
+    }
+}
+
+/// Parses an untyped literal as `ty`, which must not be a domain.
+pub(super) fn parse_constant(
+    builder: &mut Builder<'_>,
+    literal: Value,
+    ty: SqlType,
+) -> SqlResult<Typed> {
+    builder.depends_on_type(ty.oid);
+    let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
+    if builder.context.input != Input::Statement {
+        let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
+        // A definition stored as text evaluates 'now' at each use, and applications may rely on
+        // that.
+        if reads_clock {
+            return add_cast(builder, constant(SqlType::new(oid::TEXT), literal), ty);
+        }
+        builder.properties.has_ambiguous_constant |= reads_settings;
+        if reads_settings && builder.context.input == Input::Stored {
+            return Ok(constant(ty, literal));
         }
     }
+    // Only an interval's modifier changes how its text is read.
+    let modifier = if ty.oid == oid::INTERVAL { ty.modifier } else { -1 };
+    let datum = input(builder.context.view.evaluation(), ty.oid, text, modifier)?;
+    Ok(constant(ty, build_value(builder, ty.oid, &datum)?))
+}
 
-    /// Reads an untyped literal as a type that is not a domain.
-    pub(super) fn read(&mut self, literal: Value, ty: SqlType) -> SqlResult<Typed> {
-        self.depends_on_type(ty.oid);
-        let Value::Text(text) = &literal else { return Ok(constant(ty, literal)) };
-        if self.context.input != Input::Statement {
-            let (reads_settings, reads_clock) = ambiguity(ty.oid, text);
-            // Unbound text evaluated 'now' at each use, and applications may rely on that.
-            if reads_clock {
-                return self.cast(constant(SqlType::new(oid::TEXT), literal), ty);
-            }
-            self.properties.has_ambiguous_constant |= reads_settings;
-            if reads_settings && self.context.input == Input::Stored {
-                return Ok(constant(ty, literal));
-            }
+fn build_value(builder: &mut Builder<'_>, ty: Oid, datum: &Datum) -> SqlResult<Value> {
+    let ty = base_type(builder.context.catalog, ty);
+    builder.depends_on_type(ty);
+    Ok(match (datum, has_names(ty, datum)) {
+        (Datum::Null, _) => Value::Null,
+        (Datum::Enum(position), _) => Value::Label(*position),
+        (Datum::Oid(object), true) => build_object_value(builder, ty, *object)?,
+        (Datum::Array(array), true) => Value::Array {
+            dimensions: array.dimensions.iter().map(|one| (one.lower, one.length)).collect(),
+            elements: builder
+                .each(&array.elements, |builder, one| build_value(builder, array.element, one))?,
+        },
+        (Datum::Record(values), _) => {
+            let fields = composite_fields(builder.context.catalog, ty).unwrap_or_default();
+            Value::Record(builder.each(
+                fields.iter().zip(values.iter()),
+                |builder, (field, value)| {
+                    Ok((builder.field(ty, &field.0), build_value(builder, value.0, &value.1)?))
+                },
+            )?)
         }
-        // Only an interval's modifier changes how its text is read.
-        let modifier = if ty.oid == oid::INTERVAL { ty.modifier } else { -1 };
-        let datum = input(self.context.view.evaluation(), ty.oid, text, modifier)?;
-        Ok(constant(ty, self.value(ty.oid, &datum)?))
-    }
+        (Datum::Range(range), true) => build_range_value(builder, range)?,
+        (Datum::Multirange(all), true) => {
+            Value::Multirange(builder.each(&all.ranges, build_range_value)?)
+        }
+        _ => Value::Text(output(&NoSession::default(), ty, datum)?),
+    })
+}
 
-    fn value(&mut self, ty: Oid, datum: &Datum) -> SqlResult<Value> {
-        let ty = base_type(self.context.catalog, ty);
-        self.depends_on_type(ty);
-        Ok(match (datum, has_names(ty, datum)) {
-            (Datum::Null, _) => Value::Null,
-            (Datum::Enum(position), _) => Value::Label(*position),
-            (Datum::Oid(object), true) => self.object(ty, *object)?,
-            (Datum::Array(array), true) => Value::Array {
-                dimensions: array.dimensions.iter().map(|one| (one.lower, one.length)).collect(),
-                elements: self
-                    .each(&array.elements, |builder, one| builder.value(array.element, one))?,
-            },
-            (Datum::Record(values), _) => {
-                let fields = composite_fields(self.context.catalog, ty).unwrap_or_default();
-                Value::Record(self.each(
-                    fields.iter().zip(values.iter()),
-                    |builder, (field, value)| {
-                        Ok((builder.field(ty, &field.0), builder.value(value.0, &value.1)?))
-                    },
-                )?)
-            }
-            (Datum::Range(range), true) => self.bounds(range)?,
-            (Datum::Multirange(all), true) => {
-                Value::Multirange(self.each(&all.ranges, Self::bounds)?)
-            }
-            _ => Value::Text(output(&NoSession::default(), ty, datum)?),
-        })
-    }
+fn build_range_value(builder: &mut Builder<'_>, range: &Range) -> SqlResult<Value> {
+    let [lower, upper] = [&range.lower, &range.upper].map(|bound| {
+        let value =
+            build_value(builder, range.element, bound.value.as_ref().unwrap_or(&Datum::Null));
+        value.map(|value| (value, bound.inclusive))
+    });
+    Ok(Value::Range(Box::new([lower?, upper?])))
+}
 
-    fn bounds(&mut self, range: &Range) -> SqlResult<Value> {
-        let [lower, upper] = [&range.lower, &range.upper].map(|bound| {
-            let value = self.value(range.element, bound.value.as_ref().unwrap_or(&Datum::Null));
-            value.map(|value| (value, bound.inclusive))
+fn build_object_value(builder: &mut Builder<'_>, ty: Oid, object: Oid) -> SqlResult<Value> {
+    if object >= oid::FIRST_USER_OID {
+        builder.references.insert(match ty {
+            oid::REGCLASS => Reference::Relation(object),
+            oid::REGTYPE => Reference::Type(object),
+            oid::REGPROC | oid::REGPROCEDURE => Reference::Routine(object),
+            oid::REGOPER | oid::REGOPERATOR => Reference::Operator(object),
+            oid::REGCOLLATION => Reference::Collation(object),
+            _ => Reference::Object(object),
         });
-        Ok(Value::Range(Box::new([lower?, upper?])))
     }
-
-    fn object(&mut self, ty: Oid, object: Oid) -> SqlResult<Value> {
-        if object >= oid::FIRST_USER_OID {
-            self.references.insert(match ty {
-                oid::REGCLASS => Reference::Relation(object),
-                oid::REGTYPE => Reference::Type(object),
-                oid::REGPROC | oid::REGPROCEDURE => Reference::Routine(object),
-                oid::REGOPER | oid::REGOPERATOR => Reference::Operator(object),
-                oid::REGCOLLATION => Reference::Collation(object),
-                _ => Reference::Object(object),
-            });
-        }
-        Ok(Value::Object(object))
-    }
+    Ok(Value::Object(object))
 }

@@ -1,8 +1,8 @@
 //! Binds a definition for storage in the catalog.
 //!
-//! The ordinary binder does the analysis, and takes [`Notes`] of what each node resolved to. A `Builder` then combines the
-//! syntax tree and the notes into a [`Tree`]. Plans are no basis for that: they have lost the shape of the query, and change
-//! with every release.
+//! The ordinary binder does the analysis, and records in [`Notes`] what each node resolved to. A
+//! `Builder` then combines the syntax tree and the notes into a [`Tree`]. Plans cannot be stored
+//! instead: they lose the shape of the query, and change with every release.
 
 mod calls;
 mod casts;
@@ -10,7 +10,7 @@ mod constants;
 mod expressions;
 mod from;
 mod modifications;
-mod notes;
+pub(super) mod notes;
 mod numbering;
 mod operators;
 mod queries;
@@ -27,27 +27,39 @@ use functions::{CastContext, FunctionRef, Volatility};
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-pub use casts::is_mutable_cast;
-pub use notes::Notes;
-
+use super::coerce::{coerce_to_boolean, try_coerce, unknown_to_text};
+use super::column_names::figure_name;
+use super::expressions::bind_expr;
 use super::scope::Clause;
+use super::state::{Parameters, PolicyExpansion, TextOrigin, Variables};
+use super::statements::bind_statement;
+use super::target::row_item;
 use super::{Binder, Variable, location_of};
 use crate::CatalogView;
 use crate::expression::Expr;
 use crate::walk::type_of;
+use casts::assign_to;
+use expressions::build_expr;
+use modifications::build_statement;
+use notes::{note_own_row, note_statement};
 
-/// Where the syntax comes from.
+pub use casts::is_mutable_cast;
+pub(super) use notes::Notes;
+
+/// The origin of the syntax tree being bound.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Input {
     /// The user's statement.
     Statement,
     /// Unbound text from the catalog. Constants that depend on session settings stay as written.
     Stored,
-    /// Likewise, but such constants get their value under the current settings.
+    /// Unbound text from the catalog. Constants that depend on session settings are evaluated under
+    /// the current ones.
     Migration,
 }
 
-/// What a definition is bound in. `view` and `catalog` show the same objects.
+/// The environment in which a definition is bound. `view` and `catalog` must contain the same
+/// objects.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub view: &'a dyn CatalogView,
@@ -57,7 +69,7 @@ pub struct Context<'a> {
     pub input: Input,
 }
 
-/// A tree, with what DDL needs to judge it.
+/// A bound tree, with the properties that DDL validates.
 #[derive(Clone)]
 pub struct BoundDefinition {
     pub tree: Tree,
@@ -74,19 +86,19 @@ pub struct Properties {
     pub reads_session: bool,
     /// A constant would have another value under another DateStyle, IntervalStyle or TimeZone.
     pub has_ambiguous_constant: bool,
-    /// A construct may turn a NULL argument into a value.
+    /// The definition has a non-strict construct, which may return a value for a NULL argument.
     pub is_lax: bool,
     pub has_subqueries: bool,
     /// The select list of the outermost query calls an aggregate, window or set-returning function.
     pub selects_across_rows: bool,
     /// AT TIME ZONE is applied with something other than the constant UTC.
     pub converts_time_zone: bool,
-    /// It has a value under the collation `C` and a function that depends on the locale.
+    /// The definition has both a value under the collation `C` and a locale-dependent function.
     pub uses_ascii_locale: bool,
     pub parameters: BTreeSet<usize>,
     /// The columns read from NEW; `None` is the whole row.
     pub new_columns: Vec<Option<String>>,
-    /// The value has no assignment cast to the type that its usage asks for.
+    /// The value has no assignment cast to the type that its usage requires.
     pub is_unassignable: bool,
 }
 
@@ -107,12 +119,13 @@ struct Typed {
     ty: SqlType,
 }
 
+/// Builds a [`Tree`] from the numbered syntax and the notes that the binder took.
 struct Builder<'a> {
     binder: Binder<'a>,
     notes: Notes,
     context: Context<'a>,
     ranges: Vec<Range>,
-    /// By the number of the FROM item.
+    /// The FROM items built so far, by node number.
     items: HashMap<u32, from::BuiltItem>,
     /// The range of every column read so far; `None` for the owner's row.
     reads: Vec<Option<usize>>,
@@ -138,20 +151,21 @@ impl<'a> Context<'a> {
         let numbered = numbering::expression(expr);
         let mut binder = self.binder(&[]);
         let (ty, is_assignable) = self.analyze(&mut binder, &numbered).map_err(|failure| {
-            // Only the original has the positions for the message.
+            // Numbering replaced the text locations, so bind the original again to locate the
+            // error.
             self.analyze(&mut self.binder(&[]), expr).err().unwrap_or(without_location(failure))
         })?;
         let mut builder = Builder::new(binder, self);
-        let value = builder.expr(&numbered).map_err(without_location)?;
+        let value = build_expr(&mut builder, &numbered).map_err(without_location)?;
         let node = match self.usage {
             _ if !is_assignable => value.node,
             Usage::Default(to) | Usage::Generated(to) | Usage::Transform(to) => {
-                builder.assigned(value, to)?
+                assign_to(&mut builder, value, to)?
             }
-            _ => builder.assigned(value, ty)?,
+            _ => assign_to(&mut builder, value, ty)?,
         };
         builder.properties.is_unassignable = !is_assignable;
-        let name = super::select::figure_name(expr).0;
+        let name = figure_name(expr).0;
         Ok(builder.finish(Root::Expression(node), vec![(name, ty)]))
     }
 
@@ -161,14 +175,14 @@ impl<'a> Context<'a> {
         let mut binder = self.binder(&variables);
         let mut outputs = Vec::new();
         for (statement, original) in numbered.iter().zip(statements) {
-            binder.note_statement(statement);
+            note_statement(&mut binder, statement);
             outputs = output_columns(&mut binder, statement).map_err(|failure| {
                 self.columns(original).err().unwrap_or(without_location(failure))
             })?;
-            binder.levels.clear();
+            binder.scopes.truncate(0);
         }
         let mut builder = Builder::new(binder, self);
-        let built = builder.each(&numbered, Builder::statement).map_err(without_location)?;
+        let built = builder.each(&numbered, build_statement).map_err(without_location)?;
         Ok(builder.finish(Root::Queries(built), outputs))
     }
 
@@ -187,7 +201,8 @@ impl<'a> Context<'a> {
         self.statements(&statements).map_err(without_location)
     }
 
-    /// The first release stored the default `'abc'` of a `char(3)` or `bit(3)` with a cast to length 1.
+    /// Repairs a default from the first release, which stored `'abc'` for a `char(3)` or `bit(3)`
+    /// with a cast to length 1.
     fn repaired(self, mut expr: ast::Expr) -> ast::Expr {
         if matches!(self.usage, Usage::Default(_))
             && let ast::Expr::TypeCast(cast) = &mut expr
@@ -216,22 +231,26 @@ impl<'a> Context<'a> {
 
     fn binder(self, variables: &'a [Variable]) -> Binder<'a> {
         let types: Vec<Oid> = variables.iter().map(|variable| variable.ty.oid).collect();
-        let mut binder = Binder::new(self.view, &types);
-        binder.variables = variables;
-        binder.without_parameters = variables.is_empty();
+
         // Trigger conditions and function bodies may have been stored without a check of schema privileges.
         let is_unchecked = self.usage == Usage::Trigger || matches!(self.owner, Owner::Routine(_));
-        binder.in_stored_text = match self.input {
-            Input::Statement => false,
-            Input::Stored => true,
-            Input::Migration => !is_unchecked,
+        let origin = match self.input {
+            Input::Statement => TextOrigin::Statement,
+            Input::Migration if is_unchecked => TextOrigin::Statement,
+            Input::Stored | Input::Migration => TextOrigin::Catalog,
         };
-        binder.ignores_policies = true;
-        binder.notes = Some(Box::default());
-        binder
+        Binder {
+            parameters: Parameters::new(&types, variables.is_empty()),
+            variables: Variables::new(variables, false),
+            origin,
+            policies: PolicyExpansion::new(true),
+            notes: Some(Box::default()),
+            ..Binder::new(self.view)
+        }
     }
 
-    /// Returns the expression's type, and whether it can be assigned where its usage needs that.
+    /// Binds an expression. Returns its type, and `false` if its usage needs an assignment cast
+    /// that does not exist.
     fn analyze(self, binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<(SqlType, bool)> {
         self.open_scope(binder)?;
         let (clause, condition) = match self.usage {
@@ -246,7 +265,7 @@ impl<'a> Context<'a> {
             Usage::Policy => (Clause::Policy, Some("POLICY")),
             Usage::Expression | Usage::Query => (Clause::Other, None),
         };
-        let bound = binder.in_clause(clause, |binder| binder.expr(expr))?;
+        let bound = binder.in_clause(clause, |binder| bind_expr(binder, expr))?;
         let (ty, location) = (type_of(&bound), location_of(expr));
         let bound = match (self.usage, condition) {
             (Usage::Default(to) | Usage::Generated(to) | Usage::Transform(to), _) => {
@@ -255,21 +274,21 @@ impl<'a> Context<'a> {
                     true => {
                         functions::coercion::can_coerce(self.catalog, &[ty.oid], &[to.oid], context)
                     }
-                    false => {
-                        binder.try_coerce(bound, SqlType::new(to.oid), context, location)?.is_some()
-                    }
+                    false => try_coerce(binder, bound, SqlType::new(to.oid), context, location)?
+                        .is_some(),
                 };
                 return Ok((ty, fits));
             }
-            (_, Some(what)) => binder.boolean(bound, what, location)?,
-            (_, None) => binder.settle(bound, location)?,
+            (_, Some(what)) => coerce_to_boolean(binder, bound, what, location)?,
+            (_, None) => unknown_to_text(binder, bound, location)?,
         };
         Ok((type_of(&bound), true))
     }
 
     fn open_scope(self, binder: &mut Binder<'_>) -> SqlResult<()> {
         if let Usage::DomainCheck(ty) = self.usage {
-            binder.domain_value = Some(Expr::ExecParameter { id: binder.columns.slot(), ty });
+            let value = Expr::ExecParameter { id: binder.columns.slot(), ty };
+            binder.variables.set_domain_value(Some(value));
         }
         let Some(table) = self.owner.relation() else { return Ok(()) };
         let name = table.name.as_str();
@@ -284,9 +303,9 @@ impl<'a> Context<'a> {
         for (name, row) in rows.iter().filter(|row| row.0 != ROW || self.input != Input::Statement)
         {
             let first = binder.columns.add_table(&table);
-            let item = binder.row_item(&table, first, (*name).to_owned())?;
-            binder.note_own_row(&item, *row);
-            let level = binder.level();
+            let item = row_item(binder, &table, first, (*name).to_owned())?;
+            note_own_row(binder, &item, *row);
+            let level = binder.scopes.current();
             level.columns.extend(item.columns.iter().filter(|_| *name != ROW).cloned());
             level.items.push(item);
         }
@@ -298,7 +317,7 @@ fn output_columns(
     binder: &mut Binder<'_>,
     query: &ast::Statement,
 ) -> SqlResult<Vec<(String, SqlType)>> {
-    let bound = binder.statement(query)?;
+    let bound = bind_statement(binder, query)?;
     Ok(bound
         .outputs()
         .iter()
@@ -323,7 +342,7 @@ impl<'a> Builder<'a> {
     }
 
     fn finish(mut self, root: Root, outputs: Vec<(String, SqlType)>) -> BoundDefinition {
-        self.references.extend(self.notes.constraints.iter().copied().map(Reference::Constraint));
+        self.references.extend(self.notes.constraints().iter().copied().map(Reference::Constraint));
         let uses_unicode = self.notes.types().any(calls::type_uses_unicode)
             || self.properties.functions.iter().any(|function| calls::uses_unicode(function));
         self.properties.uses_ascii_locale =

@@ -10,11 +10,16 @@ use catalog::{Column, Relation};
 use syntax::ast;
 use types::{SqlResult, SqlType, oid};
 
+use super::casts::{assign_to, resolve_unknown};
+use super::expressions::{build_expanded, build_expr_as, build_optional};
+use super::from::{build_from_item, target_range};
+use super::queries::{build_cte, build_query, build_untyped_query, type_literals};
 use super::{Builder, unstorable};
+use crate::bind::from::lookup_relation;
 
-/// The clauses that the three statements share.
+/// The clauses that INSERT, UPDATE and DELETE share.
 pub(super) struct Shape<'s> {
-    /// Of the target. The next number is that of EXCLUDED.
+    /// The node number of the target table. EXCLUDED has the next number.
     pub number: u32,
     pub table: &'s ast::ObjectName,
     pub alias: Option<&'s String>,
@@ -66,216 +71,230 @@ fn target_column<'t>(table: &'t Relation, target: &ast::TargetColumn) -> SqlResu
     column.ok_or_else(|| unstorable("assignment to a part of a column"))
 }
 
-impl Builder<'_> {
-    pub(super) fn statement(&mut self, statement: &ast::Statement) -> SqlResult<Query> {
-        if let ast::Statement::Query(query) = statement {
-            return Ok(self.query(query)?.0);
-        }
-        let shape = shape(statement).ok_or_else(|| unstorable("this statement"))?;
-        if shape.returning.is_some_and(|one| one.old_alias.is_some() || one.new_alias.is_some()) {
-            return Err(unstorable("RETURNING WITH"));
-        }
-        let ctes = self.each(shape.with.iter().flat_map(|with| &with.tables), Self::cte)?;
-        let table: Arc<Relation> = self.binder.relation(shape.table)?;
-        let item = |range| FromItem {
-            range,
-            lateral: false,
-            source: Source::Table { only: shape.only, sample: None },
-        };
-        let first = self.target_range(shape.number, &table, shape.alias.cloned());
-        let mut from = vec![item(first)];
-        from.extend(self.each(shape.from, |builder, other| builder.item(other, first))?);
-        let action = match statement {
-            ast::Statement::Insert(insert) => {
-                if insert
-                    .on_conflict
-                    .as_ref()
-                    .is_some_and(|one| one.action != ast::ConflictAction::Nothing)
-                {
-                    from.push(item(self.target_range(
-                        shape.number + 1,
-                        &table,
-                        Some("excluded".to_owned()),
-                    )));
-                }
-                self.insert(insert, &table)?
-            }
-            ast::Statement::Update(update) => {
-                Action::Update(self.assignments(&update.assignments, &table)?)
-            }
-            _ => Action::Delete,
-        };
-        let mut targets = Vec::new();
-        for returned in shape.returning.iter().flat_map(|returning| &returning.items) {
-            for (name, value) in self.expanded(&returned.expr)? {
-                targets.push((returned.alias.clone().unwrap_or(name), self.settle(value)?.node));
-            }
-        }
-        let scope = Select {
-            targets,
-            from,
-            filter: self.optional(shape.filter, oid::BOOL)?,
-            ..Select::default()
-        };
-        let body = Body::Modification(Box::new(Modification { action, scope }));
-        Ok(Query {
-            recursive: shape.with.is_some_and(|with| with.recursive),
-            ctes,
-            ..Query::new(body)
-        })
+pub(super) fn build_statement(
+    builder: &mut Builder<'_>,
+    statement: &ast::Statement,
+) -> SqlResult<Query> {
+    if let ast::Statement::Query(query) = statement {
+        return Ok(build_query(builder, query)?.0);
     }
-
-    fn written(&mut self, table: &Relation, columns: &[&Column]) -> Vec<i16> {
-        self.references.extend(columns.iter().map(|one| Reference::Column(table.oid, one.number)));
-        columns.iter().map(|column| column.number).collect()
+    let shape = shape(statement).ok_or_else(|| unstorable("this statement"))?;
+    if shape.returning.is_some_and(|one| one.old_alias.is_some() || one.new_alias.is_some()) {
+        return Err(unstorable("RETURNING WITH"));
     }
-
-    /// A list of values for the first of `columns`, which may hold DEFAULT and stars.
-    fn column_values(&mut self, values: &[ast::Expr], columns: &[&Column]) -> SqlResult<Vec<Node>> {
-        let mut nodes = Vec::new();
-        for value in values {
-            if let ast::Expr::Default { .. } = value {
-                nodes.push(Node::Keyword("DEFAULT".to_owned()));
-                continue;
-            }
-            for ((_, value), column) in
-                self.expanded(value)?.into_iter().zip(columns.iter().skip(nodes.len()))
+    let ctes = builder.each(shape.with.iter().flat_map(|with| &with.tables), build_cte)?;
+    let table: Arc<Relation> = lookup_relation(&mut builder.binder, shape.table)?;
+    let item = |range| FromItem {
+        range,
+        lateral: false,
+        source: Source::Table { only: shape.only, sample: None },
+    };
+    let first = target_range(builder, shape.number, &table, shape.alias.cloned());
+    let mut from = vec![item(first)];
+    from.extend(builder.each(shape.from, |builder, other| build_from_item(builder, other, first))?);
+    let action = match statement {
+        ast::Statement::Insert(insert) => {
+            if insert
+                .on_conflict
+                .as_ref()
+                .is_some_and(|one| one.action != ast::ConflictAction::Nothing)
             {
-                nodes.push(
-                    self.assigned(value, SqlType::with_modifier(column.type_oid, column.modifier))?,
-                );
+                from.push(item(target_range(
+                    builder,
+                    shape.number + 1,
+                    &table,
+                    Some("excluded".to_owned()),
+                )));
             }
+            build_insert(builder, insert, &table)?
         }
-        Ok(nodes)
+        ast::Statement::Update(update) => {
+            Action::Update(build_assignments(builder, &update.assignments, &table)?)
+        }
+        _ => Action::Delete,
+    };
+    let mut targets = Vec::new();
+    for returned in shape.returning.iter().flat_map(|returning| &returning.items) {
+        for (name, value) in build_expanded(builder, &returned.expr)? {
+            targets.push((
+                returned.alias.clone().unwrap_or(name),
+                resolve_unknown(builder, value)?.node,
+            ));
+        }
     }
+    let scope = Select {
+        targets,
+        from,
+        filter: build_optional(builder, shape.filter, oid::BOOL)?,
+        ..Select::default()
+    };
+    let body = Body::Modification(Box::new(Modification { action, scope }));
+    Ok(Query { recursive: shape.with.is_some_and(|with| with.recursive), ctes, ..Query::new(body) })
+}
 
-    fn insert(&mut self, insert: &ast::Insert, table: &Relation) -> SqlResult<Action> {
-        let mut columns: Vec<&Column> = match insert.columns.as_slice() {
-            [] => table.live_columns().collect(),
-            named => {
-                named.iter().map(|target| target_column(table, target)).collect::<SqlResult<_>>()?
+fn record_written_columns(
+    builder: &mut Builder<'_>,
+    table: &Relation,
+    columns: &[&Column],
+) -> Vec<i16> {
+    builder.references.extend(columns.iter().map(|one| Reference::Column(table.oid, one.number)));
+    columns.iter().map(|column| column.number).collect()
+}
+
+/// Builds the values for the leading `columns`. The list may contain DEFAULT and stars.
+fn build_column_values(
+    builder: &mut Builder<'_>,
+    values: &[ast::Expr],
+    columns: &[&Column],
+) -> SqlResult<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for value in values {
+        if let ast::Expr::Default { .. } = value {
+            nodes.push(Node::Keyword("DEFAULT".to_owned()));
+            continue;
+        }
+        for ((_, value), column) in
+            build_expanded(builder, value)?.into_iter().zip(columns.iter().skip(nodes.len()))
+        {
+            nodes.push(assign_to(
+                builder,
+                value,
+                SqlType::with_modifier(column.type_oid, column.modifier),
+            )?);
+        }
+    }
+    Ok(nodes)
+}
+
+fn build_insert(
+    builder: &mut Builder<'_>,
+    insert: &ast::Insert,
+    table: &Relation,
+) -> SqlResult<Action> {
+    let mut columns: Vec<&Column> = match insert.columns.as_slice() {
+        [] => table.live_columns().collect(),
+        named => {
+            named.iter().map(|target| target_column(table, target)).collect::<SqlResult<_>>()?
+        }
+    };
+    let (source, width) = match &insert.source {
+        ast::InsertSource::DefaultValues => (None, 0),
+        ast::InsertSource::Query(query) => match &**query {
+            ast::Query {
+                body: ast::QueryBody::Values { rows, .. },
+                with: None,
+                limit: None,
+                offset: None,
+                order_by,
+                ..
+            } if order_by.is_empty() => {
+                let rows = builder
+                    .each(rows, |builder, row| build_column_values(builder, row, &columns))?;
+                let width = rows.first().map_or(0, Vec::len);
+                (Some(Query::new(Body::Values(rows))), width)
             }
-        };
-        let (source, width) = match &insert.source {
-            ast::InsertSource::DefaultValues => (None, 0),
-            ast::InsertSource::Query(query) => match &**query {
-                ast::Query {
-                    body: ast::QueryBody::Values { rows, .. },
-                    with: None,
-                    limit: None,
-                    offset: None,
-                    order_by,
-                    ..
-                } if order_by.is_empty() => {
-                    let rows =
-                        self.each(rows, |builder, row| builder.column_values(row, &columns))?;
-                    let width = rows.first().map_or(0, Vec::len);
-                    (Some(Query::new(Body::Values(rows))), width)
-                }
-                query => {
-                    let (mut built, outputs) = self.unsettled(query)?;
-                    for (position, (output, column)) in outputs.iter().zip(&columns).enumerate() {
-                        if output.1 == oid::UNKNOWN {
-                            let ty = functions::type_catalog::base_type(
-                                self.context.catalog,
-                                column.type_oid,
-                            );
-                            self.type_literals(&mut built, position, ty)?;
-                        }
+            query => {
+                let (mut built, outputs) = build_untyped_query(builder, query)?;
+                for (position, (output, column)) in outputs.iter().zip(&columns).enumerate() {
+                    if output.1 == oid::UNKNOWN {
+                        let ty = functions::type_catalog::base_type(
+                            builder.context.catalog,
+                            column.type_oid,
+                        );
+                        type_literals(builder, &mut built, position, ty)?;
                     }
-                    (Some(built), outputs.len())
                 }
-            },
-        };
-        columns.truncate(width);
-        let overriding = match insert.overriding {
-            ast::Overriding::None => None,
-            ast::Overriding::User => Some("USER".to_owned()),
-            ast::Overriding::System => Some("SYSTEM".to_owned()),
-        };
-        let conflict = self
-            .each(&insert.on_conflict, |builder, clause| builder.conflict(clause, table))?
-            .pop();
-        Ok(Action::Insert {
-            columns: self.written(table, &columns),
-            overriding,
-            source: source.map(Box::new),
-            conflict,
-        })
-    }
+                (Some(built), outputs.len())
+            }
+        },
+    };
+    columns.truncate(width);
+    let overriding = match insert.overriding {
+        ast::Overriding::None => None,
+        ast::Overriding::User => Some("USER".to_owned()),
+        ast::Overriding::System => Some("SYSTEM".to_owned()),
+    };
+    let conflict = builder
+        .each(&insert.on_conflict, |builder, clause| build_conflict(builder, clause, table))?
+        .pop();
+    Ok(Action::Insert {
+        columns: record_written_columns(builder, table, &columns),
+        overriding,
+        source: source.map(Box::new),
+        conflict,
+    })
+}
 
-    fn conflict(&mut self, clause: &ast::OnConflict, table: &Relation) -> SqlResult<Box<Conflict>> {
-        let mut conflict = Conflict::default();
-        match &clause.target {
-            None => {}
-            Some(ast::ConflictTarget::Constraint { name, .. }) => {
-                let constraint = table
-                    .constraint(name)
-                    .ok_or_else(|| unstorable("ON CONSTRAINT of a view"))?
-                    .oid;
-                self.references.insert(Reference::Constraint(constraint));
-                conflict.constraint = Some(constraint);
-            }
-            Some(ast::ConflictTarget::Inference { elements, predicate, .. }) => {
-                if elements
-                    .iter()
-                    .any(|one| one.collation.is_some() || one.operator_class.is_some())
-                {
-                    return Err(unstorable("a collation or operator class in ON CONFLICT"));
-                }
-                conflict.keys =
-                    self.each(elements, |builder, one| builder.expr_as(&one.expr, oid::ANY))?;
-                conflict.predicate = self.optional(predicate.as_ref(), oid::BOOL)?;
-            }
+fn build_conflict(
+    builder: &mut Builder<'_>,
+    clause: &ast::OnConflict,
+    table: &Relation,
+) -> SqlResult<Box<Conflict>> {
+    let mut conflict = Conflict::default();
+    match &clause.target {
+        None => {}
+        Some(ast::ConflictTarget::Constraint { name, .. }) => {
+            let constraint =
+                table.constraint(name).ok_or_else(|| unstorable("ON CONSTRAINT of a view"))?.oid;
+            builder.references.insert(Reference::Constraint(constraint));
+            conflict.constraint = Some(constraint);
         }
-        if let ast::ConflictAction::Update { assignments, filter } = &clause.action {
-            conflict.assignments = self.assignments(assignments, table)?;
-            conflict.filter = self.optional(filter.as_ref(), oid::BOOL)?;
+        Some(ast::ConflictTarget::Inference { elements, predicate, .. }) => {
+            if elements.iter().any(|one| one.collation.is_some() || one.operator_class.is_some()) {
+                return Err(unstorable("a collation or operator class in ON CONFLICT"));
+            }
+            conflict.keys = builder
+                .each(elements, |builder, one| build_expr_as(builder, &one.expr, oid::ANY))?;
+            conflict.predicate = build_optional(builder, predicate.as_ref(), oid::BOOL)?;
         }
-        Ok(Box::new(conflict))
     }
+    if let ast::ConflictAction::Update { assignments, filter } = &clause.action {
+        conflict.assignments = build_assignments(builder, assignments, table)?;
+        conflict.filter = build_optional(builder, filter.as_ref(), oid::BOOL)?;
+    }
+    Ok(Box::new(conflict))
+}
 
-    fn assignments(
-        &mut self,
-        assignments: &[ast::Assignment],
-        table: &Relation,
-    ) -> SqlResult<Vec<Assignment>> {
-        let mut built = Vec::new();
-        for assignment in assignments {
-            let (targets, values) = match assignment {
-                ast::Assignment::Column { target, value } => {
-                    (std::slice::from_ref(target), std::slice::from_ref(value))
-                }
-                ast::Assignment::Columns {
-                    targets, source: ast::Expr::Row { fields, .. }, ..
-                } => (&targets[..], &fields[..]),
-                ast::Assignment::Columns { targets, source, .. } => {
-                    (&targets[..], std::slice::from_ref(source))
-                }
-            };
-            let columns = targets
-                .iter()
-                .map(|target| target_column(table, target))
-                .collect::<SqlResult<Vec<_>>>()?;
-            let numbers = self.written(table, &columns);
-            match values {
-                // A single value is not expanded, and a subquery may fill several columns.
-                [value @ ast::Expr::Subquery(_)] => {
-                    built.push((numbers, self.expr_as(value, oid::ANY)?))
-                }
-                [value @ (ast::Expr::ColumnRef(_) | ast::Expr::Indirection(_))]
-                    if matches!(assignment, ast::Assignment::Column { .. }) =>
-                {
-                    built.push((numbers, self.expr_as(value, columns[0].type_oid)?));
-                }
-                values => built.extend(
-                    numbers
-                        .into_iter()
-                        .map(|number| vec![number])
-                        .zip(self.column_values(values, &columns)?),
-                ),
+fn build_assignments(
+    builder: &mut Builder<'_>,
+    assignments: &[ast::Assignment],
+    table: &Relation,
+) -> SqlResult<Vec<Assignment>> {
+    let mut built = Vec::new();
+    for assignment in assignments {
+        let (targets, values) = match assignment {
+            ast::Assignment::Column { target, value } => {
+                (std::slice::from_ref(target), std::slice::from_ref(value))
             }
+            ast::Assignment::Columns { targets, source: ast::Expr::Row { fields, .. }, .. } => {
+                (&targets[..], &fields[..])
+            }
+            ast::Assignment::Columns { targets, source, .. } => {
+                (&targets[..], std::slice::from_ref(source))
+            }
+        };
+        let columns = targets
+            .iter()
+            .map(|target| target_column(table, target))
+            .collect::<SqlResult<Vec<_>>>()?;
+        let numbers = record_written_columns(builder, table, &columns);
+        match values {
+            // A single value is not expanded, and a subquery may fill several columns.
+            [value @ ast::Expr::Subquery(_)] => {
+                built.push((numbers, build_expr_as(builder, value, oid::ANY)?))
+            }
+            [value @ (ast::Expr::ColumnRef(_) | ast::Expr::Indirection(_))]
+                if matches!(assignment, ast::Assignment::Column { .. }) =>
+            {
+                built.push((numbers, build_expr_as(builder, value, columns[0].type_oid)?));
+            }
+            values => built.extend(
+                numbers
+                    .into_iter()
+                    .map(|number| vec![number])
+                    .zip(build_column_values(builder, values, &columns)?),
+            ),
         }
-        Ok(built)
     }
+    Ok(built)
 }

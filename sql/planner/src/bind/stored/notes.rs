@@ -1,4 +1,5 @@
-//! What the binder decided for each numbered node. The hooks do nothing unless a definition is being bound.
+//! Records how the binder resolved each numbered node. The `note_*` hooks do nothing unless a
+//! definition is being bound for storage.
 
 use std::collections::HashMap;
 
@@ -10,7 +11,9 @@ use types::{Oid, SqlType};
 
 use super::numbering::{self, FIRST, Key};
 use crate::bind::Binder;
+use crate::bind::column_refs::find_item;
 use crate::bind::from::Source;
+use crate::bind::records::fields_of;
 use crate::bind::scope::{Item, ScopeColumn};
 use crate::expression::Expr;
 use crate::logical::ColumnId;
@@ -20,9 +23,9 @@ use crate::walk::{self, type_of};
 pub struct Notes {
     exprs: HashMap<Key, Note>,
     calls: HashMap<u32, Vec<ResolvedFunction>>,
-    pub(super) items: HashMap<u32, ItemNote>,
-    pub(super) stars: HashMap<u32, Vec<ColumnNote>>,
-    pub(super) constraints: Vec<Oid>,
+    items: HashMap<u32, ItemNote>,
+    stars: HashMap<u32, Vec<ColumnNote>>,
+    constraints: Vec<Oid>,
     /// The providers of the columns in scope. A subquery passes its input's columns on unchanged, so the last entry counts.
     origins: HashMap<Identity, Vec<(Expr, Origin)>>,
     rows: HashMap<Identity, Provider>,
@@ -36,9 +39,9 @@ type Identity = (String, Option<ColumnId>);
 #[derive(Clone)]
 pub(super) struct Note {
     pub ty: SqlType,
-    /// Of a composite value.
+    /// The fields of a composite value.
     pub fields: Vec<(String, SqlType)>,
-    /// Of a column reference.
+    /// Set for a column reference.
     pub origin: Option<Origin>,
 }
 
@@ -55,7 +58,7 @@ pub(super) struct ColumnNote {
     pub origin: Origin,
 }
 
-/// A FROM item by its number, or a row of the table that owns the definition.
+/// The source of a column: a FROM item by its number, or a row of the table that owns the definition.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Provider {
     Item(u32),
@@ -92,6 +95,20 @@ impl Notes {
 
     pub(super) fn call(&self, number: u32, name: &str) -> Option<ResolvedFunction> {
         self.calls.get(&number)?.iter().find(|call| call.definition.name == name).cloned()
+    }
+
+    pub(super) fn item(&self, item: &ast::FromItem) -> Option<&ItemNote> {
+        self.items.get(&numbering::item_number(item))
+    }
+
+    /// The columns that the star with this node number expanded to.
+    pub(super) fn star(&self, number: u32) -> Option<&[ColumnNote]> {
+        self.stars.get(&number).map(Vec::as_slice)
+    }
+
+    /// The primary keys that ungrouped columns depend on.
+    pub(super) fn constraints(&self) -> &[Oid] {
+        &self.constraints
     }
 
     pub(super) fn types(&self) -> impl Iterator<Item = SqlType> {
@@ -137,140 +154,147 @@ impl Notes {
     }
 }
 
-impl Binder<'_> {
-    pub(in crate::bind) fn note_expr(&mut self, expr: &ast::Expr, bound: &Expr) {
-        let Some(key) = self.notes.as_ref().and_then(|_| numbering::key(expr)) else { return };
-        self.note_targets();
-        let ty = type_of(bound);
-        let fields = self.fields_of(bound);
-        let origin = match expr {
-            ast::Expr::ColumnRef(reference) => self.origin(reference, bound),
-            _ => None,
-        };
-        if let Some(notes) = &mut self.notes {
-            notes.exprs.insert(key, Note { ty, fields: fields.unwrap_or_default(), origin });
+pub(in crate::bind) fn note_expr(binder: &mut Binder<'_>, expr: &ast::Expr, bound: &Expr) {
+    let Some(key) = binder.notes.as_ref().and_then(|_| numbering::key(expr)) else { return };
+    note_targets(binder);
+    let ty = type_of(bound);
+    let fields = fields_of(binder.catalog, bound);
+    let origin = match expr {
+        ast::Expr::ColumnRef(reference) => origin_of(binder, reference, bound),
+        _ => None,
+    };
+    if let Some(notes) = &mut binder.notes {
+        notes.exprs.insert(key, Note { ty, fields: fields.unwrap_or_default(), origin });
+    }
+}
+
+pub(in crate::bind) fn note_call(
+    binder: &mut Binder<'_>,
+    location: u32,
+    resolved: &ResolvedFunction,
+) {
+    if let Some(notes) = binder.notes.as_mut().filter(|_| location >= FIRST) {
+        notes.calls.entry(location).or_default().push(resolved.clone());
+    }
+}
+
+pub(in crate::bind) fn note_star(binder: &mut Binder<'_>, location: u32, columns: &[ScopeColumn]) {
+    if location >= FIRST {
+        note_targets(binder);
+    }
+    if let Some(notes) = binder.notes.as_mut().filter(|_| location >= FIRST) {
+        let columns = notes.columns(columns);
+        notes.stars.insert(location, columns);
+    }
+}
+
+pub(in crate::bind) fn note_item(binder: &mut Binder<'_>, item: &ast::FromItem, source: &Source) {
+    let number = numbering::item_number(item);
+    let Some(notes) = binder.notes.as_mut().filter(|_| number >= FIRST) else { return };
+    let provider = Provider::Item(number);
+    // A join without an alias provides only the columns that it computes.
+    let is_transparent = matches!(item, ast::FromItem::Join(join) if join.alias.is_none());
+    let mut columns = notes.columns(&source.columns);
+    for (position, (column, note)) in source.columns.iter().zip(&mut columns).enumerate() {
+        if !is_transparent || matches!(note.origin, Origin::Bare) {
+            notes.provide(provider, position, column);
+            note.origin = Origin::Column(provider, position);
         }
     }
+    if let Some(row) = source.items.last().filter(|_| !is_transparent) {
+        notes.rows.insert(identity(&row.name, row.columns.first()), provider);
+    }
+    let is_cte = matches!(item, ast::FromItem::Table(table)
+        if table.relation.name.schema().is_none()
+            && binder.ctes.find(table.relation.name.name()).is_some());
+    notes.items.insert(number, ItemNote { columns, is_cte });
+}
 
-    pub(in crate::bind) fn note_call(&mut self, location: u32, resolved: &ResolvedFunction) {
-        if let Some(notes) = self.notes.as_mut().filter(|_| location >= FIRST) {
-            notes.calls.entry(location).or_default().push(resolved.clone());
+pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement) {
+    let Some(notes) = &mut binder.notes else { return };
+    notes.targets = super::modifications::shape(statement).map_or(Vec::new(), |shape| {
+        let name = shape.alias.map_or(shape.table.name(), String::as_str);
+        vec![(name.to_owned(), shape.number), ("excluded".to_owned(), shape.number + 1)]
+    });
+}
+
+/// Registers the statement's target. It is not a FROM item, and enters the scope again for each
+/// clause.
+fn note_targets(binder: &mut Binder<'_>) {
+    let Some(notes) = binder.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
+        return;
+    };
+    for item in binder.scopes.levels().iter().flat_map(|level| &level.items) {
+        let number =
+            notes.targets.iter().find(|target| target.0 == item.name).map(|target| target.1);
+        if let Some(number) = number.filter(|_| notes.provider(item).is_none()) {
+            notes.provide_row(Provider::Item(number), item);
         }
     }
+}
 
-    pub(in crate::bind) fn note_star(&mut self, location: u32, columns: &[ScopeColumn]) {
-        if location >= FIRST {
-            self.note_targets();
-        }
-        if let Some(notes) = self.notes.as_mut().filter(|_| location >= FIRST) {
-            let columns = notes.columns(columns);
-            notes.stars.insert(location, columns);
+pub(super) fn note_own_row(binder: &mut Binder<'_>, item: &Item, row: OwnRow) {
+    let Some(notes) = &mut binder.notes else { return };
+    notes.provide_row(Provider::Own(row), item);
+}
+
+/// Records the dependency on the primary key that allows an ungrouped column.
+pub(in crate::bind) fn note_functional_dependency(binder: &mut Binder<'_>, column: ColumnId) {
+    let (Some(notes), Some(level)) = (&mut binder.notes, binder.scopes.levels().last()) else {
+        return;
+    };
+    let is_own_query = level.items.iter().any(|item| notes.provider(item).is_some());
+    let table = binder.catalog.relation_by_oid(binder.columns.facts[column].table);
+    for constraint in table.iter().filter(|_| is_own_query).flat_map(|table| &table.constraints) {
+        if matches!(constraint.kind, ConstraintKind::PrimaryKey { .. }) {
+            notes.constraints.push(constraint.oid);
         }
     }
+}
 
-    pub(in crate::bind) fn note_item(&mut self, item: &ast::FromItem, source: &Source) {
-        let number = numbering::item_number(item);
-        let Some(notes) = self.notes.as_mut().filter(|_| number >= FIRST) else { return };
-        let provider = Provider::Item(number);
-        // A join without an alias provides only the columns that it computes.
-        let is_transparent = matches!(item, ast::FromItem::Join(join) if join.alias.is_none());
-        let mut columns = notes.columns(&source.columns);
-        for (position, (column, note)) in source.columns.iter().zip(&mut columns).enumerate() {
-            if !is_transparent || matches!(note.origin, Origin::Bare) {
-                notes.provide(provider, position, column);
-                note.origin = Origin::Column(provider, position);
-            }
-        }
-        if let Some(row) = source.items.last().filter(|_| !is_transparent) {
-            notes.rows.insert(identity(&row.name, row.columns.first()), provider);
-        }
-        let is_cte = matches!(item, ast::FromItem::Table(table)
-            if self.ctes.iter().any(|cte| table.relation.name.parts == [cte.name.as_str()]));
-        notes.items.insert(number, ItemNote { columns, is_cte });
+/// Finds the entry of the current scope that a successfully bound reference came from.
+fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> Option<Origin> {
+    let notes = binder.notes.as_ref()?;
+    if let Expr::Parameter { number, .. } = bound {
+        return Some(Origin::Parameter(*number));
+    } else if let Expr::Field { operand, .. } = bound
+        && let Expr::Parameter { number, ty } = &**operand
+    {
+        return Some(Origin::ParameterField(*number, *ty));
     }
-
-    pub(super) fn note_statement(&mut self, statement: &ast::Statement) {
-        let Some(notes) = &mut self.notes else { return };
-        notes.targets = super::modifications::shape(statement).map_or(Vec::new(), |shape| {
-            let name = shape.alias.map_or(shape.table.name(), String::as_str);
-            vec![(name.to_owned(), shape.number), ("excluded".to_owned(), shape.number + 1)]
-        });
-    }
-
-    /// A statement's target enters the scope without being a FROM item, once for each of its clauses.
-    fn note_targets(&mut self) {
-        let Some(notes) = self.notes.as_mut().filter(|notes| !notes.targets.is_empty()) else {
-            return;
-        };
-        for item in self.levels.iter().flat_map(|level| &level.items) {
-            let number =
-                notes.targets.iter().find(|target| target.0 == item.name).map(|target| target.1);
-            if let Some(number) = number.filter(|_| notes.provider(item).is_none()) {
-                notes.provide_row(Provider::Item(number), item);
-            }
+    let item = |names: &[String]| {
+        let (name, schema) = names.split_last()?;
+        let (level, item) =
+            find_item(binder.catalog, &binder.scopes, schema.last().map(String::as_str), name)?;
+        Some(&binder.scopes.levels()[level].items[item])
+    };
+    let (name, qualifier) = reference.fields.split_last()?;
+    let column = |columns: &[ScopeColumn]| {
+        let position = columns.iter().position(|column| column.name == *name)?;
+        Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
+    };
+    let attribute = |item: &Item| {
+        // The first release wrote the value of a function in FROM as `alias.alias`.
+        if item.name == *name && item.stored.is_none() && (item.scalar || item.row_type != 0) {
+            return Some(notes.whole_row(item));
         }
+        Some(Origin::Attribute(notes.provider(item)?, item.row_type))
+    };
+    let whole_row = || item(&reference.fields).map(|item| notes.whole_row(item));
+    if reference.star {
+        return whole_row();
+    } else if !qualifier.is_empty() {
+        // The OLD and NEW rows of RETURNING may share their columns with the target.
+        let is_known = |item: &&Item| notes.targets.is_empty() || notes.provider(item).is_some();
+        return item(qualifier)
+            .filter(is_known)
+            .and_then(|item| column(&item.columns).or_else(|| attribute(item)));
+    } else if name == "value" && binder.variables.domain_value().is_some() {
+        return Some(Origin::DomainValue);
     }
-
-    pub(super) fn note_own_row(&mut self, item: &Item, row: OwnRow) {
-        let Some(notes) = &mut self.notes else { return };
-        notes.provide_row(Provider::Own(row), item);
-    }
-
-    /// An ungrouped column is allowed because its table's primary key is grouped.
-    pub(in crate::bind) fn note_functional_dependency(&mut self, column: ColumnId) {
-        let (Some(notes), Some(level)) = (&mut self.notes, self.levels.last()) else { return };
-        let is_own_query = level.items.iter().any(|item| notes.provider(item).is_some());
-        let table = self.catalog.relation_by_oid(self.columns.facts[column].table);
-        for constraint in table.iter().filter(|_| is_own_query).flat_map(|table| &table.constraints)
-        {
-            if matches!(constraint.kind, ConstraintKind::PrimaryKey { .. }) {
-                notes.constraints.push(constraint.oid);
-            }
-        }
-    }
-
-    /// Finds the entry of the current scope that a successfully bound reference came from.
-    fn origin(&self, reference: &ast::ColumnRef, bound: &Expr) -> Option<Origin> {
-        let notes = self.notes.as_ref()?;
-        if let Expr::Parameter { number, .. } = bound {
-            return Some(Origin::Parameter(*number));
-        } else if let Expr::Field { operand, .. } = bound
-            && let Expr::Parameter { number, ty } = &**operand
-        {
-            return Some(Origin::ParameterField(*number, *ty));
-        }
-        let item = |names: &[String]| {
-            let (name, schema) = names.split_last()?;
-            let (level, item) = self.find_item(schema.last().map(String::as_str), name)?;
-            Some(&self.levels[level].items[item])
-        };
-        let (name, qualifier) = reference.fields.split_last()?;
-        let column = |columns: &[ScopeColumn]| {
-            let position = columns.iter().position(|column| column.name == *name)?;
-            Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
-        };
-        let attribute = |item: &Item| {
-            // The first release wrote the value of a function in FROM as `alias.alias`.
-            if item.name == *name && item.stored.is_none() && (item.scalar || item.row_type != 0) {
-                return Some(notes.whole_row(item));
-            }
-            Some(Origin::Attribute(notes.provider(item)?, item.row_type))
-        };
-        let whole_row = || item(&reference.fields).map(|item| notes.whole_row(item));
-        if reference.star {
-            return whole_row();
-        } else if !qualifier.is_empty() {
-            // The OLD and NEW rows of RETURNING may share their columns with the target.
-            let is_known =
-                |item: &&Item| notes.targets.is_empty() || notes.provider(item).is_some();
-            return item(qualifier)
-                .filter(is_known)
-                .and_then(|item| column(&item.columns).or_else(|| attribute(item)));
-        } else if name == "value" && self.domain_value.is_some() {
-            return Some(Origin::DomainValue);
-        }
-        let is_system = crate::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name);
-        let found = self.levels.iter().rev().filter(|level| !level.hidden).find_map(|level| {
+    let is_system = crate::logical::SYSTEM_COLUMNS.iter().any(|column| column.0 == name);
+    let found =
+        binder.scopes.levels().iter().rev().filter(|level| !level.hidden).find_map(|level| {
             let table = || level.items.iter().find(|item| is_system && item.stored.is_some());
             let unlisted = || {
                 let (of, _) = level.unlisted.iter().find(|one| one.1.name == *name)?;
@@ -278,6 +302,5 @@ impl Binder<'_> {
             };
             column(&level.columns).or_else(unlisted).or_else(|| attribute(table()?))
         });
-        found.or_else(whole_row)
-    }
+    found.or_else(whole_row)
 }

@@ -1,7 +1,7 @@
-//! Gives each node of a syntax tree a number of its own, in place of its position in the text.
+//! Replaces the text location of each syntax node by a unique number.
 //!
-//! Numbers survive the binder's cloning of subtrees, and are larger than any position in the stored definitions that it
-//! expands on the way. Shorthands that stand for several nodes are spelled out first.
+//! Numbers survive the binder's cloning of subtrees, and exceed every location in the stored
+//! definitions that the binder expands. Shorthands that stand for several nodes are expanded first.
 
 use syntax::ast::{self, Expr, FromItem, IndirectionStep};
 
@@ -124,7 +124,7 @@ fn split_indirection(expr: &mut Expr) {
     }
 }
 
-/// `JSON_ARRAY(query)` is an aggregate over the query.
+/// Rewrites `JSON_ARRAY(query)` as an aggregate over the query.
 fn expand_json_array(expr: &mut Expr) {
     if let Expr::Json(json) = expr
         && let Some(query) = &json.query

@@ -1,0 +1,185 @@
+//! INSERT … ON CONFLICT: the arbiter indexes and the action.
+
+use std::sync::Arc;
+
+use catalog::{ConstraintKind, IndexKey, IndexState, Relation};
+use syntax::ast;
+use types::{SqlResult, sqlstate};
+
+use super::assignments::bind_assignments;
+use super::expressions::bind_expr;
+use super::insert::target_item;
+use super::scope::{Clause, Item};
+use super::select::bind_condition;
+use super::state::Privileges;
+use super::target::{bind_write_target, open_row_scope};
+use super::view_writes::WritableView;
+use super::{Binder, error};
+use crate::CatalogView;
+use crate::expression::Expr;
+use crate::logical::ColumnId;
+use crate::optimize::fold::fold;
+use crate::optimize::implied::implied;
+use crate::plan::{ConflictAction, Target, TargetIndex};
+use crate::walk;
+
+/// Returns the arbiter indexes and the action. `item` is the existing row, which begins at column
+/// `stored`; the EXCLUDED row begins at `proposed`.
+pub(super) fn bind_on_conflict(
+    binder: &mut Binder<'_>,
+    named: &Arc<Relation>,
+    through: Option<&WritableView>,
+    item: &Item,
+    (stored, proposed): (ColumnId, ColumnId),
+    conflict: &ast::OnConflict,
+) -> SqlResult<(Vec<usize>, ConflictAction)> {
+    let updates = matches!(conflict.action, ast::ConflictAction::Update { .. });
+    if conflict.target.is_some() || updates {
+        binder.privileges.track_reads(named);
+        binder.written_row.mark_read();
+    }
+    let arbiters = bind_arbiters(binder, named, through, &item.name, conflict)?;
+    let level = binder.scopes.current();
+    level.columns.clone_from(&item.columns);
+    level.items = vec![item.clone()];
+    let mut excluded = target_item(binder, named, through, proposed, "excluded".to_owned())?;
+    excluded.stored = None;
+    // The existing row and EXCLUDED are both in scope, so an unqualified column name is ambiguous.
+    let level = binder.scopes.current();
+    level.columns.extend(excluded.columns.iter().cloned());
+    level.items.push(excluded);
+    let (assignments, filter) = match &conflict.action {
+        ast::ConflictAction::Nothing => return Ok((arbiters, ConflictAction::Nothing)),
+        ast::ConflictAction::Update { assignments, filter } => (assignments, filter),
+    };
+    if conflict.target.is_none() {
+        let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
+        return Err(error(sqlstate::SYNTAX_ERROR, message, conflict.location)
+            .hint("For example, ON CONFLICT (column_name)."));
+    }
+    let assignments = bind_assignments(binder, named, through, assignments, stored)?;
+    let condition = match filter {
+        Some(filter) => walk::conjunction(bind_condition(binder, filter, Clause::Where, "WHERE")?),
+        None => None,
+    };
+    Ok((arbiters, ConflictAction::Update { assignments, condition }))
+}
+
+/// Positions of the arbiter indexes of ON CONFLICT. Empty means every unique index.
+fn bind_arbiters(
+    binder: &mut Binder<'_>,
+    named: &Arc<Relation>,
+    through: Option<&WritableView>,
+    alias: &str,
+    conflict: &ast::OnConflict,
+) -> SqlResult<Vec<usize>> {
+    let relation = through.map_or(named, |through| &through.base);
+    match &conflict.target {
+        None => Ok(Vec::new()),
+        Some(ast::ConflictTarget::Constraint { name, .. }) => {
+            Ok(vec![constraint_arbiter(&mut binder.privileges, relation, name, &conflict.action)?])
+        }
+        Some(ast::ConflictTarget::Inference { elements, predicate, location }) => {
+            let (first, outer) = open_row_scope(binder, relation)?;
+            let item = target_item(binder, named, through, first, alias.to_owned())?;
+            let level = binder.scopes.current();
+            level.columns.clone_from(&item.columns);
+            level.items.retain(|table| through.is_none() && table.name != alias);
+            level.items.push(item);
+            let keys = elements.iter().map(|element| {
+                let is_column = matches!(element.expr, ast::Expr::ColumnRef(_));
+                bind_expr(binder, &element.expr).map_err(|mut failure| {
+                    // As in PostgreSQL, an error in a plain column points at the start of the list.
+                    if is_column {
+                        failure.fields_mut().location = Some(*location);
+                    }
+                    failure
+                })
+            });
+            let keys: SqlResult<Vec<Expr>> = keys.collect();
+            let terms = match predicate {
+                Some(predicate) => {
+                    bind_condition(binder, predicate, Clause::IndexPredicate, "WHERE")
+                }
+                None => Ok(Vec::new()),
+            };
+            binder.scopes = outer;
+            let (mut keys, mut terms) = (keys?, terms?);
+            for expr in keys.iter_mut().chain(&mut terms) {
+                super::target::shift_columns(expr, first);
+            }
+            let target = bind_write_target(binder, relation)?;
+            infer_arbiters(binder.catalog, &target, &keys, terms)
+        }
+    }
+}
+
+/// The position of the index behind the constraint that ON CONSTRAINT names.
+fn constraint_arbiter(
+    privileges: &mut Privileges,
+    relation: &Relation,
+    name: &str,
+    action: &ast::ConflictAction,
+) -> SqlResult<usize> {
+    let named = || relation.constraints.iter().filter(|constraint| constraint.name == name);
+    if matches!(action, ast::ConflictAction::Update { .. })
+        && named().any(|constraint| matches!(constraint.kind, ConstraintKind::Exclude(_)))
+    {
+        let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+        return Err(error(sqlstate::WRONG_OBJECT_TYPE, message, 0));
+    }
+    let oid = named().find_map(|constraint| match &constraint.kind {
+        ConstraintKind::PrimaryKey { index } | ConstraintKind::Unique { index } => Some(*index),
+        ConstraintKind::Exclude(exclusion) => Some(exclusion.index),
+        ConstraintKind::Check { .. } | ConstraintKind::ForeignKey(_) => None,
+    });
+    let Some(position) = relation.indexes.iter().position(|index| Some(index.oid) == oid) else {
+        let message =
+            format!("constraint \"{name}\" for table \"{}\" does not exist", relation.name);
+        return Err(error(sqlstate::UNDEFINED_OBJECT, message, 0));
+    };
+    // A conflict reveals the values of the constraint's columns.
+    for column in &relation.indexes[position].columns {
+        if let IndexKey::Column(number) = column.key {
+            privileges.require_column(relation.oid, number);
+        }
+    }
+    Ok(position)
+}
+
+/// Positions of the unique indexes that have exactly these keys, and whose predicate the
+/// conjunction of `terms` implies.
+fn infer_arbiters(
+    catalog: &dyn CatalogView,
+    target: &Target,
+    keys: &[Expr],
+    mut terms: Vec<Expr>,
+) -> SqlResult<Vec<usize>> {
+    for term in &mut terms {
+        fold(term, catalog.evaluation());
+    }
+    let condition = walk::conjunction(terms.clone());
+    let terms: Vec<&Expr> = terms.iter().collect();
+    let is_arbiter = |index: &TargetIndex| {
+        target.relation.is_key(&index.index)
+            && index.index.state == IndexState::Valid
+            && keys.iter().all(|expr| index.keys.iter().any(|key| walk::same(key, expr)))
+            && index.keys.iter().all(|key| keys.iter().any(|expr| walk::same(key, expr)))
+            && index.predicate.clone().is_none_or(|mut predicate| {
+                fold(&mut predicate, catalog.evaluation());
+                condition.as_ref().is_some_and(|given| walk::same(given, &predicate))
+                    || implied(catalog.types(), &predicate, &terms)
+            })
+    };
+    let found: Vec<usize> = (0..target.indexes.len())
+        .filter(|position| is_arbiter(&target.indexes[*position]))
+        .collect();
+    if found.is_empty() {
+        return Err(error(
+            sqlstate::INVALID_COLUMN_REFERENCE,
+            "there is no unique or exclusion constraint matching the ON CONFLICT specification",
+            0,
+        ));
+    }
+    Ok(found)
+}

@@ -1,0 +1,46 @@
+//! The possibly qualified names of functions and operators.
+//!
+//! A stored definition names a function as `"16400".public.f(…)`. The OID in the database
+//! position *pins* the call to one overload. A pin only narrows the candidates, so writing one
+//! gives a user no additional access.
+
+use functions::FunctionRef;
+use syntax::ast;
+use types::Oid;
+
+use crate::CatalogView;
+
+#[derive(Clone, Copy)]
+pub(super) struct QualifiedName<'n> {
+    pub name: &'n str,
+    pub schema: Option<&'n str>,
+    /// The only user-defined function or operator that the name may resolve to.
+    pub pin: Option<Oid>,
+}
+
+impl<'n> QualifiedName<'n> {
+    pub fn unqualified(name: &'n str) -> QualifiedName<'n> {
+        QualifiedName { name, schema: None, pin: None }
+    }
+
+    pub fn of_call(call: &'n ast::FunctionCall) -> QualifiedName<'n> {
+        let pin = call.name.parts.split_last().and_then(|(_, qualifiers)| pin(qualifiers));
+        QualifiedName { name: call.name.name(), schema: call.name.schema(), pin }
+    }
+
+    pub fn of_operator(qualifiers: &'n [String], name: &'n str) -> QualifiedName<'n> {
+        QualifiedName { name, schema: qualifiers.last().map(String::as_str), pin: pin(qualifiers) }
+    }
+
+    /// The user-defined functions that the name may refer to.
+    pub fn user_routines(&self, catalog: &dyn CatalogView) -> Vec<FunctionRef> {
+        let mut routines = catalog.routines(self.schema, self.name);
+        routines.retain(|routine| self.pin.is_none_or(|pin| pin == routine.oid));
+        routines
+    }
+}
+
+fn pin(qualifiers: &[String]) -> Option<Oid> {
+    let [oid, _] = qualifiers else { return None };
+    oid.parse().ok()
+}

@@ -1,0 +1,297 @@
+//! Recursive WITH queries: the two terms of the UNION, and the reference to the working table.
+
+use syntax::ast;
+use types::{SqlResult, SqlType, sqlstate};
+
+use super::coerce::{display_type, try_coerce};
+use super::cte::{CteKind, allocate_outputs, apply_column_list};
+use super::expressions::location_of;
+use super::scope::{Boundary, ScopeColumn};
+use super::search_cycle::{bind_start_columns, bind_step_columns};
+use super::select::{BoundQuery, bind_query};
+use super::setops::item_locations;
+use super::state::{Enclosing, Scopes};
+use super::{Binder, error, search_cycle, unsupported};
+use crate::CatalogView;
+use crate::expression::Expr;
+use crate::logical::{Bound, ColumnId, Columns, Logical, Recursive};
+use crate::walk::type_of;
+
+/// The context at the start of a recursive term. A self-reference is legal only if no subquery,
+/// outer join, INTERSECT ALL or EXCEPT was entered since.
+#[derive(Clone, Copy)]
+pub struct RecursiveTerm {
+    levels: usize,
+    enclosing: Enclosing,
+}
+
+/// Binds a UNION as a recursive query. Returns `None` if it does not reference itself.
+pub(super) fn bind_recursive_union(
+    binder: &mut Binder<'_>,
+    table: &ast::CommonTable,
+    query: &ast::Query,
+    operation: &ast::SetOperation,
+) -> SqlResult<Option<Bound>> {
+    binder.ctes.push(&table.name, CteKind::Forbidden { place: "its non-recursive term" });
+    let start = bind_term(binder, &operation.left);
+    binder.ctes.pop();
+    let start = start?;
+    let columns = working_columns(&binder.columns, table, &start)?;
+    let names: Vec<String> = columns.iter().map(|column| column.0.clone()).collect();
+    let added_columns = search_cycle::added_columns(table, &names)?;
+    let mut hidden = Vec::new();
+    let mut start_items = Vec::new();
+    let mut start_columns: Vec<ColumnId> = start.outputs.iter().map(|output| output.id).collect();
+    if !added_columns.is_empty() {
+        search_cycle::require_plain_terms(operation)?;
+        let term: Vec<_> = names.iter().cloned().zip(start_columns.iter().copied()).collect();
+        for (name, ty, item) in bind_start_columns(binder, &added_columns, &term)? {
+            hidden.push((name, ty));
+            start_columns.push(item.0);
+            start_items.push(item);
+        }
+    }
+
+    let id = binder.columns.working_tables;
+    binder.columns.working_tables += 1;
+    binder.columns.working_uses.push(0);
+    binder.columns.working_hidden.push(Vec::new());
+    let term = RecursiveTerm { levels: binder.scopes.depth(), enclosing: binder.enclosing };
+    let kind = CteKind::Working { id, columns: columns.clone(), hidden: hidden.clone(), term };
+    binder.ctes.push(&table.name, kind);
+    let first_inner = binder.columns.ctes.len();
+    let step = bind_term(binder, &operation.right);
+    binder.ctes.pop();
+    let step = step?;
+    if binder.columns.working_uses[id] == 0 {
+        return Ok(None);
+    }
+    reject_outer_clauses(query)?;
+    let (mut step, mut step_columns) =
+        coerce_recursive_term(binder, table, operation, step, &columns)?;
+    if !added_columns.is_empty() {
+        let before = std::mem::take(&mut binder.columns.working_hidden[id]);
+        check_added_columns_visible(table, &step, &before)?;
+        let before: Vec<_> = hidden.iter().map(|column| column.0.clone()).zip(before).collect();
+        let term: Vec<_> = names.into_iter().zip(step_columns.iter().copied()).collect();
+        let (input, added) = bind_step_columns(binder, &added_columns, step, &term, &before)?;
+        step = input;
+        step_columns.extend(added);
+    }
+
+    let shown = columns.iter().map(|_| true).chain(added_columns.shown()).collect::<Vec<bool>>();
+    let all = allocate_outputs(&mut binder.columns, [columns, hidden].concat());
+    let node = Recursive {
+        id,
+        start: start.input.projected(start_items),
+        start_columns,
+        step,
+        step_columns,
+        distinct: !operation.all,
+        dependent_ctes: ctes_reading(&mut binder.columns, id, first_inner),
+        columns: all.iter().map(|output| output.id).collect(),
+    };
+    let outputs = all.into_iter().zip(shown).filter(|(_, shown)| *shown);
+    let outputs = outputs.map(|(output, _)| output).collect();
+    Ok(Some(Bound::Query { input: Logical::Recursive(Box::new(node)), outputs }))
+}
+
+fn bind_term(binder: &mut Binder<'_>, body: &ast::QueryBody) -> SqlResult<BoundQuery> {
+    let query = ast::Query {
+        with: None,
+        body: body.clone(),
+        order_by: Vec::new(),
+        limit: None,
+        offset: None,
+        locking: Vec::new(),
+        location: 0,
+    };
+    bind_query(binder, &query, false)
+}
+
+/// The names and types of the working table's columns, which the non-recursive term determines.
+fn working_columns(
+    plan_columns: &Columns,
+    table: &ast::CommonTable,
+    start: &BoundQuery,
+) -> SqlResult<Vec<(String, SqlType)>> {
+    let mut columns: Vec<(String, SqlType)> = start
+        .outputs
+        .iter()
+        .map(|output| (output.name.clone(), plan_columns.facts[output.id].ty))
+        .collect();
+    apply_column_list(&mut columns, table)?;
+    // Later iterations may put records with other field types into these columns.
+    for (_, ty) in &mut columns {
+        if super::record_names::is_anonymous(ty.oid) {
+            ty.modifier = super::record_names::names_only(ty.modifier);
+        }
+    }
+    Ok(columns)
+}
+
+/// Coerces the outputs of the recursive term to the working table's types. Returns the term's
+/// rows and its output columns.
+fn coerce_recursive_term(
+    binder: &mut Binder<'_>,
+    table: &ast::CommonTable,
+    operation: &ast::SetOperation,
+    step: BoundQuery,
+    columns: &[(String, SqlType)],
+) -> SqlResult<(Logical, Vec<ColumnId>)> {
+    if step.outputs.len() != columns.len() {
+        let message = "each UNION query must have the same number of columns";
+        return Err(error(sqlstate::SYNTAX_ERROR, message, operation.location));
+    }
+    let mut ids: Vec<ColumnId> = step.outputs.iter().map(|output| output.id).collect();
+    let mut casts = Vec::new();
+    let written = item_locations(&operation.left, operation.location);
+    for (position, (name, ty)) in columns.iter().enumerate() {
+        let column = binder.columns.column(ids[position]);
+        let source = type_of(&column);
+        // If the terms' type modifiers differ, the union's column has none.
+        let target = SqlType::new(ty.oid);
+        let context = functions::CastContext::Implicit;
+        let cast = try_coerce(binder, column, target, context, operation.location)?;
+        let overall = if cast.is_some() { target } else { source };
+        let loses_modifier = ty.modifier >= 0
+            && source.modifier != ty.modifier
+            && !super::record_names::is_anonymous(ty.oid);
+        match cast.filter(|_| !loses_modifier) {
+            Some(Expr::Column { .. }) => {}
+            Some(cast) => {
+                ids[position] = binder.columns.add(name, *ty);
+                casts.push((ids[position], cast));
+            }
+            None => {
+                let message = format!(
+                    "recursive query \"{}\" column {} has type {} in non-recursive term but \
+                     type {} overall",
+                    table.name,
+                    position + 1,
+                    type_with_modifier(binder.catalog, *ty),
+                    type_with_modifier(binder.catalog, overall)
+                );
+                let location = written.get(position).copied().unwrap_or(operation.location);
+                return Err(error(sqlstate::DATATYPE_MISMATCH, message, location)
+                    .hint("Cast the output of the non-recursive term to the correct type."));
+            }
+        }
+    }
+    Ok((step.input.projected(casts), ids))
+}
+
+fn type_with_modifier(catalog: &dyn CatalogView, ty: SqlType) -> String {
+    match ty.modifier {
+        -1 => display_type(catalog, ty.oid),
+        modifier => types::builtin::format_type(ty.oid, modifier)
+            .unwrap_or_else(|| display_type(catalog, ty.oid)),
+    }
+}
+
+/// Checks that the recursive term outputs `added`, the working table's SEARCH and CYCLE columns.
+fn check_added_columns_visible(
+    table: &ast::CommonTable,
+    step: &Logical,
+    added: &[ColumnId],
+) -> SqlResult<()> {
+    if added.is_empty() {
+        search_cycle::require_recursion(table)?;
+    }
+    if added.iter().all(|column| step.makes(*column)) {
+        return Ok(());
+    }
+    let message = format!(
+        "with a SEARCH or CYCLE clause, the recursive reference to WITH query \"{}\" must be at \
+         the top level of its right-hand SELECT",
+        table.name
+    );
+    Err(unsupported(message, 0))
+}
+
+fn reject_outer_clauses(query: &ast::Query) -> SqlResult<()> {
+    let (clause, location) = if let Some(key) = query.order_by.first() {
+        ("ORDER BY", key.location)
+    } else if let Some(offset) = &query.offset {
+        ("OFFSET", location_of(offset))
+    } else if let Some(limit) = &query.limit {
+        ("LIMIT", limit.count.as_ref().map_or(query.location, location_of))
+    } else if !query.locking.is_empty() {
+        ("FOR UPDATE/SHARE", 0)
+    } else {
+        return Ok(());
+    };
+    Err(unsupported(format!("{clause} in a recursive query is not implemented"), location))
+}
+
+/// The WITH queries from id `first` on that read the working table, directly or through each
+/// other.
+fn ctes_reading(plan_columns: &mut Columns, working_table: usize, first: usize) -> Vec<usize> {
+    let mut found = Vec::new();
+    for (position, cte) in plan_columns.ctes.iter_mut().enumerate().skip(first) {
+        let mut reads = false;
+        crate::tree::each_statement_node(
+            &mut cte.bound,
+            &mut plan_columns.subqueries,
+            &mut |node| {
+                reads |= matches!(&*node, Logical::WorkingTable { id, .. } if *id == working_table)
+                    || matches!(&*node, Logical::Cte { id, .. } if found.contains(id));
+            },
+        );
+        if reads {
+            found.push(position);
+        }
+    }
+    found
+}
+
+/// Checks and counts a self-reference. A recursive term may have only one, outside subqueries,
+/// nullable join sides, INTERSECT ALL and EXCEPT.
+pub(super) fn check_recursive_use(
+    binder: &mut Binder<'_>,
+    name: &str,
+    id: usize,
+    term: RecursiveTerm,
+    location: u32,
+) -> SqlResult<()> {
+    let in_subquery = binder.scopes.levels()[term.levels..]
+        .iter()
+        .any(|level| !level.of_with && matches!(level.boundary, Boundary::SubPlan(_)));
+    let place = if in_subquery {
+        "within a subquery"
+    } else if let Some(construct) = binder.enclosing.construct_since(term.enclosing) {
+        construct
+    } else if binder.columns.working_uses[id] > 0 {
+        "more than once"
+    } else {
+        binder.columns.working_uses[id] += 1;
+        return Ok(());
+    };
+    Err(error(
+        sqlstate::INVALID_RECURSION,
+        format!("recursive reference to query \"{name}\" must not appear {place}"),
+        location,
+    ))
+}
+
+/// Builds the scan for a self-reference. The `hidden` columns are in scope, but not part of `*`.
+pub(super) fn scan_working_table(
+    plan_columns: &mut Columns,
+    scopes: &mut Scopes,
+    id: usize,
+    columns: Vec<(String, SqlType)>,
+    hidden: Vec<(String, SqlType)>,
+    qualifier: &str,
+) -> BoundQuery {
+    scopes.current().self_reference = true;
+    let outputs = allocate_outputs(plan_columns, columns);
+    let hidden = allocate_outputs(plan_columns, hidden);
+    for output in &hidden {
+        let column =
+            ScopeColumn { name: output.name.clone(), expr: plan_columns.column(output.id) };
+        scopes.current().unlisted.push((qualifier.to_owned(), column));
+    }
+    let columns = outputs.iter().chain(&hidden).map(|output| output.id).collect();
+    plan_columns.working_hidden[id] = hidden.into_iter().map(|output| output.id).collect();
+    BoundQuery { input: Logical::WorkingTable { id, columns }, outputs }
+}

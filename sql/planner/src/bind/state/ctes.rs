@@ -1,0 +1,76 @@
+//! The WITH queries in scope.
+
+use syntax::ast;
+
+use crate::bind::cte::CteKind;
+
+struct VisibleCte {
+    name: String,
+    kind: CteKind,
+}
+
+/// Entries that [`CteScope::suspend`] took out of scope.
+pub struct SuspendedCtes(Vec<VisibleCte>);
+
+/// A stack of WITH queries, innermost last. Entries are addressed by position.
+#[derive(Default)]
+pub struct CteScope {
+    visible: Vec<VisibleCte>,
+    /// Later members of the WITH clauses being bound. Only used for an error hint.
+    later: Vec<String>,
+}
+
+impl CteScope {
+    pub fn count(&self) -> usize {
+        self.visible.len()
+    }
+
+    pub fn push(&mut self, name: &str, kind: CteKind) {
+        self.visible.push(VisibleCte { name: name.to_owned(), kind });
+    }
+
+    pub fn pop(&mut self) {
+        self.visible.pop();
+    }
+
+    pub fn truncate(&mut self, count: usize) {
+        self.visible.truncate(count);
+    }
+
+    /// The position of the innermost WITH query with this name.
+    pub fn find(&self, name: &str) -> Option<usize> {
+        self.visible.iter().rposition(|known| known.name == name)
+    }
+
+    pub fn kind(&self, position: usize) -> &CteKind {
+        &self.visible[position].kind
+    }
+
+    pub fn set_kind(&mut self, position: usize, kind: CteKind) {
+        self.visible[position].kind = kind;
+    }
+
+    /// Takes all but the first `count` entries out of scope.
+    pub fn suspend(&mut self, count: usize) -> SuspendedCtes {
+        SuspendedCtes(self.visible.split_off(count))
+    }
+
+    pub fn resume(&mut self, suspended: SuspendedCtes) {
+        self.visible.extend(suspended.0);
+    }
+
+    /// Records the members that follow the one being bound in its WITH clause.
+    pub fn push_later(&mut self, members: &[ast::CommonTable]) {
+        self.later.extend(members.iter().map(|member| member.name.clone()));
+    }
+
+    /// Undoes [`CteScope::push_later`] for the same members.
+    pub fn pop_later(&mut self, members: &[ast::CommonTable]) {
+        self.later.truncate(self.later.len() - members.len());
+    }
+
+    /// Whether the name would be a forward reference within a WITH clause.
+    pub fn is_defined_later(&self, name: &str) -> bool {
+        self.later.iter().any(|later| later == name)
+    }
+}

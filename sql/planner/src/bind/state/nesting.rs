@@ -1,0 +1,47 @@
+//! Limits on the recursion depth of the binder and on the height of the tree that it builds.
+
+use types::{SqlError, SqlResult, sqlstate};
+
+/// How deeply expressions and queries may nest.
+const MAXIMUM_DEPTH: usize = 400;
+
+/// The maximum height of a bound tree, including the chains that are built iteratively.
+pub const MAXIMUM_HEIGHT: usize = 10_000;
+
+#[derive(Default)]
+pub struct Nesting {
+    depth: usize,
+    /// An upper bound on the height of the subtrees bound at the current depth.
+    height: usize,
+}
+
+impl Nesting {
+    pub fn depth(&self) -> usize {
+        self.depth
+    }
+
+    /// Descends into a subtree. Returns the height of its siblings, for [`Nesting::leave`].
+    pub fn enter(&mut self) -> SqlResult<usize> {
+        if self.depth >= MAXIMUM_DEPTH {
+            return Err(SqlError::new(
+                sqlstate::STATEMENT_TOO_COMPLEX,
+                "stack depth limit exceeded",
+            ));
+        }
+        limits::check();
+        self.depth += 1;
+        Ok(std::mem::take(&mut self.height))
+    }
+
+    pub fn leave(&mut self, sibling_height: usize) {
+        self.depth -= 1;
+        self.height = sibling_height.max(self.height + 1);
+    }
+
+    /// Counts a node that a loop adds on top of the current subtree.
+    pub fn add_node(&mut self) -> SqlResult<()> {
+        limits::check();
+        self.height += 1;
+        if self.height > MAXIMUM_HEIGHT { Err(limits::Exceeded::Depth.into()) } else { Ok(()) }
+    }
+}

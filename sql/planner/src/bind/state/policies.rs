@@ -1,0 +1,45 @@
+//! The row-level security policies that are being expanded.
+
+use std::ops::Range;
+
+use catalog::Relation;
+use types::Oid;
+
+use crate::logical::{ColumnId, system_columns};
+
+#[derive(Default)]
+pub struct PolicyExpansion {
+    is_bypassed: bool,
+    /// The table and the row's plan columns for each policy being bound, outermost first.
+    stack: Vec<(Oid, Range<ColumnId>)>,
+}
+
+impl PolicyExpansion {
+    /// With `is_bypassed`, no policy applies. System statements use this.
+    pub fn new(is_bypassed: bool) -> PolicyExpansion {
+        PolicyExpansion { is_bypassed, stack: Vec::new() }
+    }
+
+    pub fn is_bypassed(&self) -> bool {
+        self.is_bypassed
+    }
+
+    /// Starts binding a policy of the table, over the row that begins at column `first`.
+    pub fn enter(&mut self, table: &Relation, first: ColumnId) {
+        self.stack.push((table.oid, first..system_columns(first, table.columns.len()).end));
+    }
+
+    pub fn leave(&mut self) {
+        self.stack.pop();
+    }
+
+    pub fn is_expanding(&self, table: Oid) -> bool {
+        self.stack.iter().any(|(expanding, _)| *expanding == table)
+    }
+
+    /// Whether the column belongs to the row that the innermost policy tests. Reading such a
+    /// column needs no SELECT privilege.
+    pub fn is_tested_column(&self, column: ColumnId) -> bool {
+        self.stack.last().is_some_and(|(_, row)| row.contains(&column))
+    }
+}

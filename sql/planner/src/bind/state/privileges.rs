@@ -1,0 +1,99 @@
+//! Collects the privileges that a statement needs. They are checked at each execution.
+
+use std::sync::Arc;
+
+use catalog::{AttributeNumber, Relation};
+use functions::FunctionDef;
+use types::{Oid, oid};
+
+use crate::plan::{Access, RelationUse};
+
+#[derive(Default)]
+pub struct Privileges {
+    role: Option<Oid>,
+    relations: Vec<RelationUse>,
+    routines: Vec<Oid>,
+}
+
+impl Privileges {
+    /// The role whose privileges and policies apply: the owner of the view being expanded, or
+    /// `None` for the current user.
+    pub fn role(&self) -> Option<Oid> {
+        self.role
+    }
+
+    /// Returns the previous role.
+    pub fn set_role(&mut self, role: Option<Oid>) -> Option<Oid> {
+        std::mem::replace(&mut self.role, role)
+    }
+
+    fn entry(&mut self, relation: Oid, access: Access) -> Option<&mut RelationUse> {
+        let role = self.role;
+        self.relations.iter_mut().find(|known| {
+            known.relation.oid == relation && known.access == access && known.check_as == role
+        })
+    }
+
+    fn add_column(&mut self, relation: Oid, access: Access, attribute: AttributeNumber) {
+        if let Some(known) = self.entry(relation, access)
+            && !known.columns.contains(&attribute)
+        {
+            known.columns.push(attribute);
+        }
+    }
+
+    /// Records that the statement accesses the relation in this way.
+    pub fn require(&mut self, relation: &Arc<Relation>, access: Access) {
+        if self.entry(relation.oid, access).is_none() {
+            self.relations.push(RelationUse {
+                relation: relation.clone(),
+                access,
+                columns: Vec::new(),
+                check_as: self.role,
+            });
+        }
+    }
+
+    /// Adds the columns at these positions to a write recorded by [`Privileges::require`].
+    pub fn require_written_columns(&mut self, table: Oid, access: Access, positions: &[usize]) {
+        for position in positions {
+            self.add_column(table, access, *position as AttributeNumber + 1);
+        }
+    }
+
+    /// Requires SELECT on the relation, even if none of its columns is read.
+    pub fn require_rows(&mut self, relation: &Arc<Relation>) {
+        self.require(relation, Access::Select);
+        self.require_column(relation.oid, 0);
+    }
+
+    /// Requires SELECT on the target of a write for each column that turns out to be read.
+    pub fn track_reads(&mut self, target: &Arc<Relation>) {
+        self.require(target, Access::Select);
+    }
+
+    /// Requires SELECT on a column, if reads of the table are recorded. Attribute 0 means any
+    /// column, and table 0 a computed column.
+    pub fn require_column(&mut self, table: Oid, attribute: AttributeNumber) {
+        if table != 0 {
+            self.add_column(table, Access::Select, attribute);
+        }
+    }
+
+    /// Requires EXECUTE on the function, if it is user-defined.
+    pub fn require_execute(&mut self, function: &FunctionDef) {
+        if function.oid >= oid::FIRST_USER_OID && !self.routines.contains(&function.oid) {
+            self.routines.push(function.oid);
+        }
+    }
+
+    /// The user-defined functions called so far, in the order of their first use.
+    pub fn routines(&self) -> &[Oid] {
+        &self.routines
+    }
+
+    /// The relations and the user-defined functions that the statement uses.
+    pub fn finish(self) -> (Vec<RelationUse>, Vec<Oid>) {
+        (self.relations, self.routines)
+    }
+}

@@ -1,0 +1,174 @@
+//! The stack of query levels in which names are resolved.
+
+use crate::bind::scope::{Boundary, Level};
+use crate::expression::Expr;
+use crate::logical::Columns;
+use crate::walk;
+
+/// The query levels around the node being bound, outermost first. A level is addressed by its
+/// position.
+#[derive(Default)]
+pub struct Scopes {
+    levels: Vec<Level>,
+    probe: Option<AggregateProbe>,
+}
+
+/// A trial binding of an aggregate's arguments, which finds the level that owns the aggregate.
+struct AggregateProbe {
+    /// The level that contains the call.
+    level: usize,
+    /// The innermost level, up to `level`, whose columns the arguments use.
+    innermost_used: Option<usize>,
+}
+
+/// Levels that [`Scopes::suspend`] took out of scope.
+pub struct SuspendedLevels(Vec<Level>);
+
+/// The lengths of the lists in one level that binding an expression appends to.
+pub struct LevelCheckpoint {
+    references: usize,
+    sets: usize,
+    windows: usize,
+    aggregates: usize,
+    groupings: usize,
+    parameters: usize,
+}
+
+impl Scopes {
+    /// A stack with a single level.
+    pub fn only(level: Level) -> Scopes {
+        Scopes { levels: vec![level], probe: None }
+    }
+
+    pub fn levels(&self) -> &[Level] {
+        &self.levels
+    }
+
+    pub fn depth(&self) -> usize {
+        self.levels.len()
+    }
+
+    /// The innermost level. An expression outside any query gets an empty one.
+    pub fn current(&mut self) -> &mut Level {
+        if self.levels.is_empty() {
+            self.push(Boundary::Open);
+        }
+        self.levels.last_mut().expect("the stack has at least one level")
+    }
+
+    /// Opens an empty level, and returns it.
+    pub fn push(&mut self, boundary: Boundary) -> &mut Level {
+        let position = self.levels.len();
+        self.levels.push(Level::new(boundary));
+        &mut self.levels[position]
+    }
+
+    /// Closes the innermost level, and returns its boundary.
+    pub fn pop(&mut self) -> Option<Boundary> {
+        self.levels.pop().map(|level| level.boundary)
+    }
+
+    pub fn truncate(&mut self, depth: usize) {
+        self.levels.truncate(depth);
+    }
+
+    /// Takes all but the first `depth` levels out of scope.
+    pub fn suspend(&mut self, depth: usize) -> SuspendedLevels {
+        SuspendedLevels(self.levels.split_off(depth.min(self.levels.len())))
+    }
+
+    pub fn resume(&mut self, suspended: SuspendedLevels) {
+        self.levels.extend(suspended.0);
+    }
+
+    /// Hides the names of all but the first `depth` levels. Unlike suspended levels, hidden ones
+    /// still pass parameters inward. Returns the previous flags for [`Scopes::unhide`].
+    pub fn hide(&mut self, depth: usize) -> Vec<bool> {
+        let inner = self.levels.iter_mut().skip(depth);
+        inner.map(|level| std::mem::replace(&mut level.hidden, true)).collect()
+    }
+
+    pub fn unhide(&mut self, depth: usize, previous: Vec<bool>) {
+        for (level, hidden) in self.levels.iter_mut().skip(depth).zip(previous) {
+            level.hidden = hidden;
+        }
+    }
+
+    /// Records that the columns in `expr`, which belong to level `found`, are referenced.
+    pub fn note_reference(&mut self, found: usize, expr: &Expr, location: u32) {
+        if let Some(probe) = self.probe.as_mut().filter(|probe| found <= probe.level) {
+            probe.innermost_used = probe.innermost_used.max(Some(found));
+        }
+        let level = &mut self.levels[found];
+        if !level.in_aggregate {
+            walk::columns(expr, &mut |id| level.references.push((id, location)));
+        }
+    }
+
+    /// Passes a value of level `found` to the innermost level, as a parameter of each subquery
+    /// in between.
+    pub fn pass_inward(&mut self, found: usize, mut expr: Expr, columns: &mut Columns) -> Expr {
+        for level in &mut self.levels[found + 1..] {
+            let Boundary::SubPlan(parameters) = &mut level.boundary else { continue };
+            let ty = walk::type_of(&expr);
+            let id = match parameters.iter().find(|known| walk::same(&known.1, &expr)) {
+                Some(known) => known.0,
+                None => {
+                    let id = columns.slot();
+                    parameters.push((id, expr));
+                    id
+                }
+            };
+            expr = Expr::ExecParameter { id, ty };
+        }
+        expr
+    }
+
+    /// Starts tracking the levels that an aggregate's arguments use. Returns `false` without doing
+    /// so if there is no outer level, or if the call is inside another aggregate.
+    pub fn begin_aggregate_probe(&mut self) -> bool {
+        let level = self.levels.len().saturating_sub(1);
+        if level == 0 || self.levels[level].in_aggregate || self.probe.is_some() {
+            return false;
+        }
+        self.levels[level].in_aggregate = true;
+        self.probe = Some(AggregateProbe { level, innermost_used: None });
+        true
+    }
+
+    /// Returns the level that owns the aggregate, if it is an outer one.
+    pub fn end_aggregate_probe(&mut self) -> Option<usize> {
+        let probe = self.probe.take()?;
+        self.levels[probe.level].in_aggregate = false;
+        probe.innermost_used.filter(|used| *used < probe.level)
+    }
+
+    pub fn checkpoint(&self) -> Vec<LevelCheckpoint> {
+        let of_level = |level: &Level| LevelCheckpoint {
+            references: level.references.len(),
+            sets: level.sets.len(),
+            windows: level.windows.len(),
+            aggregates: level.aggregates.len(),
+            groupings: level.groupings.len(),
+            parameters: match &level.boundary {
+                Boundary::SubPlan(parameters) => parameters.len(),
+                Boundary::Open => 0,
+            },
+        };
+        self.levels.iter().map(of_level).collect()
+    }
+
+    /// Removes the references, calls and parameters that were added since the checkpoint.
+    pub fn roll_back(&mut self, checkpoint: Vec<LevelCheckpoint>) {
+        for (level, before) in self.levels.iter_mut().zip(checkpoint) {
+            level.references.truncate(before.references);
+            level.sets.truncate(before.sets);
+            level.windows.truncate(before.windows);
+            level.aggregates.truncate(before.aggregates);
+            level.groupings.truncate(before.groupings);
+            if let Boundary::SubPlan(parameters) = &mut level.boundary {
+                parameters.truncate(before.parameters);
+            }
+        }
+    }
+}

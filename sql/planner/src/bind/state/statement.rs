@@ -1,0 +1,40 @@
+//! Exceptions to the usual rules that depend on the top-level statement.
+
+use syntax::ast;
+
+use crate::bind::location_of;
+
+#[derive(Default)]
+pub struct StatementContext {
+    fills_materialized_view: bool,
+    is_call: bool,
+    /// The text location of the top-level AS OF SYSTEM TIME clause.
+    as_of: Option<u32>,
+}
+
+impl StatementContext {
+    pub fn new(fills_materialized_view: bool) -> StatementContext {
+        StatementContext { fills_materialized_view, ..StatementContext::default() }
+    }
+
+    /// Records the top-level statement, before it is bound.
+    pub fn begin(&mut self, statement: &ast::Statement) {
+        self.as_of = statement.as_of().map(location_of);
+        self.is_call = matches!(statement, ast::Statement::Call(_));
+    }
+
+    pub fn may_write_materialized_view(&self) -> bool {
+        self.fills_materialized_view
+    }
+
+    /// Whether the statement is CALL, whose function in FROM is a procedure.
+    pub fn is_call(&self) -> bool {
+        self.is_call
+    }
+
+    /// Whether this is the top-level AS OF SYSTEM TIME clause, which the session has already
+    /// applied to the snapshot.
+    pub fn allows_as_of(&self, as_of: &ast::Expr) -> bool {
+        self.as_of == Some(location_of(as_of))
+    }
+}

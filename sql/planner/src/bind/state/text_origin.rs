@@ -1,0 +1,35 @@
+//! Distinguishes the user's statement from the stored definitions that it expands.
+
+use types::SqlResult;
+
+use crate::CatalogView;
+
+/// Where the syntax being bound comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum TextOrigin {
+    Statement,
+    /// A definition from the catalog. Its names were checked when it was stored.
+    Catalog,
+    /// A default, constraint, index key or generation expression from the catalog. It cannot refer
+    /// to variables, and the columns that it reads need no SELECT privilege.
+    TableExpression,
+}
+
+impl TextOrigin {
+    pub fn is_stored(self) -> bool {
+        self != TextOrigin::Statement
+    }
+
+    /// Requires USAGE on a schema, if the statement itself names it.
+    pub fn check_schema_usage(
+        self,
+        catalog: &dyn CatalogView,
+        schema: Option<&str>,
+        location: u32,
+    ) -> SqlResult<()> {
+        if self.is_stored() {
+            return Ok(());
+        }
+        catalog.check_schema_usage(schema).map_err(|failure| failure.at(location))
+    }
+}

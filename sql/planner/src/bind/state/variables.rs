@@ -1,0 +1,75 @@
+//! Names that refer to values other than the columns of FROM items.
+
+use types::SqlType;
+
+use crate::expression::Expr;
+use crate::logical::ColumnId;
+
+/// A variable or argument of the function that contains the statement.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Variable {
+    /// The names of the function, blocks or record that may qualify the variable.
+    pub qualifiers: Vec<String>,
+    /// The variable may be referenced without a qualifier.
+    pub bare: bool,
+    pub name: String,
+    /// The 0-based parameter that holds the value.
+    pub parameter: usize,
+    pub ty: SqlType,
+    /// As in PL/pgSQL, a name that matches both the variable and a column is ambiguous.
+    pub conflicts: bool,
+}
+
+/// A function's variables, and the values of the keywords VALUE and MERGE_ACTION().
+#[derive(Default)]
+pub struct Variables<'a> {
+    declared: &'a [Variable],
+    hide_columns: bool,
+    domain_value: Option<Box<Expr>>,
+    merge_action: Option<ColumnId>,
+}
+
+impl<'a> Variables<'a> {
+    /// With `hide_columns`, a variable takes precedence over a column of the same name.
+    pub fn new(declared: &'a [Variable], hide_columns: bool) -> Variables<'a> {
+        Variables { declared, hide_columns, ..Variables::default() }
+    }
+
+    pub fn any_declared(&self) -> bool {
+        !self.declared.is_empty()
+    }
+
+    pub fn hide_columns(&self) -> bool {
+        self.hide_columns
+    }
+
+    /// Looks up the innermost variable with this name. Returns its value and
+    /// [`Variable::conflicts`].
+    pub fn find(&self, fields: &[String]) -> Option<(Expr, bool)> {
+        let found = self.declared.iter().rev().find(|variable| match fields {
+            [name] => variable.bare && variable.name == *name,
+            [qualifier, name] => variable.name == *name && variable.qualifiers.contains(qualifier),
+            _ => false,
+        })?;
+        Some((Expr::Parameter { number: found.parameter, ty: found.ty }, found.conflicts))
+    }
+
+    /// The meaning of VALUE, while a domain's constraint is bound.
+    pub fn domain_value(&self) -> Option<&Expr> {
+        self.domain_value.as_deref()
+    }
+
+    /// Returns the previous value.
+    pub fn set_domain_value(&mut self, value: Option<Expr>) -> Option<Expr> {
+        std::mem::replace(&mut self.domain_value, value.map(Box::new)).map(|previous| *previous)
+    }
+
+    /// The column that MERGE_ACTION() reads, while the RETURNING list of MERGE is bound.
+    pub fn merge_action(&self) -> Option<ColumnId> {
+        self.merge_action
+    }
+
+    pub fn set_merge_action(&mut self, column: Option<ColumnId>) {
+        self.merge_action = column;
+    }
+}

@@ -1,0 +1,41 @@
+//! Tracks whether a data-modifying statement reads its target, which makes SELECT privileges and
+//! policies apply.
+
+use std::ops::Range;
+
+use catalog::Relation;
+
+use crate::expression::Expr;
+use crate::logical::{ColumnId, system_columns};
+use crate::walk;
+
+#[derive(Default)]
+pub struct WrittenRow {
+    /// The plan columns of the row's old and new versions.
+    versions: Vec<Range<ColumnId>>,
+    is_read: bool,
+}
+
+impl WrittenRow {
+    /// Adds the version of the row that begins at column `first`.
+    pub fn add_version(&mut self, first: ColumnId, relation: &Relation) {
+        self.versions.push(first..system_columns(first, relation.columns.len()).end);
+    }
+
+    /// Marks the row as read if the expression uses one of its columns.
+    pub fn note_reference(&mut self, expr: &Expr) {
+        if !self.is_read && !self.versions.is_empty() {
+            let is_own = |id: ColumnId| self.versions.iter().any(|row| row.contains(&id));
+            self.is_read = !walk::all_columns(expr, &|id| !is_own(id));
+        }
+    }
+
+    pub fn mark_read(&mut self) {
+        self.is_read = true;
+    }
+
+    /// Stops tracking, and returns whether the row was read.
+    pub fn finish(&mut self) -> bool {
+        std::mem::take(self).is_read
+    }
+}
