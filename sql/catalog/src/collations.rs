@@ -1,4 +1,4 @@
-//! Collations made by CREATE COLLATION, and name lookup over these and the built-in ones.
+//! User-defined collations, and name lookup over these and the built-in ones.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct Collation {
     pub name: String,
     pub schema: Oid,
     pub owner: Oid,
-    /// The BCP 47 tag that it orders by; `None` orders by bytes.
+    /// The BCP 47 tag of its sort order; `None` sorts by bytes.
     pub locale: Option<String>,
     /// LC_COLLATE and LC_CTYPE as given, if the provider is `libc`.
     pub libc: Option<(String, String)>,
@@ -68,7 +68,7 @@ pub fn is_visible(catalog: &Catalog, context: &dyn SystemContext, oid: Oid) -> b
     catalog.find_collation(&path, None, catalog.collation_parts(oid).1) == Some(oid)
 }
 
-/// The name as SQL, with its schema if the search path needs that.
+/// The quoted name, qualified unless the search path finds it.
 pub fn shown(catalog: &Catalog, context: &dyn SystemContext, oid: Oid) -> String {
     let (schema, name) = catalog.collation_parts(oid);
     match catalog.schema(schema).filter(|_| !is_visible(catalog, context, oid)) {

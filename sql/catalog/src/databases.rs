@@ -1,12 +1,12 @@
-//! The databases of a cluster: what they share, and where each keeps its definitions.
+//! The databases of a cluster: their shared objects, and the keys of each database's descriptors.
 //!
 //! ```text
 //!  descriptors ‖ 1 ‖ oid              roles and databases, which belong to the cluster, and all of `postgres`
 //!  descriptors ‖ 2 ‖ database ‖ oid   all of another database; its names likewise
 //! ```
 //!
-//! Objects have numbers of their own in the whole cluster, so the rows of a table are where its number says, whichever
-//! database it is in. Only the schemas that every database is born with have the same numbers in all of them.
+//! OIDs are unique in the cluster, so the keys of a table's rows do not contain its database. Only
+//! the initial schemas have the same OIDs in every database.
 
 use bytes::Bytes;
 use protocol::TableId;
@@ -19,32 +19,32 @@ use crate::snapshot::{
     SYS,
 };
 
-/// What follows the prefix of a key that belongs to another database than `postgres`.
+/// The byte after the table prefix in the keys of a database other than `postgres`.
 const OF_DATABASE: u8 = 2;
-/// What follows the prefix of the other descriptors' keys.
+/// The byte after the table prefix in the keys of shared descriptors and those of `postgres`.
 pub(crate) const OF_CLUSTER: u8 = 1;
-/// The databases that new ones are made after, as PostgreSQL numbers them.
+/// PostgreSQL's OIDs of `template1` and `template0`.
 const TEMPLATE_1: Oid = 1;
 const TEMPLATE_0: Oid = 4;
-/// `pg_database_owner`: a role whose one member is whoever owns the database.
+/// `pg_database_owner`: a role whose only member is the owner of the current database.
 pub const DATABASE_OWNER: Oid = 6_171;
 
 fn start(table: TableId, next: &[u8]) -> Vec<u8> {
     [&prefix(table, PRIMARY_INDEX)[..], next].concat()
 }
 
-/// What all keys of descriptors begin with that belong to the cluster or to `postgres`.
+/// The key prefix of shared descriptors and those of `postgres`.
 pub fn cluster_descriptors() -> Vec<u8> {
     start(DESCRIPTOR_TABLE, &[OF_CLUSTER])
 }
 
-/// What all keys of descriptors, and of names, begin with that belong to a database other than `postgres`.
+/// The key prefixes of the descriptors and of the names of a database other than `postgres`.
 pub fn own_rows(database: Oid) -> [Vec<u8>; 2] {
     let next = [&[OF_DATABASE][..], &database.to_be_bytes()].concat();
     [start(DESCRIPTOR_TABLE, &next), start(NAME_TABLE, &next)]
 }
 
-/// Where a descriptor or a name is in a database that in `postgres` would be at `key`.
+/// Converts a descriptor or name key of `postgres` to the corresponding key of `database`.
 pub fn key_in(database: Oid, key: Bytes) -> Bytes {
     if database == BOOTSTRAP_DATABASE {
         return key;
@@ -54,29 +54,29 @@ pub fn key_in(database: Oid, key: Bytes) -> Bytes {
 }
 
 impl Descriptor {
-    /// Whether all databases have it.
+    /// Whether the object belongs to the cluster and not to one database.
     pub fn is_shared(&self) -> bool {
         matches!(self, Descriptor::Database(_) | Descriptor::Role(_))
     }
 
-    /// Where it is stored, and where its names are.
+    /// The key of the descriptor and the keys of its names.
     pub fn keys_in(&self, database: Oid) -> (Bytes, Vec<Bytes>) {
         let database = if self.is_shared() { BOOTSTRAP_DATABASE } else { database };
         let names = self.name_keys().into_iter().map(|name| key_in(database, name));
         (key_in(database, crate::descriptor_key(self.oid())), names.collect())
     }
 
-    /// As another database sees it: of a role's default privileges those come first that are meant for that one.
-    /// Descriptors are stored as `postgres` sees them.
+    /// Converts the descriptor from the view of one database to that of another: a role's
+    /// `default_privileges` become those of `to`. Descriptors are stored as `postgres` sees them.
     pub fn turned(mut self, from: Oid, to: Oid) -> Descriptor {
         if let Descriptor::Role(role) = &mut self {
-            turn(role, from, to);
+            switch_default_privileges(role, from, to);
         }
         self
     }
 }
 
-fn turn(role: &mut Role, from: Oid, to: Oid) {
+fn switch_default_privileges(role: &mut Role, from: Oid, to: Oid) {
     if from == to {
         return;
     }
@@ -89,7 +89,7 @@ fn turn(role: &mut Role, from: Oid, to: Oid) {
     }
 }
 
-/// What a new database contains. `public` belongs to whoever owns the database.
+/// The schemas of a new database. `public` belongs to `pg_database_owner`.
 pub fn first_schemas() -> Vec<Descriptor> {
     let schema = |oid, name: &str, owner, comment: &str| {
         Descriptor::Schema(Schema {
@@ -110,7 +110,7 @@ pub fn first_schemas() -> Vec<Descriptor> {
     ]
 }
 
-/// The databases that new ones are made after.
+/// The descriptors of `template1` and `template0`.
 pub fn templates() -> [Database; 2] {
     let granted = |grantee, privileges: &str| Grant {
         grantee,
@@ -134,17 +134,17 @@ pub fn templates() -> [Database; 2] {
     ]
 }
 
-/// Whether the templates were ever made, and are not both gone.
+/// Whether `template0` or `template1` exists.
 pub fn has_templates(catalog: &Catalog) -> bool {
     catalog.databases().any(|database| matches!(database.oid, TEMPLATE_0 | TEMPLATE_1))
 }
 
-/// The rows that a new database begins with, apart from its own descriptor.
+/// The catalog rows of a new database, apart from its own descriptor.
 pub fn first_rows(database: Oid) -> Vec<(Bytes, Bytes)> {
     first_schemas().iter().flat_map(|schema| rows_of(schema, database)).collect()
 }
 
-/// The rows of one descriptor: itself and the names that it holds.
+/// The catalog rows of one descriptor: its names and the descriptor itself.
 pub fn rows_of(descriptor: &Descriptor, database: Oid) -> Vec<(Bytes, Bytes)> {
     let (key, names) = descriptor.keys_in(database);
     let oid = Bytes::copy_from_slice(&descriptor.oid().to_be_bytes());
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_of_a_database_are_apart_from_those_of_all_others() {
+    fn database_key_ranges_are_disjoint() {
         let rows = |database| -> Vec<Bytes> {
             first_rows(database).into_iter().map(|(key, _)| key).collect()
         };
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn default_privileges_of_one_database_are_not_seen_in_another() {
+    fn default_privileges_are_per_database() {
         let Some(Descriptor::Role(mut role)) = crate::bootstrap_descriptors()
             .into_iter()
             .find(|one| matches!(one, Descriptor::Role(_)))
@@ -185,13 +185,13 @@ mod tests {
         let of = |oid| DefaultPrivileges { oid, kind: 'r', schema: 0, grants: Vec::new() };
         role.default_privileges = vec![of(1)];
         let before = role.clone();
-        turn(&mut role, BOOTSTRAP_DATABASE, 7);
+        switch_default_privileges(&mut role, BOOTSTRAP_DATABASE, 7);
         assert_eq!(role.default_privileges, []);
         role.default_privileges = vec![of(2)];
-        turn(&mut role, 7, BOOTSTRAP_DATABASE);
+        switch_default_privileges(&mut role, 7, BOOTSTRAP_DATABASE);
         assert_eq!(role.default_privileges, before.default_privileges);
         assert_eq!(role.default_privileges_elsewhere, [(7, vec![of(2)])]);
-        turn(&mut role, BOOTSTRAP_DATABASE, 7);
+        switch_default_privileges(&mut role, BOOTSTRAP_DATABASE, 7);
         assert_eq!(role.default_privileges, [of(2)]);
     }
 }

@@ -14,8 +14,8 @@ use crate::objects;
 use crate::pg_catalog::classes::{default_operator_class, index_attributes};
 use crate::scope::Scope;
 
-/// An expression of a relation's columns as `pg_get_expr` shows it; outside of the pretty form each operator's whole
-/// expression is in parentheses.
+/// An expression over a relation's columns, as `pg_get_expr` shows it. Unless `pretty`, each
+/// operation is in parentheses.
 pub fn expression(
     scope: &Scope<'_>,
     relation: Option<&Relation>,
@@ -25,7 +25,7 @@ pub fn expression(
     shown(scope, relation.map_or(Owner::None, Owner::Relation), Usage::Expression, sql, pretty)
 }
 
-/// The condition of a trigger, over the row's old and new form.
+/// A trigger's WHEN condition, over OLD and NEW.
 pub fn trigger_condition(
     scope: &Scope<'_>,
     relation: &Relation,
@@ -50,7 +50,7 @@ pub fn expressions(
     if bound::is_bound(list) {
         return expression(scope, relation, list, pretty);
     }
-    // Unbound text does not say what it is for.
+    // Unbound text does not record its usage, so look for it among the relation's definitions.
     let stored = relation.map(bound::stored_in_relation).unwrap_or_default();
     if let Some(stored) = stored.iter().find(|stored| stored.text == list) {
         return shown(scope, stored.owner, stored.usage, list, pretty);
@@ -146,7 +146,7 @@ fn column_options(
             IndexKey::Column(number) => {
                 relation.column_by_number(*number).and_then(|column| column.collation.clone())
             }
-            // An expression has the collation of the column it is made of.
+            // An expression has the collation of the first column in it that has one.
             IndexKey::Expression { sql, .. } => {
                 let tree = tree(scope, Owner::Relation(relation), Usage::IndexKey, sql);
                 tree.iter()
@@ -180,7 +180,8 @@ fn column_options(
     out
 }
 
-/// `CREATE INDEX …`; the table's name is always qualified unless it is to be pretty.
+/// `CREATE INDEX …`. Without `qualified` it is the pretty form, in which the table name follows the
+/// search path.
 pub fn index(scope: &Scope<'_>, relation: &Relation, index: &Index, qualified: bool) -> String {
     let pretty = !qualified;
     let table = if qualified {
@@ -322,17 +323,17 @@ pub fn constraint(
     out
 }
 
-/// A domain's condition, of `VALUE`.
+/// A domain's check condition, over `VALUE`.
 pub fn domain_check(scope: &Scope<'_>, base: Oid, sql: &str, pretty: bool) -> String {
     shown(scope, Owner::None, Usage::DomainCheck(types::SqlType::new(base)), sql, pretty)
 }
 
-/// `pg_get_viewdef`; `None` if the relation is no view.
+/// `pg_get_viewdef`; `None` if the relation is not a view.
 pub fn view(scope: &Scope<'_>, relation: &Relation, pretty: bool) -> Option<String> {
     view_within(scope, relation, pretty, 0)
 }
 
-/// As [`view`], with several selected columns in a line if they have room in `width`.
+/// As [`view`], with several output columns on one line if they fit into `width`.
 pub fn view_within(
     scope: &Scope<'_>,
     relation: &Relation,

@@ -1,4 +1,4 @@
-//! What the catalog stores about each object.
+//! Descriptors: the stored records of catalog objects.
 
 use protocol::TableId;
 use serde::{Deserialize, Serialize};
@@ -7,9 +7,9 @@ use types::Oid;
 /// An attribute number as PostgreSQL counts: 1 is the first column; dropped columns keep theirs.
 pub type AttributeNumber = i16;
 
-/// Any stored object. The row's key is its `oid`, its value is this, in `postcard` behind a version byte. A struct may get
-/// more fields at its end, of types whose plain value is encoded as zeros (no, nothing, none of them): see
-/// [`Descriptor::decode`].
+/// A stored object. The row's key is its OID, and the value is a version byte followed by this type
+/// in `postcard`. A struct may gain fields at its end if their defaults encode as zeros (`false`,
+/// `None`, an empty list): see [`Descriptor::decode`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Descriptor {
     Database(Database),
@@ -27,13 +27,14 @@ pub enum Descriptor {
     Collation(crate::collations::Collation),
 }
 
-/// Who may do what: PostgreSQL's aclitem.
+/// The privileges that one role has granted to another: PostgreSQL's `aclitem`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// 0 is PUBLIC.
     pub grantee: Oid,
     pub grantor: Oid,
-    /// One character per privilege as PostgreSQL writes it (`arwdDxtXUCTc`); a following `*` in `grantable`.
+    /// One letter per privilege, as in PostgreSQL (`arwdDxtXUCTc`). `grantable` has those with the
+    /// grant option.
     pub privileges: String,
     pub grantable: String,
 }
@@ -47,7 +48,7 @@ pub struct Database {
     pub comment: Option<String>,
     /// `ALTER DATABASE … SET`.
     pub settings: Vec<(String, String)>,
-    /// Sessions at the same time on one node.
+    /// The maximum number of concurrent sessions on one node.
     pub connection_limit: Option<u32>,
     pub is_template: bool,
     pub refuses_connections: bool,
@@ -98,19 +99,20 @@ pub struct Role {
     /// `ALTER DEFAULT PRIVILEGES` in this database.
     pub default_privileges: Vec<DefaultPrivileges>,
     pub comment: Option<String>,
-    /// The same in other databases, by database.
+    /// `ALTER DEFAULT PRIVILEGES` in other databases, by database.
     pub default_privileges_elsewhere: Vec<(Oid, Vec<DefaultPrivileges>)>,
     /// False for roles of the first release, which did not record their creator: CREATEROLE suffices to administer them.
     pub requires_admin_option: bool,
 }
 
-/// What is granted on objects of one kind that a role will create.
+/// The grants for objects of one kind that a role creates in future.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultPrivileges {
     pub oid: Oid,
     /// `r` table or view, `S` sequence, `f` function, `n` schema.
     pub kind: char,
-    /// 0: in all schemas, in place of what holds when nothing was granted. Otherwise in addition.
+    /// With 0, the grants replace the built-in defaults in all schemas. With a schema, they are
+    /// added in that schema.
     pub schema: Oid,
     pub grants: Vec<Grant>,
 }
@@ -134,8 +136,8 @@ pub struct UserType {
     pub kind: UserTypeKind,
     pub comment: Option<String>,
     pub grants: Option<Vec<Grant>>,
-    /// `COLLATE` of a composite type's fields by their names, of a domain under no name. Kept and shown only: all of these
-    /// compare bytes.
+    /// The `COLLATE` clauses of a composite type's fields, by field name. That of a domain has the
+    /// empty name.
     pub collations: Vec<(String, String)>,
     /// The names of a domain's NOT VALID constraints.
     pub unvalidated: Vec<String>,
@@ -144,14 +146,15 @@ pub struct UserType {
 }
 
 impl UserType {
-    /// Renames or, with `None`, forgets what is recorded about a constraint or field besides its definition.
+    /// Renames a constraint or field in `unvalidated` and `part_comments`, or removes it from them
+    /// with `None`.
     pub fn rename_part(&mut self, old: &str, new: Option<&str>) {
         let keep = |name: &mut String| name != old || new.map(|new| new.clone_into(name)).is_some();
         self.unvalidated.retain_mut(keep);
         self.part_comments.retain_mut(|(name, _)| keep(name));
     }
 
-    /// The collation that a field, or the domain itself, was given.
+    /// The declared collation of a field, or of the domain for the empty name.
     pub fn collation_of(&self, field: &str) -> Option<&str> {
         self.collations.iter().find(|(of, _)| of == field).map(|(_, name)| name.as_str())
     }
@@ -170,24 +173,24 @@ pub enum UserTypeKind {
     },
     Composite(Vec<(String, Oid, i32)>),
     Range(RangeParts),
-    /// The multirange type that came with this range type.
+    /// The multirange type that was created with a range type.
     Multirange {
         range: Oid,
     },
 }
 
-/// What CREATE TYPE … AS RANGE said.
+/// The options of CREATE TYPE … AS RANGE.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeParts {
     pub subtype: Oid,
     pub multirange: Oid,
-    /// Of `pg_range`: how bounds are compared, and how far they are apart. Kept and shown only.
+    /// This and the following fields are only stored for `pg_range`; they have no effect.
     pub operator_class: Oid,
     pub collation: Oid,
     pub difference: Oid,
 }
 
-/// What a relation is, as in `pg_class.relkind`. Indexes are part of their table's descriptor.
+/// The kind of a relation, as in `pg_class.relkind`. Indexes are part of their table's descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RelationKind {
     Table,
@@ -210,13 +213,13 @@ pub struct Relation {
     pub schema: Oid,
     pub owner: Oid,
     pub kind: RelationKind,
-    /// Where its rows are; TRUNCATE and rewrites give it a new one.
+    /// The key prefix of its rows. TRUNCATE and table rewrites assign a new one.
     pub table_id: TableId,
     /// In order of attribute number, dropped ones included: `columns[n - 1]` has number n.
     pub columns: Vec<Column>,
     /// The primary key's index comes first if there is one.
     pub indexes: Vec<Index>,
-    /// The next index number to hand out.
+    /// The number for the next index.
     pub next_index: u16,
     pub constraints: Vec<Constraint>,
     pub view: Option<View>,
@@ -225,19 +228,20 @@ pub struct Relation {
     pub comment: Option<String>,
     /// `WITH (…)` options.
     pub options: Vec<(String, String)>,
-    /// Oids of the relations that refer to this one by a foreign key.
+    /// The relations with a foreign key that references this one.
     pub referenced_by: Vec<Oid>,
-    /// In the order of their names.
+    /// Sorted by name.
     pub triggers: Vec<crate::triggers::Trigger>,
-    /// What COMMIT does to a temporary table.
+    /// The ON COMMIT action of a temporary table.
     pub on_commit: OnCommit,
-    /// A table that is only the sum of its partitions.
+    /// Set for a partitioned table, which has no rows of its own.
     pub partitioning: Option<crate::partitions::Partitioning>,
     pub partition: Option<crate::partitions::Partition>,
     /// Its partitions, in the order in which they were attached.
     pub partitions: Vec<Oid>,
-    /// Who wants to write rows waits until then, or until the definition changes: a new form of the rows is about to take
-    /// their place. In microseconds since 2000-01-01 UTC; a request, on which nothing relies.
+    /// Writers wait until this time or until the definition changes, because a rewrite is about to
+    /// replace the rows. In microseconds since 2000-01-01 UTC. It is a hint, and correctness does
+    /// not depend on it.
     pub writers_wait_until: i64,
     pub marks: Marks,
     pub inheritance: crate::inheritance::Inheritance,
@@ -250,19 +254,20 @@ pub struct Relation {
     pub index_builds: Vec<crate::bound::IndexBuild>,
 }
 
-/// What is said of a relation and changes nothing about how its rows are kept.
+/// Properties of a relation that do not affect how its rows are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// A materialized view made or refreshed WITH NO DATA: it cannot be read.
+    /// A materialized view that was created or refreshed WITH NO DATA, and cannot be read.
     pub unpopulated: bool,
-    /// UNLOGGED, which allows rows to be lost in a crash. They are not.
+    /// The table was declared UNLOGGED. Its rows are durable all the same.
     pub unlogged: bool,
     /// The index that CLUSTER ON named, or 0. Rows stay in the order of the primary key.
     pub clustered_on: Oid,
     pub replica_identity: ReplicaIdentity,
 }
 
-/// What of an old row logical replication would tell. There is none yet; tools set it and look at it.
+/// `REPLICA IDENTITY`. Logical replication is not implemented, but tools set and read this
+/// property.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaIdentity {
     /// The primary key.
@@ -292,7 +297,8 @@ pub struct Column {
     pub dropped: bool,
     /// The default or generation expression. All stored expressions have the format of [`crate::bound`].
     pub default: Option<String>,
-    /// What rows written before this column was added have: encoded by `encoding::spill`.
+    /// The value for rows that were written before the column was added, encoded by
+    /// `encoding::spill`.
     pub missing: Option<Vec<u8>>,
     pub generated: Generated,
     /// The sequence behind `serial` or identity.
@@ -306,7 +312,7 @@ pub struct Column {
     pub options: Vec<(String, String)>,
 }
 
-/// The option of a column whose additions do not conflict.
+/// The column option that turns increments into deltas, which do not conflict.
 pub const MERGE: (&str, &str) = ("merge", "delta");
 
 impl Column {
@@ -315,7 +321,8 @@ impl Column {
         matches!(self.generated, Generated::Stored | Generated::Virtual)
     }
 
-    /// Whether `SET n = n + x` adds to whatever the column is at the commit, instead of conflicting with other writers.
+    /// Whether `SET n = n + x` adds to the column's value at commit, instead of conflicting with
+    /// other writers.
     pub fn merges_deltas(&self) -> bool {
         self.options.iter().any(|(name, value)| (name.as_str(), value.as_str()) == MERGE)
     }
@@ -327,7 +334,7 @@ pub enum Generated {
     Stored,
     IdentityAlways,
     IdentityByDefault,
-    /// Computed whenever it is read; its place in stored rows is NULL.
+    /// Computed on every read. Stored rows have NULL in its place.
     Virtual,
 }
 
@@ -335,12 +342,12 @@ pub enum Generated {
 pub struct Index {
     pub oid: Oid,
     pub name: String,
-    /// The two bytes after the table in each of its keys; 1 is the rows themselves.
+    /// The two bytes after the table id in each of its keys. Number 1 holds the table's rows.
     pub number: u16,
     pub columns: Vec<IndexColumn>,
     /// Attribute numbers of INCLUDE columns.
     pub include: Vec<AttributeNumber>,
-    /// Entries with the same key exclude each other. Those of a deferrable key do not: see [`Relation::is_key`].
+    /// Duplicate keys are rejected at once. False for a deferrable key: see [`Relation::is_key`].
     pub unique: bool,
     pub nulls_not_distinct: bool,
     /// The rows are stored in this index's order: its key is the row's key.
@@ -355,10 +362,10 @@ pub struct Index {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexState {
-    /// Written, but not yet read.
+    /// Maintained by writes, but not yet used by queries.
     Building,
     Valid,
-    /// A failed build: written, never read.
+    /// The build failed. Maintained by writes, but never used by queries.
     Invalid,
 }
 
@@ -400,9 +407,9 @@ pub enum ConstraintKind {
 /// `EXCLUDE USING …`: no two rows for which all operators hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusion {
-    /// Its columns are those that must be equal, then the others.
+    /// The index has the columns that are compared for equality first, then the others.
     pub index: Oid,
-    /// In the order in which they were written: place among the index's columns, and operator.
+    /// Each element's position among the index's columns and its operator, in written order.
     pub elements: Vec<(u16, String)>,
 }
 
@@ -436,9 +443,9 @@ pub struct View {
     pub check_option: Option<String>,
     pub security_barrier: bool,
     pub security_invoker: bool,
-    /// Relations it reads, for dependencies.
+    /// The relations that the view reads, for dependencies.
     pub depends_on: Vec<Oid>,
-    /// Columns that can be written through it; none if rows cannot be.
+    /// The columns that can be written through the view; empty if it is not updatable.
     pub updatable: Vec<AttributeNumber>,
 }
 
@@ -453,7 +460,7 @@ pub struct Sequence {
     pub cycle: bool,
     /// The table and column that own it.
     pub owned_by: Option<(Oid, AttributeNumber)>,
-    /// Grows when the counter is set by definition (RESTART), so that cached blocks are dropped.
+    /// Incremented by RESTART, so that nodes drop their cached blocks of values.
     pub generation: u64,
 }
 
@@ -488,17 +495,17 @@ pub struct Routine {
     pub settings: Vec<(String, String)>,
     pub grants: Option<Vec<Grant>>,
     pub comment: Option<String>,
-    /// What CREATE AGGREGATE said; then there is no body.
+    /// Set for an aggregate, which has no body.
     pub aggregate: Option<Box<AggregateParts>>,
 }
 
-/// What an aggregate is made of, as in `pg_aggregate`. Functions and operators that it has not are 0.
+/// The definition of an aggregate, as in `pg_aggregate`. Absent functions and operators are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AggregateParts {
     pub transition: Oid,
     pub state: Oid,
     pub state_bytes: i32,
-    /// The state of no rows as text; `None` is NULL.
+    /// The initial state as text; `None` is NULL.
     pub initial: Option<String>,
     pub finish: Oid,
     pub finish_extra: bool,
@@ -508,9 +515,10 @@ pub struct AggregateParts {
     pub serialize: Oid,
     pub deserialize: Oid,
     pub sort_operator: Oid,
-    /// What moving frames would use; kept and shown only, as they are computed by the parts above.
+    /// The moving-aggregate options. They are only stored and displayed: window frames use the
+    /// functions above.
     pub moving: Option<MovingParts>,
-    /// How many arguments of an ordered-set aggregate stand before ORDER BY; `None` for other aggregates.
+    /// The number of direct arguments of an ordered-set aggregate; `None` for other aggregates.
     pub direct: Option<u16>,
 }
 
@@ -533,12 +541,12 @@ pub struct RoutineArgument {
     /// As in `pg_proc.proargmodes`: `i`, `o`, `b`, `v`, `t`.
     pub mode: char,
     pub type_oid: Oid,
-    /// SQL text.
+    /// See [`crate::bound`].
     pub default: Option<String>,
 }
 
 impl AggregateParts {
-    /// All functions that it needs.
+    /// The OIDs of all support functions.
     pub fn functions(&self) -> impl Iterator<Item = Oid> {
         let moving =
             self.moving.iter().flat_map(|parts| [parts.transition, parts.inverse, parts.finish]);
@@ -550,7 +558,7 @@ impl AggregateParts {
 }
 
 impl Routine {
-    /// What messages call it.
+    /// The word for this kind of routine in messages.
     pub fn kind_word(&self) -> &'static str {
         match (self.procedure, &self.aggregate) {
             (true, _) => "procedure",
@@ -559,12 +567,12 @@ impl Routine {
         }
     }
 
-    /// The arguments that a call gives.
+    /// The IN, INOUT and VARIADIC arguments.
     pub fn inputs(&self) -> impl Iterator<Item = &RoutineArgument> {
         self.arguments.iter().filter(|argument| matches!(argument.mode, 'i' | 'b' | 'v'))
     }
 
-    /// The columns that it answers with by name.
+    /// The OUT, INOUT and TABLE arguments.
     pub fn outputs(&self) -> impl Iterator<Item = &RoutineArgument> {
         self.arguments.iter().filter(|argument| matches!(argument.mode, 'o' | 'b' | 't'))
     }
@@ -583,7 +591,7 @@ impl Index {
         self.method.trim_start_matches(Index::INVERTED)
     }
 
-    /// A row has an entry for each part of its values.
+    /// Whether a row has one entry for each element of its values.
     pub fn is_inverted(&self) -> bool {
         self.method == "gin" || self.method.starts_with(Index::INVERTED)
     }
@@ -599,17 +607,17 @@ impl Index {
         )
     }
 
-    /// Its keys can be looked up, and are in the order of its columns.
+    /// Whether the index supports range scans in the order of its columns.
     pub fn is_ordered(&self) -> bool {
         self.method != "hash" && !self.is_inverted() && !self.is_vector()
     }
 
-    /// It finds rows whose vectors are near to one: `USING ivfflat` and `USING hnsw`.
+    /// Whether it is a nearest-neighbour index: `USING ivfflat` or `USING hnsw`.
     pub fn is_vector(&self) -> bool {
         matches!(self.method.as_str(), "ivfflat" | "hnsw")
     }
 
-    /// The distance of an approximate index on vectors.
+    /// The distance function of a vector index.
     pub fn vector_class(&self) -> Option<functions::vector_index::VectorClass> {
         use functions::vector_index::VectorClass;
         let column = self.columns.first().filter(|_| self.is_vector())?;
@@ -618,7 +626,7 @@ impl Index {
         Some(VectorClass::named(name).unwrap_or(VectorClass::Euclidean))
     }
 
-    /// How an inverted index takes the values of its columns apart; empty for other indexes.
+    /// How an inverted index extracts entries from each column; empty for other indexes.
     pub fn inverted_classes(&self) -> Vec<functions::inverted::InvertedClass> {
         if !self.is_inverted() {
             return Vec::new();
@@ -632,8 +640,9 @@ impl Index {
 }
 
 impl Relation {
-    /// The relation without what may change under open readers and writers: comments, statistics settings, the storage
-    /// parameters that have no effect, and whether constraints are validated. For comparisons only.
+    /// The relation without the properties that may change while transactions read and write it:
+    /// comments, statistics settings, storage parameters that have no effect, and whether
+    /// constraints are validated. For comparisons only.
     pub fn without_annotations(mut self) -> Relation {
         self.comment = None;
         self.marks.clustered_on = 0;
@@ -652,7 +661,7 @@ impl Relation {
         self
     }
 
-    /// Columns that exist.
+    /// The columns that are not dropped.
     pub fn live_columns(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().filter(|column| !column.dropped)
     }
@@ -670,23 +679,23 @@ impl Relation {
         self.indexes.iter().find(|index| index.primary)
     }
 
-    /// The index of the declared primary key; where that is deferrable, rows are not stored in it.
+    /// The index of the PRIMARY KEY constraint. If the constraint is deferrable, the rows are not
+    /// stored in this index.
     pub fn declared_primary_key(&self) -> Option<&Index> {
         self.indexes.iter().find(|index| self.is_primary_key(index))
     }
 
     pub fn is_primary_key(&self, index: &Index) -> bool {
-        let is_made_for = |constraint: &Constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey { index: of } if of == index.oid);
-        index.primary || self.constraints.iter().any(is_made_for)
+        let owns_index = |constraint: &Constraint| matches!(constraint.kind, ConstraintKind::PrimaryKey { index: of } if of == index.oid);
+        index.primary || self.constraints.iter().any(owns_index)
     }
 
-    /// Whether no two rows have the same key in the index, at the latest when the transaction ends.
+    /// Whether the index's keys are unique, at the latest when the transaction ends.
     pub fn is_key(&self, index: &Index) -> bool {
         index.unique || self.deferrable_key(index).is_some()
     }
 
-    /// The constraint that an index was made for, if that is a key that is looked at only when the statement or the transaction
-    /// ends.
+    /// The deferrable PRIMARY KEY or UNIQUE constraint that owns the index, if any.
     pub fn deferrable_key(&self, index: &Index) -> Option<&Constraint> {
         self.constraints.iter().find(|constraint| match constraint.kind {
             ConstraintKind::PrimaryKey { index: of } | ConstraintKind::Unique { index: of } => {
@@ -700,12 +709,12 @@ impl Relation {
         self.indexes.iter().find(|index| index.oid == oid)
     }
 
-    /// Whether it has partitions in place of rows.
+    /// Whether the table has partitions in place of rows.
     pub fn is_partitioned(&self) -> bool {
         self.partitioning.is_some()
     }
 
-    /// Whether it belongs to one session.
+    /// Whether the relation belongs to one session.
     pub fn is_temporary(&self) -> bool {
         self.schema == crate::TEMPORARY_SCHEMA
     }

@@ -1,4 +1,4 @@
-//! PostgreSQL 16's facts as data: the columns of the system relations, and rows that never change.
+//! Static metadata of PostgreSQL 16: the columns of the system relations, and their constant rows.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -17,9 +17,9 @@ const INFORMATION_SCHEMA_COLUMNS: &str = include_str!("facts/information_schema.
 const SYS_COLUMNS: &str = include_str!("facts/sys.txt");
 /// `@relation`, then its rows, tab-separated.
 const ROWS: &str = include_str!("facts/rows.txt");
-/// Number and name of functions that the rows above refer to by number.
+/// The OID and name of each function that those rows refer to.
 const FUNCTION_NAMES: &str = include_str!("facts/function_names.txt");
-/// `number name result argument…`: the functions that read and write the types.
+/// `oid name result argument…`: the input and output functions of the types.
 const TYPE_FUNCTIONS: &str = include_str!("facts/type_functions.txt");
 
 fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
@@ -94,7 +94,7 @@ fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
     })
 }
 
-/// All system relations, made once.
+/// All system relations, parsed on first use.
 pub fn relations() -> &'static [Relation] {
     static RELATIONS: OnceLock<Vec<Relation>> = OnceLock::new();
     RELATIONS.get_or_init(|| {
@@ -154,7 +154,8 @@ fn parse_rows() -> HashMap<&'static str, Vec<Row>> {
     tables
 }
 
-/// Each class is its own family, whose row is the first `width` columns of the class's.
+/// Adds the operator classes of inverted indexes. Each is its own family, whose row is the first
+/// `width` columns of the class's row.
 fn add_listed_classes(rows: &mut Vec<Row>, width: usize) {
     const FIRST_CLASS: Oid = 14_000;
     for (class, number) in functions::inverted::OperatorClass::all().iter().zip(FIRST_CLASS..) {
@@ -170,7 +171,7 @@ fn add_listed_classes(rows: &mut Vec<Row>, width: usize) {
     }
 }
 
-/// Rows of `pg_collation` for what the library of collations knows.
+/// The rows of `pg_collation` for the ICU collations.
 fn icu_collations() -> impl Iterator<Item = Row> {
     functions::collations::icu().iter().map(|known| {
         Row::from([
@@ -190,17 +191,17 @@ fn icu_collations() -> impl Iterator<Item = Row> {
     })
 }
 
-/// The name of a function that exists for PostgreSQL's tables only, such as `array_in`.
+/// The name of a function that only appears in the system catalogs, such as `array_in`.
 pub fn function_name(function: Oid) -> Option<&'static str> {
     names().0.get(&function).copied()
 }
 
-/// The number of such a function.
+/// The inverse of [`function_name`].
 pub fn function_by_name(name: &str) -> Option<Oid> {
     names().1.get(name).copied()
 }
 
-/// A function that reads or writes a type; none can be called.
+/// An input or output function of a type. It is listed in `pg_proc`, but cannot be called.
 pub struct TypeFunction {
     pub oid: Oid,
     pub name: &'static str,
@@ -250,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_is_understood() {
+    fn system_relation_files_parse_completely() {
         let lines = |text: &str| text.lines().count();
         let expected =
             lines(PG_CATALOG_COLUMNS) + lines(INFORMATION_SCHEMA_COLUMNS) + lines(SYS_COLUMNS);
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn fixed_rows_have_every_column_and_no_unread_value() {
+    fn static_rows_parse_with_all_columns() {
         for line in ROWS.lines().filter(|line| line.starts_with('@')) {
             let name = &line[1..];
             let relation = relations().iter().find(|r| r.name == name).expect("a relation");

@@ -53,7 +53,7 @@ impl Relation {
         self.children().next().is_some()
     }
 
-    /// The partitioned table above it, or its inheritance parents.
+    /// The partitioned table that this is a partition of, or the inheritance parents.
     pub fn parents(&self) -> impl Iterator<Item = Oid> {
         let partitioned = self.partition.iter().map(|link| link.parent);
         partitioned.chain(self.inheritance.parents.iter().copied())
@@ -102,7 +102,7 @@ impl Constraint {
     }
 }
 
-/// `root` and all that `next` leads to, breadth first and each once.
+/// `root` and all OIDs that are reachable through `next`, breadth first and without duplicates.
 pub fn closure(root: Oid, mut next: impl FnMut(Oid) -> Vec<Oid>) -> Vec<Oid> {
     let (mut found, mut seen) = (vec![root], BTreeSet::from([root]));
     let mut position = 0;

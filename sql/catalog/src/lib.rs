@@ -1,8 +1,9 @@
 //! Descriptors of schemas, relations and roles, and the system catalogs computed from them.
 //!
-//! A descriptor is one row of the system's own table: it says all there is to say about one schema, relation, role or
-//! type. [`Catalog`] is an immutable snapshot of all descriptors as of one timestamp; query processors share it until
-//! a definition changes. `pg_catalog` and `information_schema` are computed from it.
+//! A descriptor is one row of a system table, and holds the complete definition of one schema,
+//! relation, role or type. [`Catalog`] is an immutable snapshot of all descriptors as of one
+//! timestamp; query processors share it until a definition changes. `pg_catalog` and
+//! `information_schema` are computed from it.
 
 pub mod bound;
 mod calls;
@@ -45,8 +46,8 @@ pub use system::{
 
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
-/// Rows of a relation of [`system_relations`], all columns in order. `equals` (0-based column, value) may be used to
-/// make fewer rows.
+/// The rows of one of the [`system_relations`], with all columns. Rows that do not match `equals`
+/// (0-based column, value) may be left out.
 pub fn virtual_rows(
     catalog: &Catalog,
     relation: &Relation,
@@ -66,7 +67,8 @@ pub fn virtual_rows(
     }
 }
 
-/// Rows of `sys`, which the node makes; each as long as the relation is wide.
+/// The rows of a `sys` relation. The node supplies them, and they are padded to the relation's
+/// width.
 fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
     let width = scope.relation.columns.len();
     let mut rows = scope.context.system_rows(&scope.relation.name).unwrap_or_default();
@@ -74,7 +76,8 @@ fn sys_rows(scope: &scope::Scope<'_>) -> Vec<Row> {
         && let Some(wanted @ Datum::Uuid(id)) = scope.equal("transaction_id")
     {
         rows.retain(|row| matches!(row.first(), Some(Datum::Uuid(known)) if known == id));
-        // The node remembers the last ones of its sessions, the cluster the outcome of all for a day.
+        // The node lists only the recent transactions of its sessions. The cluster keeps every
+        // outcome for a day.
         if rows.is_empty()
             && let Ok(state) = scope.context.transaction_status(**id)
         {
@@ -108,7 +111,7 @@ pub fn call_set_function(
     calls::call_set(catalog, context, name, arguments)
 }
 
-/// `'name'::regclass` and its like.
+/// Resolves `'name'::regclass` and the other `reg*` types.
 pub fn object_by_name(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -118,7 +121,7 @@ pub fn object_by_name(
     objects::object_by_name(catalog, context, reg_type, text)
 }
 
-/// The text form of `oid::regclass` and its like; `None` if there is no such object.
+/// The text form of a `reg*` value; `None` if there is no such object.
 pub fn object_name(
     catalog: &Catalog,
     context: &dyn SystemContext,

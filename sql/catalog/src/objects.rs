@@ -1,4 +1,5 @@
-//! Names of objects and objects of names: the `reg*` types, with the search path and PostgreSQL's quoting.
+//! Converts between object names and OIDs for the `reg*` types, with the search path and
+//! PostgreSQL's quoting.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ pub fn search_path(catalog: &Catalog, context: &dyn SystemContext) -> Vec<Oid> {
     path
 }
 
-/// `a."B".c` as its parts, folded as SQL folds them; `None` if it is no name.
+/// Splits a name such as `a."B".c` into its parts, and folds the unquoted ones to lower case.
+/// `None` if the syntax is invalid.
 pub fn parse_name(text: &str) -> Option<Vec<String>> {
     let mut parts = Vec::new();
     let mut rest = text.trim();
@@ -89,14 +91,14 @@ fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
         })
 }
 
-/// The composite type whose class in `pg_class` has this number.
+/// The composite type whose `pg_class` entry has this OID.
 fn composite_of_class(catalog: &Catalog, class: Oid) -> Option<&Arc<UserType>> {
     let is_composite = |known: &&Arc<UserType>| matches!(known.kind, UserTypeKind::Composite(_));
     let mut composites = catalog.user_types().filter(is_composite);
     composites.find(|known| part_oid(known.oid, 0) == class)
 }
 
-/// The relation or index that a name means.
+/// Resolves the name of a relation or index.
 pub fn relation_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> Option<Oid> {
     in_path(catalog, context, &parse_name(name)?, |schema, name| relation_in(catalog, schema, name))
 }
@@ -124,7 +126,7 @@ pub fn relation_is_visible(
     Some(found == Some(relation))
 }
 
-/// A relation's name as the search path needs it.
+/// A relation's name, qualified unless the search path finds it.
 pub fn relation_name(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -161,14 +163,14 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
         .filter(|row_type| *row_type != 0)
 }
 
-/// The type that a name means: SQL's spellings, arrays, and users' types by the search path.
+/// Resolves a type name: SQL's spellings, arrays, and user-defined types along the search path.
 pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> Option<Oid> {
     let name = name.trim();
     if let Some(element) = name.strip_suffix("[]") {
         let element = type_oid(catalog, context, element.trim_end_matches("[]"))?;
         return Some(functions::type_catalog::array_type(catalog, element)).filter(|a| *a != 0);
     }
-    // A type modifier, as in numeric(10,2), means nothing here.
+    // A type modifier, as in numeric(10,2), is ignored.
     let plain = match (name.find('('), name.rfind(')')) {
         (Some(open), Some(close)) if open < close && !name.contains('"') => {
             format!("{}{}", name[..open].trim_end(), &name[close + 1..])
@@ -180,7 +182,7 @@ pub fn type_oid(catalog: &Catalog, context: &dyn SystemContext, name: &str) -> O
     {
         return Some(found);
     }
-    // `interval day to second`: which fields it has is a modifier, too.
+    // The fields of `interval day to second` are a modifier too.
     let mut words = plain.split_whitespace();
     let fields = ["year", "month", "day", "hour", "minute", "second", "to"];
     if words.next().is_some_and(|word| word.eq_ignore_ascii_case("interval"))
@@ -215,7 +217,8 @@ fn is_visible_along(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<bo
     Some(found == Some(&schema))
 }
 
-/// What stands before the name of something that an extension brought: its schema and a dot, unless the search path shows it.
+/// The qualifier for an object of an extension: its schema and a dot, or nothing if the schema is
+/// on the search path.
 pub fn extension_prefix(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -231,7 +234,7 @@ pub fn extension_prefix(
     }
 }
 
-/// A type as `format_type` shows it, qualified if the search path does not show it.
+/// A type's name as `format_type` shows it, qualified unless the search path finds it.
 pub fn type_name(catalog: &Catalog, context: &dyn SystemContext, type_oid: Oid) -> Option<String> {
     if types::builtin::type_info(type_oid).is_some() {
         let extension = functions::extensions::of_type(type_oid);
@@ -261,15 +264,15 @@ pub fn made_type_name(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<
     Some(qualified(&catalog.schema(schema)?.name, name))
 }
 
-/// The name of a function as `regproc` shows it: with its schema too where the name alone could mean another.
+/// The name of a function as `regproc` shows it: qualified if the name alone is ambiguous.
 fn regproc_name(catalog: &Catalog, context: &dyn SystemContext, function: Oid) -> Option<String> {
-    let made = |name: &str| -> usize {
+    let user_defined = |name: &str| -> usize {
         let path = search_path(catalog, context);
         path.iter().map(|schema| catalog.routines_named(*schema, name).len()).sum()
     };
     if let Some(known) = tables::function(function) {
         let shown = function_name(catalog, known);
-        let is_plain = tables::functions_named(&known.name).len() + made(&known.name) < 2;
+        let is_plain = tables::functions_named(&known.name).len() + user_defined(&known.name) < 2;
         return Some(if is_plain || shown.contains('.') {
             shown
         } else {
@@ -283,7 +286,7 @@ fn regproc_name(catalog: &Catalog, context: &dyn SystemContext, function: Oid) -
         return Some(quote_identifier(known.name));
     }
     let routine = catalog.routine(function)?;
-    if tables::functions_named(&routine.name).len() + made(&routine.name) > 1 {
+    if tables::functions_named(&routine.name).len() + user_defined(&routine.name) > 1 {
         return Some(qualified(&catalog.schema(routine.schema)?.name, &routine.name));
     }
     routine_name(catalog, context, function, false)
@@ -309,7 +312,7 @@ fn undefined(code: &'static str, message: String) -> SqlError {
     SqlError::new(code, message)
 }
 
-/// A name and the types in parentheses behind it. For operators, `NONE` is 0.
+/// Parses `name(type, …)`. With `may_be_none`, the operand `NONE` of an operator is 0.
 fn signature<'t>(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -353,7 +356,7 @@ fn signature<'t>(
     Ok((name.trim_end(), types))
 }
 
-/// Whether a call of the routine finds it without its schema.
+/// Whether an unqualified call finds the routine.
 pub fn routine_is_visible(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -376,7 +379,8 @@ pub fn routine_is_visible(
     Some(false)
 }
 
-/// A routine's name as the search path needs it, with its argument types if asked for.
+/// A routine's name, qualified unless the search path finds it, and optionally with its argument
+/// types.
 pub fn routine_name(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -418,10 +422,10 @@ fn function_oid(
         [schema, _] => catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect(),
         _ => search_path(catalog, context),
     };
-    let made: Vec<&Arc<Routine>> =
+    let user_defined: Vec<&Arc<Routine>> =
         schemas.iter().flat_map(|schema| catalog.routines_named(*schema, name)).collect();
-    if !made.is_empty() {
-        let mut fitting = made
+    if !user_defined.is_empty() {
+        let mut fitting = user_defined
             .iter()
             .filter(|routine| wanted.as_ref().is_none_or(|types| routine.input_types() == *types));
         match (fitting.next(), fitting.next()) {
@@ -460,7 +464,7 @@ fn function_oid(
     }
 }
 
-/// Whether an operator that a user made is found without its schema.
+/// Whether the search path finds a user-defined operator.
 pub fn operator_is_visible(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -477,7 +481,8 @@ pub fn operator_is_visible(
     Some(!hidden && found.is_some_and(|found| found.oid == operator.oid))
 }
 
-/// The name of an operator that a user made as the search path needs it, with its operands if asked for.
+/// The name of a user-defined operator, qualified unless the search path finds it, and optionally
+/// with its operand types.
 fn operator_name(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -504,8 +509,8 @@ fn operands(catalog: &Catalog, context: &dyn SystemContext, left: Oid, right: Oi
     format!("({},{})", side(left), side(right))
 }
 
-/// Operators that users made which a text such as `s.+` may mean.
-fn made_operators(
+/// The user-defined operators that a name such as `s.+` may refer to.
+fn user_defined_operators(
     catalog: &Catalog,
     context: &dyn SystemContext,
     name: &str,
@@ -542,17 +547,17 @@ fn operator_oid(
             return Err(undefined(sqlstate::TOO_MANY_ARGUMENTS, message)
                 .hint("Provide two argument types for operator."));
         }
-        let made = made_operators(catalog, context, name.trim());
+        let user_defined = user_defined_operators(catalog, context, name.trim());
         return tables::operators_named(name.trim())
             .iter()
             .copied()
-            .chain(&made)
+            .chain(&user_defined)
             .find(|operator| types == [operator.left, operator.right])
             .map(|operator| operator.oid)
             .ok_or_else(missing);
     }
-    let made = made_operators(catalog, context, plain);
-    let all: Vec<_> = tables::operators_named(plain).iter().copied().chain(&made).collect();
+    let user_defined = user_defined_operators(catalog, context, plain);
+    let all: Vec<_> = tables::operators_named(plain).iter().copied().chain(&user_defined).collect();
     match all.as_slice() {
         [only] => Ok(only.oid),
         [] => Err(missing()),
@@ -563,7 +568,8 @@ fn operator_oid(
     }
 }
 
-/// `'name'::regclass` and its like. `-` is 0, digits are the number itself.
+/// Resolves `'name'::regclass` and the other `reg*` types. `-` is 0, and a number is the OID
+/// itself.
 pub fn object_by_name(
     catalog: &Catalog,
     context: &dyn SystemContext,
@@ -644,7 +650,7 @@ pub fn object_by_name(
     }
 }
 
-/// The number and the name of each collation.
+/// The OID and the name of each built-in collation.
 fn collations() -> impl Iterator<Item = (Oid, &'static str)> {
     facts::rows("pg_collation").iter().filter_map(|row| match row.as_slice() {
         [Datum::Oid(number), Datum::Text(name), ..] => Some((*number, &**name)),
@@ -659,7 +665,7 @@ pub fn operator_class_name(class: Oid) -> Option<&'static str> {
     })
 }
 
-/// The text form of `oid::regclass` and its like; `None` if there is no such object.
+/// The text form of a `reg*` value; `None` if there is no such object.
 pub fn object_name(
     catalog: &Catalog,
     context: &dyn SystemContext,

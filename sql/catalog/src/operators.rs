@@ -1,4 +1,5 @@
-//! Operators and casts that users made, as stored and as the rules of resolution see them.
+//! User-defined operators and casts: their descriptors, and their definitions for overload
+//! resolution.
 
 use functions::definition::{CastContext, CastDef, CastMethod, OperatorDef};
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,7 @@ use types::Oid;
 use crate::routines;
 use crate::snapshot::Catalog;
 
-/// What CREATE OPERATOR made.
+/// The descriptor of a user-defined operator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Operator {
     pub oid: Oid,
@@ -18,12 +19,12 @@ pub struct Operator {
     pub left: Oid,
     pub right: Oid,
     pub result: Oid,
-    /// 0 for a shell: an operator that another one named before it was made.
+    /// 0 for a shell: an operator that was named as a commutator or negator before it was created.
     pub function: Oid,
     /// 0 if none.
     pub commutator: Oid,
     pub negator: Oid,
-    /// Functions that estimate how many rows it finds; kept and shown only.
+    /// The selectivity estimators. They are only stored and displayed.
     pub restrict: Oid,
     pub join: Oid,
     pub hashes: bool,
@@ -31,22 +32,22 @@ pub struct Operator {
     pub comment: Option<String>,
 }
 
-/// What CREATE CAST made.
+/// The descriptor of a user-defined cast.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cast {
     pub oid: Oid,
     pub source: Oid,
     pub target: Oid,
-    /// 0 if it is done without one.
+    /// 0 if the cast uses no function.
     pub function: Oid,
-    /// As in `pg_cast.castmethod`: `f` function, `i` through the text form, `b` the value is the same.
+    /// As in `pg_cast.castmethod`: `f` function, `i` through the text form, `b` binary coercible.
     pub method: char,
     /// As in `pg_cast.castcontext`: `e` explicit, `a` assignment, `i` implicit.
     pub context: char,
     pub comment: Option<String>,
 }
 
-/// The operator as an expression resolves to it.
+/// The operator's definition for overload resolution.
 pub fn definition(operator: &Operator) -> OperatorDef {
     OperatorDef {
         oid: operator.oid,
@@ -62,7 +63,8 @@ pub fn definition(operator: &Operator) -> OperatorDef {
     }
 }
 
-/// The operators of a name in these schemas; one hides those of later schemas with the same operands.
+/// The operators with this name in these schemas. Each hides those of later schemas with the same
+/// operand types.
 pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<OperatorDef> {
     let mut found: Vec<OperatorDef> = Vec::new();
     for schema in schemas {
@@ -78,13 +80,13 @@ pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<Operato
     found
 }
 
-/// A function that estimates how many rows an operator finds, in one table or in a join.
+/// The OID of a selectivity estimator for restrictions or, with `joins`, for joins.
 pub fn estimator(name: &str, joins: bool) -> Option<Oid> {
     let fits = if joins { name.ends_with("joinsel") } else { !name.ends_with("joinsel") };
     (fits && name.ends_with("sel")).then(|| crate::facts::function_by_name(name)).flatten()
 }
 
-/// The cast as the rules of coercion find it.
+/// The cast's definition for coercion.
 pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<CastDef> {
     Some(CastDef {
         source: cast.source,

@@ -1,7 +1,7 @@
-//! Partitioned tables: what their descriptors say, and which partition a row belongs to.
+//! Partitioned tables: their descriptors, row routing and pruning.
 //!
-//! A partitioned table has no rows. Each of its partitions is a table of its own, whose *bound* says which values of the
-//! partition key its rows have; it may be partitioned again.
+//! A partitioned table has no rows. Each partition is a table whose *bound* limits the partition
+//! key of its rows. A partition may be partitioned again.
 //!
 //! ```text
 //! t PARTITION BY RANGE (day)           partitioning: range, [day]      partitions: [p1, p2]
@@ -41,14 +41,14 @@ impl Strategy {
     }
 }
 
-/// What makes a table the partition of another one.
+/// A partition's link to its parent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
     pub parent: Oid,
     pub bound: StoredBound,
-    /// Own indexes with the parent's index that each is a part of.
+    /// The partition's indexes, each with the parent's index that it is attached to.
     pub indexes: Vec<(Oid, Oid)>,
-    /// Own constraints and triggers with those of the parent that they were made for.
+    /// The partition's cloned constraints and triggers, each with the parent's original.
     pub inherited: Vec<(Oid, Oid)>,
 }
 
@@ -76,12 +76,12 @@ pub enum End {
     Maximum,
 }
 
-/// A bound with its values.
+/// A decoded [`StoredBound`].
 #[derive(Clone, Debug)]
 pub enum Bound {
     Default,
     List(Vec<Datum>),
-    /// From this on, up to but without that.
+    /// `from` is inclusive and `to` is exclusive.
     Range {
         from: Vec<End>,
         to: Vec<End>,
@@ -150,7 +150,8 @@ impl Bound {
         })
     }
 
-    /// Whether a row with this key belongs there; nothing is known of the default partition's rows.
+    /// Whether the bound contains this key. False for the default partition, whose rows depend on
+    /// the other bounds.
     fn holds(&self, key: &[Datum], hash: Option<u64>) -> bool {
         match self {
             Bound::Default => false,
@@ -178,7 +179,8 @@ fn same(left: &Datum, right: &Datum) -> bool {
     }
 }
 
-/// As [`place`], for the end of a range after all rows that begin with the given columns.
+/// As [`place`], for an upper end and a key prefix: a MINVALUE or MAXVALUE in the next column
+/// breaks a tie.
 fn place_above(ends: &[End], key: &[Datum]) -> Ordering {
     place(ends, key).then_with(|| match ends.get(key.len()) {
         Some(End::Minimum) => Ordering::Less,
@@ -187,7 +189,8 @@ fn place_above(ends: &[End], key: &[Datum]) -> Ordering {
     })
 }
 
-/// Where an end is as seen from a key, or from the first columns of one: a range ends at its first MINVALUE or MAXVALUE.
+/// Compares the end of a range with a key or a key prefix. Columns after the first MINVALUE or
+/// MAXVALUE are ignored.
 fn place(ends: &[End], key: &[Datum]) -> Ordering {
     for (end, value) in ends.iter().zip(key) {
         let order = match end {
@@ -218,7 +221,7 @@ pub fn compare_ends(left: &[End], right: &[End]) -> Ordering {
     Ordering::Equal
 }
 
-/// What a condition says of one column of the partition key, with the value that it is compared with.
+/// The operator of a [`Restriction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Less,
@@ -230,7 +233,8 @@ pub enum Comparison {
     IsNotNull,
 }
 
-/// A condition on one column of the key: it holds for one of the values (`= ANY`), or for the only one.
+/// A condition on one key column. With several values (`= ANY`), it holds if it holds for any of
+/// them.
 #[derive(Clone, Debug)]
 pub struct Restriction {
     /// Position in the key.
@@ -243,7 +247,7 @@ pub struct Restriction {
 #[derive(Clone, Debug)]
 pub struct Members {
     pub strategy: Strategy,
-    /// Columns of the key.
+    /// The number of key columns.
     width: usize,
     members: Vec<(Oid, Bound)>,
 }
@@ -285,7 +289,7 @@ impl Members {
     pub fn find(&self, key: &[Datum]) -> SqlResult<Option<Oid>> {
         let hash = self.hash(key)?;
         let found = match self.strategy {
-            // They are in the order of their bounds, and the default one comes last.
+            // The members are sorted by their bounds, with the default partition last.
             Strategy::Range => {
                 let above = self.members.partition_point(|(_, bound)| {
                     matches!(bound, Bound::Range { from, .. } if place(from, key) != Ordering::Greater)
@@ -307,7 +311,7 @@ impl Members {
         }
     }
 
-    /// Another partition than `but` that may have some of the bound's rows.
+    /// A partition other than `but` whose bound overlaps `bound`.
     pub fn overlapping(&self, bound: &Bound, but: Option<Oid>) -> Option<Oid> {
         let overlaps = |other: &Bound| match (bound, other) {
             (Bound::Default, Bound::Default) => true,
@@ -331,7 +335,8 @@ impl Members {
         others.find(|(_, other)| overlaps(other)).map(|(oid, _)| *oid)
     }
 
-    /// Whether a partition, by its place in [`Members::iter`], may have rows for which all restrictions hold.
+    /// Whether a partition, by its position in [`Members::iter`], may have rows that satisfy all
+    /// restrictions.
     pub fn may_match(&self, member: usize, restrictions: &[Restriction]) -> SqlResult<bool> {
         let Some((_, bound)) = self.members.get(member) else { return Ok(true) };
         Ok(match bound {
@@ -347,7 +352,8 @@ impl Members {
         })
     }
 
-    /// The default partition has nothing of a row whose key is known and belongs elsewhere.
+    /// The default partition can be pruned if the restrictions fix the key, and each possible key
+    /// belongs to another partition.
     fn default_may_match(&self, restrictions: &[Restriction]) -> SqlResult<bool> {
         const NULL: &[Datum] = &[Datum::Null];
         let choices: Option<Vec<&[Datum]>> = (0..self.width)
@@ -361,7 +367,7 @@ impl Members {
             })
             .collect();
         let Some(choices) = choices else { return Ok(true) };
-        // Of several columns with several values each, looking at every combination is not worth it.
+        // Checking every combination of values over several columns would cost too much.
         if choices.len() > 1 && choices.iter().any(|values| values.len() > 1) {
             return Ok(true);
         }
@@ -378,7 +384,7 @@ impl Members {
         Ok(key.len() == self.width && self.find(&key)? == default)
     }
 
-    /// The hash of the only key that the restrictions leave.
+    /// The hash of the key, if the restrictions allow only one key.
     fn known_hash(&self, restrictions: &[Restriction]) -> SqlResult<Option<u64>> {
         let mut key = Vec::with_capacity(self.width);
         for column in 0..self.width {
@@ -408,7 +414,7 @@ fn order_of_bounds(left: &Bound, right: &Bound) -> Ordering {
     match (left, right) {
         (Bound::List(left), Bound::List(right)) => match (least(left), least(right)) {
             (Some(left), Some(right)) => compare::compare(&left, &right),
-            // The partition of nothing but NULL comes after those of values.
+            // A partition that holds only NULL sorts after those with values.
             (left, right) => left.is_none().cmp(&right.is_none()),
         },
         (Bound::Range { from, .. }, Bound::Range { from: other, .. }) => compare_ends(from, other),
@@ -450,8 +456,8 @@ fn allows(restriction: &Restriction, value: &Datum) -> bool {
     }
 }
 
-/// Whether a range may have rows for which the restrictions hold. Columns are looked at from the first on, as long as all
-/// before have one value.
+/// Whether a range may have rows that satisfy the restrictions. A key column is considered only if
+/// the restrictions fix all columns before it.
 fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
     if restrictions.iter().any(|restriction| restriction.comparison == Comparison::IsNull) {
         return false;
@@ -467,7 +473,7 @@ fn may_overlap(from: &[End], to: &[End], restrictions: &[Restriction]) -> bool {
                 let mut key = known.clone();
                 key.push(value.clone());
                 let (low, high) = (place(from, &key), place_above(to, &key));
-                // With all columns known, the upper end itself is outside.
+                // If all key columns are known, the upper end itself is excluded.
                 let is_whole = key.len() == from.len();
                 let above = high == Ordering::Less || high == Ordering::Equal && is_whole;
                 match restriction.comparison {

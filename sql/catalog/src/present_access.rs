@@ -1,18 +1,20 @@
-//! The catalog of a read of the past: the definitions of then, under the roles, owners, grants and policies of now.
+//! The catalog of a historical read: the definitions at its timestamp, with the current roles,
+//! owners, grants and policies.
 //!
 //! Every privilege check then works unchanged, also inside functions and views.
 //!
-//! | since then, the object was | access |
+//! | since the timestamp, the object was | access |
 //! | --- | --- |
 //! | kept | as it is now |
 //! | dropped | its owner only: a REVOKE may have preceded the DROP |
-//! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: today's grants are for another text |
+//! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: the current grants are for another definition |
 //! | given other policies | only roles that are exempt from row security |
 //!
-//! Grants do not protect what is reached with another role's rights, or what a policy or a view calls. So the catalog also
-//! lists the [superseded](Catalog::is_superseded) definitions, which the query processor checks wherever they are used.
+//! Grants do not protect objects that are reached with another role's rights, or the functions that
+//! a policy or a view calls. So the catalog also lists the [superseded](Catalog::is_superseded)
+//! definitions, which the query processor checks wherever they are used.
 //!
-//! An open transaction follows the present too, by the rules in `open_transaction`.
+//! An open transaction also gets the current access rules: see `open_transaction`.
 
 mod open_transaction;
 
@@ -26,18 +28,20 @@ use crate::descriptor::{Descriptor, Grant, Relation, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
-/// What [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has applied to a catalog.
+/// The access changes that [`Catalog::with_access_of`] or [`Catalog::with_access_changes`] has
+/// applied to a catalog.
 #[derive(Clone, Default)]
 pub struct PresentAccess {
     version: Timestamp,
     changed_policies: BTreeSet<Oid>,
     superseded: BTreeSet<Oid>,
-    /// The catalog is that of a read of the past.
+    /// The catalog belongs to a historical read.
     is_past: bool,
-    /// The committed catalog that an open transaction has followed; `None` if the catalog is itself a committed one.
+    /// The committed catalog whose access rules an open transaction last merged; `None` if the
+    /// catalog is itself a committed one.
     committed: Option<Arc<Catalog>>,
-    /// Roles that were given something since an open transaction's snapshot.
-    gainers: BTreeSet<Oid>,
+    /// Roles that have gained a privilege since an open transaction's snapshot.
+    roles_with_new_access: BTreeSet<Oid>,
 }
 
 impl Catalog {
@@ -51,7 +55,7 @@ impl Catalog {
         self.present_access.committed.as_deref().unwrap_or(self)
     }
 
-    /// Whether [`Catalog::with_access_of`] has made this catalog.
+    /// Whether this catalog is a result of [`Catalog::with_access_of`].
     pub fn is_past(&self) -> bool {
         self.present_access.is_past
     }
@@ -61,14 +65,15 @@ impl Catalog {
         self.present_access.changed_policies.contains(&table)
     }
 
-    /// Whether the relation or routine has since been dropped, renamed or given another text.
+    /// Whether the relation or routine has been dropped, renamed or redefined since this catalog's
+    /// snapshot.
     pub fn is_superseded(&self, object: Oid) -> bool {
         self.present_access.superseded.contains(&object)
     }
 
     /// This catalog under the access rules of a later one.
     pub fn with_access_of(&self, present: &Catalog) -> Catalog {
-        // All roles go first: names may have moved between them.
+        // Remove all roles first, because a name may have moved from one role to another.
         let mut changes: Vec<_> =
             self.roles().map(|role| DescriptorChange::Remove(role.oid)).collect();
         let roles = present.roles().filter_map(|role| present.descriptor(role.oid));
@@ -121,7 +126,7 @@ impl Catalog {
     }
 }
 
-/// The relations and routines of `old` whose names lead to something else in `present`, or to nothing.
+/// The relations and routines of `old` that are dropped, renamed or redefined in `present`.
 fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
     let renamed_schemas: BTreeSet<Oid> = old
         .schemas()
@@ -142,7 +147,7 @@ fn superseded(old: &Catalog, present: &Catalog) -> BTreeSet<Oid> {
     });
     let mut found: BTreeSet<Oid> =
         relations.map(|one| one.oid).chain(routines.map(|one| one.oid)).collect();
-    // A plan names an aggregate, but not the functions that it is made of.
+    // A plan lists an aggregate, but not its support functions.
     for routine in old.routines() {
         let mut parts = routine.aggregate.iter().flat_map(|parts| parts.functions());
         if parts.any(|part| found.contains(&part)) {
@@ -176,7 +181,8 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
         (Routine(past), Some(Routine(now))) => routine_access(past, Some(&now)),
         (Routine(past), _) => routine_access(past, None),
         (Schema(past), _) => past.grants = None,
-        // These give access to no rows by themselves, or are taken from the present as a whole.
+        // These objects give no access to rows by themselves, or the caller replaces them with
+        // their current versions.
         (
             Database(_)
             | Type(_)

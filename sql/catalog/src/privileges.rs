@@ -1,4 +1,4 @@
-//! Who may do what: owners, superusers, membership of roles, PUBLIC, and grants on single columns.
+//! Privilege checks: owners, superusers, role membership, PUBLIC and column grants.
 
 use std::sync::Arc;
 
@@ -15,14 +15,15 @@ pub const TABLE_PRIVILEGES: &str = "arwdDxt";
 pub const SEQUENCE_PRIVILEGES: &str = "rwU";
 pub const SCHEMA_PRIVILEGES: &str = "UC";
 pub const DATABASE_PRIVILEGES: &str = "CTc";
-/// Roles that may read, or write, every table.
+/// `pg_read_all_data` and `pg_write_all_data`.
 const READ_ALL_DATA: Oid = 6_181;
 const WRITE_ALL_DATA: Oid = 6_182;
 /// `pg_read_all_stats` and `pg_monitor`.
 const STATISTICS_READERS: [Oid; 2] = [3_375, 3_373];
 
-/// Relations of `pg_catalog` that only superusers read: they show verifiers, samples of data and files.
-const SECRET: &[&str] = &[
+/// Relations of `pg_catalog` that only superusers may read: they show password verifiers, data
+/// samples and files.
+const SUPERUSER_RELATIONS: &[&str] = &[
     "pg_authid",
     "pg_shadow",
     "pg_statistic",
@@ -37,8 +38,9 @@ const SECRET: &[&str] = &[
     "pg_shmem_allocations",
 ];
 
-/// Functions of `pg_catalog` that only superusers call: they show the same, or change how the server runs.
-const SECRET_FUNCTIONS: &[&str] = &[
+/// Functions of `pg_catalog` that only superusers may call: they show configuration files or change
+/// the server's state.
+const SUPERUSER_FUNCTIONS: &[&str] = &[
     "pg_hba_file_rules",
     "pg_config",
     "pg_reload_conf",
@@ -115,12 +117,12 @@ pub fn granted(
     })
 }
 
-fn made(grantee: Oid, owner: Oid, privileges: &str) -> Grant {
-    // An owner can always grant; PostgreSQL does not write that as a grant option.
+fn default_grant(grantee: Oid, owner: Oid, privileges: &str) -> Grant {
+    // An owner always has the grant option, which PostgreSQL does not record in the ACL.
     Grant { grantee, grantor: owner, privileges: privileges.to_owned(), grantable: String::new() }
 }
 
-/// The grants that hold for a relation, its defaults included.
+/// The effective grants of a relation: its ACL, or the defaults.
 pub fn relation_grants(relation: &Relation) -> Vec<Grant> {
     if let Some(grants) = &relation.grants {
         return grants.clone();
@@ -129,14 +131,14 @@ pub fn relation_grants(relation: &Relation) -> Vec<Grant> {
         RelationKind::Sequence => SEQUENCE_PRIVILEGES,
         _ => TABLE_PRIVILEGES,
     };
-    let mut grants = vec![made(relation.owner, relation.owner, all)];
-    if relation.is_virtual() && !SECRET.contains(&relation.name.as_str()) {
-        grants.push(made(0, relation.owner, "r"));
+    let mut grants = vec![default_grant(relation.owner, relation.owner, all)];
+    if relation.is_virtual() && !SUPERUSER_RELATIONS.contains(&relation.name.as_str()) {
+        grants.push(default_grant(0, relation.owner, "r"));
     }
     if relation.is_virtual()
         && matches!(relation.name.as_str(), "pg_backend_memory_contexts" | "pg_shmem_allocations")
     {
-        grants.extend(STATISTICS_READERS.map(|reader| made(reader, relation.owner, "r")));
+        grants.extend(STATISTICS_READERS.map(|reader| default_grant(reader, relation.owner, "r")));
     }
     grants
 }
@@ -145,9 +147,9 @@ pub fn schema_grants(schema: &Schema) -> Vec<Grant> {
     if let Some(grants) = &schema.grants {
         return grants.clone();
     }
-    let mut grants = vec![made(schema.owner, schema.owner, SCHEMA_PRIVILEGES)];
+    let mut grants = vec![default_grant(schema.owner, schema.owner, SCHEMA_PRIVILEGES)];
     if matches!(schema.oid, PG_CATALOG | INFORMATION_SCHEMA | PUBLIC | SYS) {
-        grants.push(made(0, schema.owner, "U"));
+        grants.push(default_grant(0, schema.owner, "U"));
     }
     grants
 }
@@ -155,23 +157,23 @@ pub fn schema_grants(schema: &Schema) -> Vec<Grant> {
 pub fn database_grants(database: &Database) -> Vec<Grant> {
     database.grants.clone().unwrap_or_else(|| {
         vec![
-            made(0, database.owner, "Tc"),
-            made(database.owner, database.owner, DATABASE_PRIVILEGES),
+            default_grant(0, database.owner, "Tc"),
+            default_grant(database.owner, database.owner, DATABASE_PRIVILEGES),
         ]
     })
 }
 
-/// Everybody may call a function until that is revoked.
+/// By default, PUBLIC may execute a routine.
 pub fn routine_grants(routine: &Routine) -> Vec<Grant> {
     routine.grants.clone().unwrap_or_else(|| {
-        vec![made(0, routine.owner, "X"), made(routine.owner, routine.owner, "X")]
+        vec![default_grant(0, routine.owner, "X"), default_grant(routine.owner, routine.owner, "X")]
     })
 }
 
-/// Everybody may use a type until that is revoked.
+/// By default, PUBLIC may use a type.
 pub fn type_grants(user_type: &UserType) -> Vec<Grant> {
     let owner = user_type.owner;
-    let plain = || vec![made(0, owner, "U"), made(owner, owner, "U")];
+    let plain = || vec![default_grant(0, owner, "U"), default_grant(owner, owner, "U")];
     user_type.grants.clone().unwrap_or_else(plain)
 }
 
@@ -188,7 +190,7 @@ fn holds(
         || granted(catalog, role, grants, privilege, option)
 }
 
-/// Whether the role holds a privilege on the whole relation; with its grant option if asked for.
+/// Whether the role holds a privilege on the whole relation, or with `grant_option` may grant it.
 pub fn has_relation_privilege(
     catalog: &Catalog,
     role: Oid,
@@ -246,7 +248,7 @@ pub fn has_schema_privilege(
     grant_option: bool,
 ) -> bool {
     if schema.oid == TEMPORARY_SCHEMA && !grant_option {
-        // Whoever may make temporary tables may make them there.
+        // CREATE on the temporary schema follows from TEMPORARY on the database.
         let may_create =
             |database: &Arc<Database>| has_database_privilege(catalog, role, database, 'T', false);
         return privilege == 'U' || catalog.own_database().is_some_and(may_create);
@@ -271,7 +273,7 @@ fn denied(message: String) -> SqlError {
     SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
 }
 
-/// What messages call a relation of this kind.
+/// The word for this kind of relation in messages.
 pub fn kind_word(kind: RelationKind) -> &'static str {
     match kind {
         RelationKind::Table | RelationKind::Virtual => "table",
@@ -281,9 +283,9 @@ pub fn kind_word(kind: RelationKind) -> &'static str {
     }
 }
 
-/// Fails with 42501 unless the role may use the relation so (`r` SELECT, `a` INSERT, `w` UPDATE, `d` DELETE,
-/// `D` TRUNCATE, `x` REFERENCES …). With columns, grants on each of them are enough; without any column, a grant on
-/// some column is (`SELECT count(*)`).
+/// Fails with 42501 unless the role has the privilege (`r` SELECT, `a` INSERT, `w` UPDATE, `d`
+/// DELETE, `D` TRUNCATE, `x` REFERENCES …). A grant on each of `columns` is enough. If the
+/// statement names no column, as in `SELECT count(*)`, a grant on any column is enough.
 pub fn check_relation(
     catalog: &Catalog,
     role: Oid,
@@ -301,7 +303,8 @@ pub fn check_relation(
         return Ok(());
     }
     let by_column = matches!(privilege, 'r' | 'a' | 'w' | 'x');
-    // System columns have numbers below 1 and no grants of their own; any column's grant shows them.
+    // System columns have numbers below 1 and no grants of their own; a grant on any column covers
+    // them.
     let mut named = columns.iter().filter(|number| **number > 0).peekable();
     let allowed = by_column
         && if named.peek().is_none() {
@@ -330,7 +333,8 @@ pub fn check_schema(
     Err(denied(format!("permission denied for schema {}", schema.name)))
 }
 
-/// Fails with 42501 unless the role may name objects in the schema. One that does not exist is left to the look-up.
+/// Fails with 42501 unless the role has USAGE on the schema. A missing schema passes, and the name
+/// lookup reports it.
 pub fn check_schema_usage(catalog: &Catalog, role: Oid, name: Option<&str>) -> SqlResult<()> {
     // The parser qualifies built-in functions with `pg_catalog`, which is searched for every role.
     match name.and_then(|name| catalog.schema_by_name(name)).filter(|one| one.oid != PG_CATALOG) {
@@ -355,10 +359,11 @@ pub fn check_database(
 
 /// Whether only superusers may call this built-in function.
 pub fn is_secret_function(name: &str) -> bool {
-    SECRET_FUNCTIONS.contains(&name)
+    SUPERUSER_FUNCTIONS.contains(&name)
 }
 
-/// Fails with 42501 if only superusers may call this function of the system, and the role is none.
+/// Fails with 42501 if only superusers may call this built-in function and the role is not a
+/// superuser.
 pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlResult<()> {
     match is_secret_function(name) && !is_superuser(catalog, role) {
         true => Err(denied(format!("permission denied for function {name}"))),
@@ -366,7 +371,7 @@ pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlRes
     }
 }
 
-/// Whether the role may call the function; with grant option, let others do so.
+/// Whether the role may execute the routine, or with `grant_option` may grant that.
 pub fn has_routine_privilege(
     catalog: &Catalog,
     role: Oid,
@@ -376,7 +381,8 @@ pub fn has_routine_privilege(
     holds(catalog, role, routine.owner, &routine_grants(routine), 'X', grant_option)
 }
 
-/// Whether the role may make columns, arguments and other objects of the type.
+/// Whether the role has USAGE on the type, which it needs to create columns, arguments and other
+/// objects of that type.
 pub fn has_type_privilege(
     catalog: &Catalog,
     role: Oid,
@@ -393,20 +399,6 @@ pub fn check_routine(catalog: &Catalog, role: Oid, routine: &Routine) -> SqlResu
     }
     let kind = routine.kind_word();
     Err(denied(format!("permission denied for {kind} {}", routine.name)))
-}
-
-/// Fails with 42501 unless the role owns the object, inherits from its owner or is a superuser.
-pub fn check_owner(
-    catalog: &Catalog,
-    role: Oid,
-    owner: Oid,
-    kind: &str,
-    name: &str,
-) -> SqlResult<()> {
-    if has_privileges_of(catalog, role, owner) {
-        return Ok(());
-    }
-    Err(denied(format!("must be owner of {kind} {name}")))
 }
 
 #[cfg(test)]

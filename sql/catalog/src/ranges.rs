@@ -1,4 +1,4 @@
-//! Range types that users made, as the rules of resolution see them.
+//! User-defined range types, as overload resolution and coercion need them.
 
 use functions::definition::{CastDef, FunctionDef};
 use functions::made_ranges::{self, RangeType};
@@ -8,7 +8,7 @@ use crate::descriptor::{UserType, UserTypeKind};
 use crate::pg_catalog::classes::{btree_class_named, default_class_of};
 use crate::snapshot::Catalog;
 
-/// The range type that a number is of, or whose multirange it is.
+/// The user-defined range type that has this OID as its own or as that of its multirange.
 pub(crate) fn range_type(catalog: &Catalog, type_oid: Oid) -> Option<RangeType> {
     let mut found = catalog.user_type(type_oid)?;
     if let UserTypeKind::Multirange { range } = &found.kind {
@@ -23,7 +23,7 @@ pub(crate) fn range_type(catalog: &Catalog, type_oid: Oid) -> Option<RangeType> 
     })
 }
 
-/// The functions that make values of a range or multirange type, which have its name.
+/// The constructor functions of a range or multirange type, which are named after it.
 pub(crate) fn constructors(catalog: &Catalog, user_type: &UserType) -> Vec<FunctionDef> {
     match range_type(catalog, user_type.oid) {
         Some(ty) if ty.range == user_type.oid => made_ranges::of_range(&user_type.name, &ty),
@@ -38,7 +38,7 @@ pub(crate) fn cast(catalog: &Catalog, source: Oid, target: Oid) -> Option<CastDe
     ((source, target) == (ty.range, ty.multirange)).then(|| made_ranges::cast(&ty))
 }
 
-/// The operator class that orders the bounds of a range: one by name, or the default of their type.
+/// The btree operator class for the bounds of a range: the named one, or the subtype's default.
 pub fn operator_class(catalog: &Catalog, subtype: Oid, name: Option<&str>) -> Option<Oid> {
     let default = default_class_of(catalog, "btree", subtype);
     let found = match name {

@@ -1,7 +1,7 @@
-//! A descriptor with other numbers in it: what a copied database needs.
+//! Replaces the OIDs in a descriptor, for a copied database.
 //!
-//! Numbers of objects stand in many places of descriptors. So that none is forgotten, a descriptor is written in its stored
-//! form by a serializer that looks at every number of that type on its way.
+//! Descriptors hold OIDs in many fields. So that none is missed, a serializer writes the descriptor
+//! in its stored form and maps every `u32` on the way.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,15 +10,15 @@ use types::Oid;
 
 use crate::descriptor::Descriptor;
 
-/// Fields of the same type that are no numbers of objects: how many hash partitions there are, and which of them this is.
-const PLAIN: &[&str] = &["modulus", "remainder"];
+/// The `u32` fields that are not OIDs: those of a hash partition's bound.
+const NON_OID_FIELDS: &[&str] = &["modulus", "remainder"];
 
-/// The descriptor with numbers replaced as `new` says; those that it does not have stay.
+/// The descriptor with its OIDs mapped through `new`. OIDs that are not in the map stay.
 pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
     descriptor: &T,
     new: &HashMap<Oid, Oid>,
 ) -> T {
-    let mut writer = Writer { out: Vec::new(), new, is_plain: false, seen: Vec::new() };
+    let mut writer = Writer { out: Vec::new(), new, in_non_oid_field: false, seen: Vec::new() };
     descriptor.serialize(&mut writer).expect("descriptors always serialize");
     postcard::from_bytes(&writer.out).expect("written as postcard writes it")
 }
@@ -26,21 +26,21 @@ pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
 /// Every OID in the descriptor: its own, those of its parts, and those that it refers to.
 pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
     let new = &HashMap::new();
-    let mut writer = Writer { out: Vec::new(), new, is_plain: false, seen: Vec::new() };
+    let mut writer = Writer { out: Vec::new(), new, in_non_oid_field: false, seen: Vec::new() };
     descriptor.serialize(&mut writer).expect("descriptors always serialize");
     writer.seen.into_iter().collect()
 }
 
-/// Writes what `postcard` would.
+/// A serializer that writes the same bytes as `postcard`, apart from the mapped OIDs.
 struct Writer<'a> {
     out: Vec<u8>,
     new: &'a HashMap<Oid, Oid>,
-    is_plain: bool,
+    in_non_oid_field: bool,
     seen: Vec<Oid>,
 }
 
 impl Writer<'_> {
-    /// Seven bits a byte, the lowest first.
+    /// Seven bits per byte, least significant first.
     fn varint(&mut self, mut value: u128) {
         while value > 0x7F {
             self.out.push((value & 0x7F) as u8 | 0x80);
@@ -49,7 +49,7 @@ impl Writer<'_> {
         self.out.push(value as u8);
     }
 
-    /// Small numbers of either sign are short.
+    /// The encoding of signed integers, in which small magnitudes are short.
     fn zigzag(&mut self, value: i128) {
         self.varint(((value << 1) ^ (value >> 127)) as u128);
     }
@@ -78,8 +78,8 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
     }
 
     fn serialize_u32(self, value: u32) -> Done {
-        self.seen.extend((!self.is_plain).then_some(value));
-        let new = self.new.get(&value).filter(|_| !self.is_plain);
+        self.seen.extend((!self.in_non_oid_field).then_some(value));
+        let new = self.new.get(&value).filter(|_| !self.in_non_oid_field);
         self.varint(new.copied().unwrap_or(value).into());
         Ok(())
     }
@@ -308,9 +308,9 @@ impl ser::SerializeStruct for &mut Writer<'_> {
     type Error = postcard::Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
-        self.is_plain = PLAIN.contains(&name);
+        self.in_non_oid_field = NON_OID_FIELDS.contains(&name);
         value.serialize(&mut **self)?;
-        self.is_plain = false;
+        self.in_non_oid_field = false;
         Ok(())
     }
 
@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_numbers_of_objects_change() {
+    fn renumbering_changes_only_oids() {
         let mut relation = crate::system_relations().swap_remove(0);
         relation.options = vec![("fillfactor".to_owned(), "20000".to_owned())];
         relation.columns[0].modifier = 20_000;
@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(renumbered(&before, &HashMap::new()), before);
         let after = renumbered(&before, &HashMap::from([(20_000, 30_000)]));
         relation.referenced_by[0] = 30_000;
-        let partition = relation.partition.as_mut().expect("made above");
+        let partition = relation.partition.as_mut().expect("it was set above");
         (partition.parent, partition.indexes) = (30_000, vec![(30_000, 5)]);
         assert_eq!(after, Descriptor::Relation(Box::new(relation)));
     }

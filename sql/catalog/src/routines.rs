@@ -1,4 +1,4 @@
-//! Functions that users made, as the rules of resolution see functions.
+//! User-defined functions, as overload resolution needs them.
 //!
 //! A definition is built when a call is resolved and belongs to the plan. The body is looked up by OID when it runs.
 
@@ -12,7 +12,7 @@ use types::{Oid, oid};
 use crate::descriptor::{AggregateParts, Routine};
 use crate::snapshot::Catalog;
 
-/// A function by its number, whoever made it.
+/// A built-in or user-defined function by its OID.
 pub fn by_oid(catalog: &Catalog, function: Oid) -> Option<FunctionRef> {
     functions::tables::function(function)
         .map(FunctionRef::BuiltIn)
@@ -24,7 +24,7 @@ fn aggregate(
     catalog: &Catalog,
     parts: &AggregateParts,
 ) -> Option<(FunctionBody, Arc<MadeAggregate>)> {
-    let made = MadeAggregate {
+    let functions = MadeAggregate {
         transition: by_oid(catalog, parts.transition)?,
         state: parts.state,
         initial: parts.initial.clone(),
@@ -35,8 +35,8 @@ fn aggregate(
         finish_extra: parts.finish_extra,
         direct: parts.direct.map_or(0, usize::from),
     };
-    let body = AggregateDef::user_defined(parts.direct.is_some(), made.transition.strict);
-    Some((FunctionBody::Aggregate(body), Arc::new(made)))
+    let body = AggregateDef::user_defined(parts.direct.is_some(), functions.transition.strict);
+    Some((FunctionBody::Aggregate(body), Arc::new(functions)))
 }
 
 /// The columns of a routine's rows: its output arguments, or the fields of the composite type it returns.
@@ -57,10 +57,10 @@ pub fn output_columns(catalog: &Catalog, routine: &Routine) -> Vec<(String, Oid)
         .unwrap_or_default()
 }
 
-/// The routine as a call resolves to it.
+/// The routine's definition for overload resolution.
 pub fn definition(catalog: &Catalog, routine: &Routine) -> FunctionRef {
     let columns = output_columns(catalog, routine);
-    // A CALL gives something in the place of output arguments as well.
+    // CALL also passes a placeholder for each OUT argument.
     let inputs: Vec<_> = match routine.procedure {
         true => routine.arguments.iter().collect(),
         false => routine.inputs().collect(),
@@ -108,20 +108,21 @@ pub fn definition(catalog: &Catalog, routine: &Routine) -> FunctionRef {
     }))
 }
 
-/// The functions of a name in these schemas; one hides those of later schemas with the same arguments.
+/// The functions with this name in these schemas. Each hides those of later schemas with the same
+/// argument types.
 pub fn candidates(catalog: &Catalog, schemas: &[Oid], name: &str) -> Vec<FunctionRef> {
     let mut found: Vec<FunctionRef> = Vec::new();
     for schema in schemas {
         for routine in catalog.routines_named(*schema, name) {
-            let made = definition(catalog, routine);
-            if found.iter().all(|known| known.arguments != made.arguments) {
-                found.push(made);
+            let function = definition(catalog, routine);
+            if found.iter().all(|known| known.arguments != function.arguments) {
+                found.push(function);
             }
         }
         if let Some(user_type) = catalog.user_type_by_name(*schema, name) {
-            for made in crate::ranges::constructors(catalog, user_type) {
-                if found.iter().all(|known| known.arguments != made.arguments) {
-                    found.push(FunctionRef::UserDefined(Arc::new(made)));
+            for function in crate::ranges::constructors(catalog, user_type) {
+                if found.iter().all(|known| known.arguments != function.arguments) {
+                    found.push(FunctionRef::UserDefined(Arc::new(function)));
                 }
             }
         }
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn resolved_function_has_no_owner_but_its_caller_and_is_compared_by_oid() {
+    fn resolved_function_is_not_cached_and_compares_by_oid() {
         let catalog = Catalog::new(Timestamp::ZERO, []);
         let resolve = |oid| definition(&catalog, &routine(oid));
         assert_eq!(resolve(20_000), resolve(20_000));

@@ -1,8 +1,8 @@
-//! Row-level security: the policies of tables, for whom they hold, and how the system's tables show them.
+//! Row-level security: the policies of tables, the roles that they apply to, and `pg_policy`.
 //!
-//! A table's policies are a descriptor of their own, so that tables without any are as they were. In the SQL of a
-//! condition, the table's own row is called [`ROW`]: no table of a subquery can hide it, and it stays right when the
-//! table gets another name.
+//! A table's policies have their own descriptor, so the descriptors of other tables need no field
+//! for them. A stored condition calls the table's row [`ROW`]: no table in a subquery can hide that
+//! name, and it survives a rename of the table.
 
 use std::sync::Arc;
 
@@ -16,19 +16,19 @@ use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array, letter, opt_text, text_array};
 use crate::snapshot::Catalog;
 
-/// What stored conditions call the row that they are about.
+/// The name of the checked row in stored conditions.
 pub const ROW: &str = "$row";
 
-/// What is said about the rows of one table.
+/// The row-level security settings and policies of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowSecurity {
-    /// Of this descriptor.
+    /// The OID of this descriptor.
     pub oid: Oid,
     pub table: Oid,
     pub enabled: bool,
     /// The table's owner is subject to the policies too.
     pub forced: bool,
-    /// In the order of their names.
+    /// Sorted by name.
     pub policies: Vec<Policy>,
 }
 
@@ -39,20 +39,21 @@ pub struct Policy {
     pub name: String,
     pub permissive: bool,
     pub command: PolicyCommand,
-    /// 0 is PUBLIC, and then the only one.
+    /// 0 is PUBLIC, and is then the only entry.
     pub roles: Vec<Oid>,
-    /// SQL text over [`ROW`].
+    /// A stored expression over [`ROW`].
     pub using: Option<String>,
     pub check: Option<String>,
-    /// A condition has subqueries: only then can policies lead back to themselves.
+    /// A condition has a subquery. Only then can policies be recursive.
     pub has_subqueries: bool,
-    /// Columns of relations that the conditions use; 0 is the relation as such.
+    /// The columns that the conditions read, as relation and attribute number. Number 0 is the
+    /// relation itself.
     pub columns: Vec<(Oid, i16)>,
     pub routines: Vec<Oid>,
     pub comment: Option<String>,
 }
 
-/// What a policy is for.
+/// The command that a policy applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyCommand {
     All,
@@ -86,13 +87,14 @@ impl PolicyCommand {
 }
 
 impl Policy {
-    /// Whether it holds for what the role does.
+    /// Whether the policy applies to the role.
     pub fn concerns(&self, catalog: &Catalog, role: Oid) -> bool {
         self.roles.iter().any(|of| *of == 0 || has_privileges_of(catalog, role, *of))
     }
 }
 
-/// The policies that the role is subject to at this table; `None` if it may see and write all rows.
+/// The table's policies, if row-level security applies to the role; `None` if it may see and write
+/// all rows.
 pub fn enforced<'c>(
     catalog: &'c Catalog,
     relation: &Relation,
@@ -108,7 +110,7 @@ pub fn enforced<'c>(
     (!bypasses && !owns).then_some(security)
 }
 
-/// The answer to a session that set `row_security` to off and would not get all rows.
+/// The error for a session with `row_security = off` whose query would be filtered by policies.
 pub fn would_hide_rows(catalog: &Catalog, relation: &Relation, role: Oid) -> SqlError {
     let failure = SqlError::new(
         sqlstate::INSUFFICIENT_PRIVILEGE,
@@ -137,7 +139,7 @@ fn policies<'s>(scope: &'s Scope<'_>) -> impl Iterator<Item = (&'s Arc<Relation>
 
 pub fn pg_policy(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_oid("polrelid");
-    // Clients that do not sort show them in the order in which they were made, as PostgreSQL has them.
+    // Clients that do not sort expect creation order, as in PostgreSQL.
     let mut policies: Vec<_> = policies(scope).collect();
     policies.sort_by_key(|(_, policy)| policy.oid);
     policies

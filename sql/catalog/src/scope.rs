@@ -1,12 +1,12 @@
-//! What every builder of system rows has at hand: the catalog, the session, the equalities of the query, and short ways to
-//! make datums.
+//! The input of every builder of system rows: the catalog, the session and the query's equality
+//! conditions. Also helpers that build datums.
 
 use std::sync::Arc;
 
 use functions::TypeCatalog;
 use types::{Array, Datum, Oid, oid};
 
-use crate::descriptor::{AttributeNumber, Grant, Relation, Schema};
+use crate::descriptor::{AttributeNumber, Grant, Relation};
 use crate::facts::text;
 use crate::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, SYS};
 use crate::system::SystemContext;
@@ -20,14 +20,14 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// What the query wants this column to equal.
+    /// The value that the query compares this column with, if it has such a condition.
     pub fn equal(&self, column: &str) -> Option<&'a Datum> {
         self.equals.iter().find_map(|(position, datum)| {
             (self.relation.columns.get(*position)?.name == column).then_some(datum)
         })
     }
 
-    /// The number that the query wants this column to equal.
+    /// As [`Scope::equal`], for an OID column.
     pub fn equal_oid(&self, column: &str) -> Option<Oid> {
         match self.equal(column)? {
             Datum::Oid(value) => Some(*value),
@@ -44,7 +44,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Relations, as far as the query asks for one by number in `column`; an index's number finds its table.
+    /// All relations, or only the one whose OID the query compares `column` with. The OID of an
+    /// index selects its table.
     pub fn relations(&self, column: &str) -> Vec<&'a Arc<Relation>> {
         match self.equal_oid(column) {
             Some(wanted) => self
@@ -57,7 +58,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Relations that are stored, of users.
+    /// All relations but the system catalogs.
     pub fn user_relations(&self) -> impl Iterator<Item = &'a Arc<Relation>> + use<'a> {
         self.catalog.relations().filter(|relation| !relation.is_virtual())
     }
@@ -68,10 +69,6 @@ impl<'a> Scope<'a> {
 
     pub fn schema_name(&self, schema: Oid) -> String {
         self.catalog.schema(schema).map_or_else(String::new, |schema| schema.name.clone())
-    }
-
-    pub fn schema_of(&self, relation: &Relation) -> Option<&'a Arc<Schema>> {
-        self.catalog.schema(relation.schema)
     }
 }
 
@@ -88,7 +85,7 @@ pub fn opt_text(value: Option<&str>) -> Datum {
     value.map_or(Datum::Null, text)
 }
 
-/// A value of type "char"; the NUL of an absent one is shown as nothing.
+/// A value of type `"char"`.
 pub fn letter(value: char) -> Datum {
     Datum::Char(u8::try_from(value).unwrap_or(b'?'))
 }
@@ -166,13 +163,13 @@ pub fn opt_acl(catalog: &Catalog, grants: Option<&Vec<Grant>>) -> Datum {
     grants.map_or(Datum::Null, |grants| acl(catalog, grants))
 }
 
-/// A number for an object that is part of another: unique among the parts of one catalog, the same in every snapshot, and
-/// above any number given to users' objects.
+/// An OID for a sub-object that has none of its own. It is unique within one system catalog, the
+/// same in every snapshot, and above the OIDs of all user-defined objects.
 pub fn part_oid(whole: Oid, part: u32) -> Oid {
     0x8000_0000 | ((whole & 0x000F_FFFF) << 11) | (part & 0x7FF)
 }
 
-/// `format_type`, of users' types too.
+/// `format_type`, also for user-defined types.
 pub fn format_type(catalog: &Catalog, type_oid: Oid, modifier: i32) -> String {
     types::builtin::format_type(type_oid, modifier)
         .or_else(|| catalog.type_name(type_oid))
@@ -198,7 +195,7 @@ pub fn type_collation(catalog: &Catalog, type_oid: Oid) -> Oid {
     }
 }
 
-/// A collation by name, of those that exist.
+/// The OID of a collation by its stored name; the default collation if the name is unknown.
 pub fn collation_oid(name: &str) -> Oid {
     functions::collations::by_name(name).unwrap_or(functions::collations::DEFAULT)
 }

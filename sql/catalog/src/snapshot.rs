@@ -27,7 +27,7 @@ use crate::present_access::PresentAccess;
 use crate::row_security::RowSecurity;
 use crate::statistics::ExtendedStatistics;
 
-/// `pg_catalog`, as PostgreSQL numbers it.
+/// PostgreSQL's OID of `pg_catalog`.
 pub const PG_CATALOG: Oid = 11;
 /// `public`.
 pub const PUBLIC: Oid = 2_200;
@@ -37,12 +37,12 @@ pub const INFORMATION_SCHEMA: Oid = 13_000;
 pub const PG_TOAST: Oid = 99;
 /// `sys`: Quorate's own views and functions.
 pub const SYS: Oid = 13_001;
-/// The schema of the session's temporary objects, which every session names `pg_temp`. Sessions do not see each other's,
-/// so that one number and one name are enough.
+/// The schema of the session's temporary objects, which every session names `pg_temp`. Sessions do
+/// not see each other's objects, so all use the same OID and name.
 pub const TEMPORARY_SCHEMA: Oid = 13_002;
-/// What the system's views call it.
+/// The name of the temporary schema in the system catalogs.
 const TEMPORARY_SCHEMA_NAME: &str = "pg_temp_1";
-/// The role that owns everything at first: `admin`.
+/// The initial superuser, `admin`.
 pub const BOOTSTRAP_ROLE: Oid = 10;
 /// The database `postgres`.
 pub const BOOTSTRAP_DATABASE: Oid = 5;
@@ -59,9 +59,11 @@ pub enum DescriptorChange {
 /// and routines are persistent, so a clone shares them.
 #[derive(Clone, Default)]
 pub struct Catalog {
-    /// When the newest of these descriptors was committed; changes made by the running transaction leave it as it was.
+    /// The commit timestamp of the newest descriptor. The running transaction's own changes do not
+    /// advance it.
     pub version: Timestamp,
-    /// The one whose definitions these are; roles and databases are those of the cluster.
+    /// The database that these definitions belong to. Roles and databases are shared by the
+    /// cluster.
     pub database: Oid,
     databases: BTreeMap<Oid, Arc<Database>>,
     schemas: BTreeMap<Oid, Arc<Schema>>,
@@ -86,18 +88,18 @@ pub struct Catalog {
     /// Indexes share the relations' names: (schema, name) → (table, index).
     index_names: HashTrieMapSync<(Oid, String), (Oid, Oid)>,
     index_owners: HashTrieMapSync<Oid, Oid>,
-    /// How many constraints of a schema have a name.
+    /// (schema, name) → the number of constraints with that name.
     constraint_names: HashTrieMapSync<(Oid, String), usize>,
     role_names: HashMap<String, Oid>,
     type_names: HashTrieMapSync<(Oid, String), Oid>,
-    /// Array type → element type, for types that users made (row types of tables included).
+    /// Array type → element type, for user-defined types and row types.
     array_elements: HashTrieMapSync<Oid, Oid>,
     /// Row type → relation.
     row_types: HashTrieMapSync<Oid, Oid>,
     table_ids: HashTrieMapSync<TableId, Oid>,
     /// Parent and child of each `INHERITS` link.
     inheritance_links: BTreeSet<(Oid, Oid)>,
-    /// What is in the temporary schema.
+    /// The objects in the temporary schema.
     temporary: BTreeSet<Oid>,
     pub(crate) present_access: PresentAccess,
     gaps: Arc<stored::Gaps>,
@@ -123,7 +125,7 @@ impl Descriptor {
         }
     }
 
-    /// Whether it belongs to one session, and is never stored.
+    /// Whether the object belongs to one session. Such a descriptor is never stored.
     pub fn is_temporary(&self) -> bool {
         self.schema() == Some(TEMPORARY_SCHEMA) || self.oid() == TEMPORARY_SCHEMA
     }
@@ -376,7 +378,8 @@ impl Catalog {
         }
     }
 
-    /// What is said about the rows of a table, if anything ever was.
+    /// The row-level security descriptor of a table; `None` if row-level security was never
+    /// configured for it.
     pub fn row_security(&self, table: Oid) -> Option<&Arc<RowSecurity>> {
         self.row_security.get(self.secured_tables.get(&table)?)
     }
@@ -385,7 +388,7 @@ impl Catalog {
         self.row_security.values()
     }
 
-    /// Operators that users made.
+    /// User-defined operators.
     pub fn operators(&self) -> impl Iterator<Item = &Arc<Operator>> {
         self.operators.values()
     }
@@ -394,7 +397,7 @@ impl Catalog {
         self.operators.get(&oid)
     }
 
-    /// Casts that users made.
+    /// User-defined casts.
     pub fn casts(&self) -> impl Iterator<Item = &Arc<Cast>> {
         self.casts.values()
     }
@@ -407,7 +410,7 @@ impl Catalog {
         self.casts.get(self.cast_types.get(&(source, target))?)
     }
 
-    /// What CREATE COLLATION made.
+    /// User-defined collations.
     pub fn collations(&self) -> impl Iterator<Item = &Arc<Collation>> {
         self.collations.values()
     }
@@ -416,7 +419,6 @@ impl Catalog {
         self.collations.get(&oid)
     }
 
-    /// What CREATE STATISTICS made.
     pub fn extended_statistics(&self) -> impl Iterator<Item = &Arc<ExtendedStatistics>> {
         self.statistics.values()
     }
@@ -442,12 +444,13 @@ impl Catalog {
         self.databases.values()
     }
 
-    /// The database that this is the catalog of.
+    /// The database that this catalog describes.
     pub fn own_database(&self) -> Option<&Arc<Database>> {
         self.databases.get(&self.database)
     }
 
-    /// Whoever a role stands for: `pg_database_owner` is the owner of the database.
+    /// Resolves `pg_database_owner` to the owner of the database. Other roles are returned
+    /// unchanged.
     pub fn standing_for(&self, role: Oid) -> Oid {
         match (role, self.own_database()) {
             (DATABASE_OWNER, Some(database)) => database.owner,
@@ -459,7 +462,7 @@ impl Catalog {
         self.databases.values().find(|database| database.name == name)
     }
 
-    /// All schemas; that of temporary objects only if there are any.
+    /// All schemas. The temporary schema is included only if it has objects.
     pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
         let is_shown =
             |schema: &&Arc<Schema>| schema.oid != TEMPORARY_SCHEMA || !self.temporary.is_empty();
@@ -475,8 +478,8 @@ impl Catalog {
         !self.temporary.is_empty()
     }
 
-    /// Where a relation or type without a schema is looked for: temporary ones and the system's come first unless the
-    /// search path says otherwise.
+    /// The schemas in which an unqualified relation or type is looked up. The temporary schema and
+    /// `pg_catalog` come first unless the search path lists them.
     pub fn complete_path(&self, search_path: &[Oid]) -> Vec<Oid> {
         let mut path = Vec::with_capacity(search_path.len() + 2);
         if self.has_temporary_objects() && !search_path.contains(&TEMPORARY_SCHEMA) {
@@ -596,7 +599,7 @@ impl Catalog {
         role == member_of || self.memberships(role).contains(&member_of)
     }
 
-    /// `role` itself, and all that it is a member of, directly or through others.
+    /// `role` itself, and all roles that it is a direct or indirect member of.
     pub fn memberships(&self, role: Oid) -> Vec<Oid> {
         let mut seen = vec![role];
         let mut next = 0;
@@ -614,13 +617,13 @@ impl Catalog {
     }
 }
 
-/// Row types of relations answer as composite types, so that users may name them.
+/// The row types of relations count as composite types, so that users can name them.
 impl TypeCatalog for Catalog {
     fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
         if let Some(facts) = BuiltinTypes.facts(type_oid) {
             return Some(facts);
         }
-        let made = |kind, category, array, element, base| TypeFacts {
+        let facts_of = |kind, category, array, element, base| TypeFacts {
             category,
             preferred: false,
             element,
@@ -630,25 +633,25 @@ impl TypeCatalog for Catalog {
         };
         if let Some(user_type) = self.types.get(&type_oid) {
             return Some(match &user_type.kind {
-                UserTypeKind::Enum(_) => made(TypeKind::Enum, 'E', user_type.array_oid, 0, 0),
+                UserTypeKind::Enum(_) => facts_of(TypeKind::Enum, 'E', user_type.array_oid, 0, 0),
                 UserTypeKind::Composite(_) => {
-                    made(TypeKind::Composite, 'C', user_type.array_oid, 0, 0)
+                    facts_of(TypeKind::Composite, 'C', user_type.array_oid, 0, 0)
                 }
-                UserTypeKind::Range(_) => made(TypeKind::Range, 'R', user_type.array_oid, 0, 0),
+                UserTypeKind::Range(_) => facts_of(TypeKind::Range, 'R', user_type.array_oid, 0, 0),
                 UserTypeKind::Multirange { .. } => {
-                    made(TypeKind::Multirange, 'R', user_type.array_oid, 0, 0)
+                    facts_of(TypeKind::Multirange, 'R', user_type.array_oid, 0, 0)
                 }
                 UserTypeKind::Domain { base, .. } => {
                     let category = self.facts(*base).map_or('U', |facts| facts.category);
-                    made(TypeKind::Domain, category, user_type.array_oid, 0, *base)
+                    facts_of(TypeKind::Domain, category, user_type.array_oid, 0, *base)
                 }
             });
         }
         if let Some(element) = self.array_elements.get(&type_oid) {
-            return Some(made(TypeKind::Base, 'A', 0, *element, 0));
+            return Some(facts_of(TypeKind::Base, 'A', 0, *element, 0));
         }
         let relation = self.relations.get(self.row_types.get(&type_oid)?)?;
-        Some(made(TypeKind::Composite, 'C', relation.array_type_oid, 0, 0))
+        Some(facts_of(TypeKind::Composite, 'C', relation.array_type_oid, 0, 0))
     }
 
     fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {

@@ -1,4 +1,4 @@
-//! What CREATE STATISTICS asks ANALYZE for, and how the system's tables show it.
+//! Extended statistics: their descriptors, the results of ANALYZE, and their system catalogs.
 
 use std::sync::Arc;
 
@@ -32,16 +32,17 @@ pub struct ExtendedStatistics {
     pub expressions: Vec<String>,
 }
 
-/// What ANALYZE knows about several columns together.
+/// The results of ANALYZE for a group of columns.
 #[derive(Clone, Debug, Default)]
 pub struct GroupStatistics {
     /// The statistics object.
     pub object: Oid,
     /// Ascending.
     pub columns: Vec<AttributeNumber>,
-    /// How many distinct combinations some of the columns have.
+    /// The number of distinct value combinations for each subset of the columns.
     pub distinct: Vec<(Vec<AttributeNumber>, f64)>,
-    /// How far the values of some columns decide that of another: the fraction of rows for which they do.
+    /// Functional dependencies: the determining columns, the dependent column, and the fraction of
+    /// rows for which it holds.
     pub dependencies: Vec<(Vec<AttributeNumber>, AttributeNumber, f64)>,
     /// Combinations of values of all the columns, the most common first.
     pub most_common: Vec<CommonCombination>,
@@ -53,7 +54,7 @@ pub struct CommonCombination {
     pub values: Vec<Datum>,
     /// The fraction of rows that have it.
     pub fraction: f64,
-    /// What that were if the columns had nothing to do with each other.
+    /// The fraction that it would have if the columns were independent.
     pub independent: f64,
 }
 
@@ -63,7 +64,7 @@ impl GroupStatistics {
         usize::try_from(-1 - *self.columns.first()?).ok()
     }
 
-    /// As `pg_ndistinct` is written; `None` if it was not asked for.
+    /// The text form of `pg_ndistinct`; NULL if that kind was not requested.
     fn shown_distinct(&self) -> Datum {
         let mut sorted: Vec<_> = self.distinct.iter().collect();
         sorted.sort_by(|a, b| (a.0.len(), &a.0).cmp(&(b.0.len(), &b.0)));
@@ -72,7 +73,7 @@ impl GroupStatistics {
         )
     }
 
-    /// As `pg_dependencies` is written.
+    /// The text form of `pg_dependencies`.
     fn shown_dependencies(&self) -> Datum {
         let mut sorted: Vec<_> = self.dependencies.iter().collect();
         sorted.sort_by(|a, b| (a.0.len(), &a.0, a.1).cmp(&(b.0.len(), &b.0, b.1)));
@@ -92,7 +93,7 @@ fn object(entries: impl Iterator<Item = String>) -> Datum {
     if entries.is_empty() { Datum::Null } else { text(&format!("{{{}}}", entries.join(", "))) }
 }
 
-/// Each object with what ANALYZE found for it.
+/// Each analyzed statistics object with its results.
 fn gathered<'s>(
     scope: &'s Scope<'_>,
 ) -> impl Iterator<Item = (&'s Arc<ExtendedStatistics>, GroupStatistics)> {
@@ -106,7 +107,7 @@ fn gathered<'s>(
     })
 }
 
-/// The combinations themselves are in `pg_stats_ext` only.
+/// The most common values are shown only in `pg_stats_ext`.
 pub fn pg_statistic_ext_data(scope: &Scope<'_>) -> Vec<Row> {
     let rows = gathered(scope).map(|(statistics, group)| {
         vec![
@@ -121,7 +122,7 @@ pub fn pg_statistic_ext_data(scope: &Scope<'_>) -> Vec<Row> {
     rows.collect()
 }
 
-/// What ANALYZE found, of tables whose owner the current role is or acts as.
+/// The results of ANALYZE, for tables whose owner's privileges the current role has.
 pub fn pg_stats_ext(scope: &Scope<'_>) -> Vec<Row> {
     let role = scope.context.current_role();
     let mut rows = Vec::new();
@@ -209,7 +210,7 @@ pub fn pg_statistic_ext(scope: &Scope<'_>) -> Vec<Row> {
     shown.collect()
 }
 
-/// What `pg_get_statisticsobjdef_expressions` answers.
+/// `pg_get_statisticsobjdef_expressions`.
 pub fn shown_expressions(scope: &Scope<'_>, oid: Oid) -> Option<Datum> {
     let statistics = scope.catalog.statistics(oid).filter(|one| !one.expressions.is_empty())?;
     let table = &**scope.catalog.relation(statistics.table)?;
@@ -218,7 +219,7 @@ pub fn shown_expressions(scope: &Scope<'_>, oid: Oid) -> Option<Datum> {
     Some(array(oid::TEXT, statistics.expressions.iter().map(shown).collect()))
 }
 
-/// What `pg_get_statisticsobjdef_columns` answers.
+/// `pg_get_statisticsobjdef_columns`.
 pub fn shown_columns(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     let statistics = scope.catalog.statistics(oid)?;
     let table = &**scope.catalog.relation(statistics.table)?;
@@ -243,7 +244,7 @@ pub fn shown_columns(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     )
 }
 
-/// What `pg_get_statisticsobjdef` answers.
+/// `pg_get_statisticsobjdef`.
 pub fn definition(scope: &Scope<'_>, oid: Oid) -> Option<String> {
     let statistics = scope.catalog.statistics(oid)?;
     let words = [('d', "ndistinct"), ('f', "dependencies"), ('m', "mcv")];

@@ -1,4 +1,4 @@
-//! What the system's views and catalog functions need from the session and the node.
+//! The interface through which system views and catalog functions reach the session and the node.
 
 use functions::EvalContext;
 use protocol::TableId;
@@ -48,7 +48,7 @@ pub struct SettingRow {
     pub minimum: Option<String>,
     pub maximum: Option<String>,
     pub values: Option<Vec<String>>,
-    /// What is in force before anything is read; `None` for what is found out at the start.
+    /// The built-in default; `None` if the value is determined at startup.
     pub boot_value: Option<String>,
     pub reset_value: String,
 }
@@ -84,7 +84,7 @@ pub struct CursorRow {
     pub created_at: i64,
 }
 
-/// The number or the two numbers that an advisory lock is known by.
+/// The key of an advisory lock: one 64-bit number or two 32-bit numbers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
@@ -93,23 +93,23 @@ pub struct AdvisoryKey {
     pub class: u32,
     /// The lower half, or the second.
     pub object: u32,
-    /// 1 for one number, 2 for two; [`TABLE_PART`] for a table, which `class` is then.
+    /// 1 for one number, 2 for two. With [`TABLE_PART`] or [`ROW_PART`], `class` is a table's OID.
     pub part: i16,
 }
 
-/// A table's lock is among those of programs.
+/// Marks a table lock, which `pg_locks` gets in the same list as the advisory locks.
 pub const TABLE_PART: i16 = 0;
-/// So is the lock on one of its rows.
+/// Marks a row lock in that list.
 pub const ROW_PART: i16 = -1;
 
-/// What a function of advisory locks asks for.
+/// A request for an advisory lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdvisoryRequest {
     pub key: AdvisoryKey,
     pub is_shared: bool,
-    /// Until the transaction ends, not the session.
+    /// The lock is released at the end of the transaction, and not of the session.
     pub for_transaction: bool,
-    /// Wait for it, or take it only if nobody has it.
+    /// Wait for the lock. Otherwise the request fails if the lock is not available.
     pub waits: bool,
 }
 
@@ -121,11 +121,11 @@ pub struct AdvisoryLock {
     pub key: AdvisoryKey,
     /// `ShareLock`, `ExclusiveLock` …
     pub mode: &'static str,
-    /// Since when it is waited for; `None`: it is held.
+    /// When the wait began; `None` if the lock is held.
     pub waiting_since: Option<i64>,
 }
 
-/// What ANALYZE found about a relation, and when.
+/// The results and times of ANALYZE for a relation.
 #[derive(Clone, Debug, Default)]
 pub struct RelationStatistics {
     /// Microseconds since 2000-01-01 UTC.
@@ -143,7 +143,7 @@ pub struct ColumnSummary {
     pub number: i16,
     pub null_fraction: f64,
     pub width: f64,
-    /// How many distinct values; negative: that fraction of the rows.
+    /// The number of distinct values. A negative number is minus their fraction of the rows.
     pub distinct: f64,
     pub most_common: Vec<(Datum, f64)>,
     pub histogram: Vec<Datum>,
@@ -158,7 +158,7 @@ pub struct Measurement {
     pub value_bytes: u64,
 }
 
-/// Answers that only the session or its node know.
+/// The state and services of the session and its node.
 pub trait SystemContext: EvalContext {
     fn current_role(&self) -> Oid;
 
@@ -188,7 +188,7 @@ pub trait SystemContext: EvalContext {
 
     fn cursors(&self) -> Vec<CursorRow>;
 
-    /// Bytes of a table or of one of its indexes, roughly.
+    /// The estimated size of a table or of one of its indexes.
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
 
     /// Reads all committed rows of a table, or entries of one of its indexes.
@@ -214,12 +214,12 @@ pub trait SystemContext: EvalContext {
         Ok(None)
     }
 
-    /// Where the client connected; `None` without a client.
+    /// The node that the client is connected to; `None` without a client.
     fn server(&self) -> Option<Server> {
         None
     }
 
-    /// Rows as ANALYZE estimated them; −1 if it never ran.
+    /// The row count that ANALYZE estimated; −1 if it never ran.
     fn estimated_rows(&self, relation: Oid) -> f64;
 
     /// `None` if the relation was never analyzed.
@@ -235,7 +235,7 @@ pub trait SystemContext: EvalContext {
     /// Advances a sequence.
     fn next_value(&self, sequence: Oid) -> SqlResult<i64>;
 
-    /// What `nextval` gave last in this session, for one sequence or for whichever was used last.
+    /// The session's last result of `nextval` for this sequence, or for any sequence with `None`.
     fn current_value(&self, sequence: Option<Oid>) -> SqlResult<i64>;
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()>;
@@ -252,13 +252,13 @@ pub trait SystemContext: EvalContext {
 
     fn terminate_session(&self, process_id: i32) -> SqlResult<bool>;
 
-    /// Takes an advisory lock; whether the session has it.
+    /// Takes an advisory lock. Returns whether it was granted.
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool>;
 
-    /// Gives up an advisory lock of the session; whether it had it.
+    /// Releases an advisory lock of the session. Returns whether the session held it.
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool>;
 
-    /// Gives up all advisory locks of the session.
+    /// Releases all advisory locks of the session.
     fn advisory_unlock_all(&self);
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock>;
@@ -266,7 +266,7 @@ pub trait SystemContext: EvalContext {
     /// The sessions that a session waits for.
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32>;
 
-    /// Tells those who listen, if the transaction commits.
+    /// Queues a notification, which listeners receive if the transaction commits.
     fn notify(&self, channel: &str, payload: &str) -> SqlResult<()>;
 
     /// The channels that the session listens on.
@@ -278,12 +278,13 @@ pub trait SystemContext: EvalContext {
     /// `sys.transaction_status(uuid)`: `committed`, `not committed`, `in progress`, `forgotten`.
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String>;
 
-    /// `sys.wait_for_job(bigint)`: returns when the job has succeeded, fails as it has.
+    /// `sys.wait_for_job(bigint)`: waits for the job, and returns its error if it fails.
     fn wait_for_job(&self, _job: i64) -> SqlResult<()> {
         Ok(())
     }
 
-    /// `WHERE CURRENT OF`: the key of the row of a table that a cursor stands on; `None` if it has none there.
+    /// `WHERE CURRENT OF`: the key of the cursor's current row in a table; `None` if that row is
+    /// not from this table.
     fn current_row(&self, _cursor: &str, _table: Oid) -> SqlResult<Option<Vec<u8>>> {
         Ok(None)
     }
@@ -300,11 +301,11 @@ pub trait SystemContext: EvalContext {
     /// `pg_xact_status`: `committed`, `aborted` or `in progress`; `None` if the transaction is too old.
     fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>>;
 
-    /// `pg_stat_statements_reset(user, database, queryid)`, where 0 is all; `pg_stat_reset()` is for tables and has none of
-    /// them.
+    /// `pg_stat_statements_reset(user, database, queryid)`, where 0 matches all. With `None` it is
+    /// `pg_stat_reset()`, which resets the counters of tables.
     fn forget_use(&self, _statements: Option<(Oid, Oid, i64)>) {}
 
-    /// `pg_reload_conf()`: whether what the files say is in force now.
+    /// `pg_reload_conf()`: reads the configuration files again. Returns whether they were applied.
     fn reload_configuration(&self) -> bool {
         false
     }
@@ -314,9 +315,9 @@ pub trait SystemContext: EvalContext {
         Ok(Vec::new())
     }
 
-    /// What the node knows and the catalog does not, by relation name: nodes, shards, jobs … of `sys`,
-    /// `pg_hba_file_rules`, `pg_stat_statements`, and `relation_use` (oid, scans, rows read, inserted, updated, deleted, last
-    /// scan), which `pg_stat_*_tables` are made of; `None` if there is no such relation.
+    /// Rows that the node supplies, by relation name: the relations of `sys`, `pg_hba_file_rules`,
+    /// `pg_stat_statements`, and `relation_use` (oid, scans, rows read, inserted, updated, deleted,
+    /// last scan), from which `pg_stat_*_tables` are computed. `None` if there is no such relation.
     fn system_rows(&self, _relation: &str) -> Option<Vec<Vec<Datum>>> {
         None
     }

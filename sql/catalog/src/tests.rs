@@ -147,8 +147,7 @@ fn constraint(oid: Oid, name: &str, kind: ConstraintKind) -> Constraint {
     }
 }
 
-/// Two tables, a sequence, a view, an enum and a domain.
-pub(crate) fn catalog() -> Catalog {
+fn orders() -> Relation {
     let mut id = column(1, "id", oid::INT4);
     id.not_null = true;
     id.default = Some("nextval('public.orders_id_seq'::regclass)".to_owned());
@@ -190,6 +189,11 @@ pub(crate) fn catalog() -> Catalog {
         ),
     ];
     orders.referenced_by = vec![32_000];
+    orders
+}
+
+/// Two tables, a sequence, a view, an enum, a domain and a composite type.
+pub(crate) fn catalog() -> Catalog {
     let mut lines = table(32_000, "lines", vec![column(1, "order_id", oid::INT4)]);
     lines.constraints = vec![constraint(
         32_003,
@@ -253,7 +257,7 @@ pub(crate) fn catalog() -> Catalog {
     let pair = UserTypeKind::Composite(vec![("x".to_owned(), oid::INT4, -1)]);
     let mut descriptors = bootstrap_descriptors();
     descriptors.extend(
-        [orders, lines, sequence, view].map(|relation| Descriptor::Relation(Box::new(relation))),
+        [orders(), lines, sequence, view].map(|relation| Descriptor::Relation(Box::new(relation))),
     );
     descriptors.push(Descriptor::Type(user_type(31_000, "mood", mood)));
     descriptors.push(Descriptor::Type(user_type(31_010, "positive", positive)));
@@ -303,7 +307,7 @@ fn is_of_type(datum: &Datum, type_oid: Oid) -> bool {
 }
 
 #[test]
-fn rows_of_every_relation_have_its_columns() {
+fn system_relation_rows_match_column_types() {
     let (catalog, session) = (catalog(), Session::default());
     let mut filled = 0;
     for relation in crate::system_relations() {
@@ -322,7 +326,7 @@ fn rows_of_every_relation_have_its_columns() {
 }
 
 #[test]
-fn equalities_leave_the_rows_that_are_asked_for() {
+fn equality_conditions_filter_system_rows() {
     let (catalog, session) = (catalog(), Session::default());
     let count = |name: &str, column: &str, wanted: Datum| {
         let relation = catalog.relation_by_name(11, name).expect("a system relation");
@@ -336,13 +340,13 @@ fn equalities_leave_the_rows_that_are_asked_for() {
     assert_eq!(count("pg_index", "indexrelid", Datum::Oid(30_001)), 1);
     assert_eq!(count("pg_type", "oid", Datum::Oid(oid::INT4)), 1);
     assert_eq!(count("pg_type", "oid", Datum::Oid(31_001)), 1);
-    // Of a text, of a range and of a multirange.
+    // The overloads for text, a range and a multirange.
     assert_eq!(count("pg_proc", "proname", Datum::text("lower")), 3);
 }
 
 #[test]
 // This crate has no binder, so expressions appear as stored. `tests/differential` compares bound ones with PostgreSQL.
-fn definitions_are_assembled_as_postgresql_does() {
+fn definition_functions_match_postgresql() {
     for (object, number, pretty, expected) in [
         (30_001, 0, false, "CREATE UNIQUE INDEX orders_pkey ON public.orders USING btree (id)"),
         (
@@ -392,7 +396,7 @@ fn definitions_are_assembled_as_postgresql_does() {
 }
 
 #[test]
-fn names_and_numbers_of_objects_agree() {
+fn reg_types_round_trip_names_and_oids() {
     let (catalog, session) = (catalog(), Session::default());
     for (reg_type, name, object) in [
         (oid::REGCLASS, "orders", 30_000),
@@ -424,7 +428,7 @@ fn names_and_numbers_of_objects_agree() {
 }
 
 #[test]
-fn privileges_are_asked_by_name_or_number() {
+fn privilege_functions_parse_lists_and_acl_items() {
     let arguments = [Datum::text("orders"), Datum::text("SELECT, UPDATE WITH GRANT OPTION")];
     assert_eq!(call("has_table_privilege", &arguments), "Bool(true)");
     let result = crate::call_function(
@@ -446,9 +450,9 @@ fn privileges_are_asked_by_name_or_number() {
     assert_eq!(shown(&rows[0][2]), "SELECT");
 }
 
-/// What was written before relations had partitions and ON COMMIT ends four bytes earlier.
+/// Descriptors from before partitions and ON COMMIT are four bytes shorter.
 #[test]
-fn descriptors_of_earlier_versions_are_read() {
+fn descriptor_without_appended_fields_decodes() {
     for relation in catalog().relations() {
         let relation = Descriptor::Relation(Box::new((**relation).clone()));
         let bytes = relation.encode();

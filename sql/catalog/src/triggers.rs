@@ -1,4 +1,4 @@
-//! Triggers as their tables keep them, and as PostgreSQL shows them.
+//! Triggers: their stored form, `pg_trigger` and `pg_get_triggerdef`.
 
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row};
@@ -18,7 +18,7 @@ pub const DELETE: i16 = 8;
 pub const UPDATE: i16 = 16;
 pub const TRUNCATE: i16 = 32;
 pub const INSTEAD: i16 = 64;
-/// INITIALLY DEFERRED; not a bit of PostgreSQL's.
+/// INITIALLY DEFERRED. PostgreSQL has no such bit.
 pub const DEFERRED: i16 = 256;
 
 /// A function that runs when rows of a table change.
@@ -29,17 +29,17 @@ pub struct Trigger {
     pub function: Oid,
     /// As `pg_trigger.tgtype`.
     pub kind: i16,
-    /// `UPDATE OF` these; empty is any column.
+    /// The columns of `UPDATE OF`; empty means any column.
     pub columns: Vec<AttributeNumber>,
-    /// SQL text over `old` and `new`.
+    /// A stored expression over `old` and `new`.
     pub when: Option<String>,
     pub arguments: Vec<String>,
     /// As `pg_trigger.tgenabled`: `O`, `D`, `R`, `A`.
     pub enabled: char,
-    /// Made by CREATE CONSTRAINT TRIGGER.
+    /// Created by CREATE CONSTRAINT TRIGGER.
     pub constraint: bool,
     pub deferrable: bool,
-    /// The other table of a constraint trigger, `FROM` it; 0 if it named none.
+    /// The table in the FROM clause of a constraint trigger; 0 if there is none.
     pub other_table: Oid,
     /// Names of transition tables.
     pub old_table: Option<String>,
@@ -48,7 +48,7 @@ pub struct Trigger {
 }
 
 impl Trigger {
-    /// Whether the trigger is to run at this time (bits without the event) for this event.
+    /// Whether the trigger fires for this event, timing and level. INSTEAD OF triggers never match.
     pub fn is_for(&self, event: i16, before: bool, row: bool) -> bool {
         self.enabled != 'D'
             && self.kind & event != 0
@@ -94,8 +94,8 @@ pub fn pg_trigger(scope: &Scope<'_>) -> Vec<Row> {
                 .as_ref()
                 .map(|when| definitions::trigger_condition(scope, relation, when, false));
             let of_parent = relation.partition.as_ref().and_then(|of| {
-                let made = of.inherited.iter().find(|(own, _)| *own == trigger.oid)?;
-                Some(made.1)
+                let link = of.inherited.iter().find(|(own, _)| *own == trigger.oid)?;
+                Some(link.1)
             });
             rows.push(vec![
                 Datum::Oid(trigger.oid),
@@ -123,7 +123,7 @@ pub fn pg_trigger(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// What `pg_get_triggerdef` answers.
+/// `pg_get_triggerdef`.
 pub fn definition(scope: &Scope<'_>, oid: Oid, pretty: bool) -> Option<String> {
     let (relation, trigger) = scope.user_relations().find_map(|relation| {
         let trigger = relation.triggers.iter().find(|trigger| trigger.oid == oid)?;

@@ -1,4 +1,5 @@
-//! Values of types that users made: enums, composites, domains, arrays of them, and row types of relations.
+//! Values of user-defined types: enums, composites, domains, arrays of them, and row types of
+//! relations.
 
 use functions::context::TypeLayout;
 use functions::input_output::{input, receive};
@@ -9,7 +10,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::descriptor::UserTypeKind;
 use crate::snapshot::Catalog;
 
-/// Composite types may contain each other this deep in one literal.
+/// The nesting limit for domains. A composite literal may have 64 times as many parentheses.
 const MAX_NESTING: usize = 32;
 
 /// A field of a composite type: its name, type and modifier.
@@ -74,7 +75,7 @@ fn unknown_type(type_oid: Oid) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"))
 }
 
-/// The type and modifier that values of a domain over `base` have, seen through domains under it.
+/// The underlying type and modifier of a domain over `base`, through any further domains.
 pub fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
     let (mut found, mut depth) = ((base, modifier), 0);
     while let Some(UserTypeKind::Domain { base, modifier, .. }) =
@@ -87,7 +88,8 @@ pub fn under_domain(catalog: &Catalog, base: Oid, modifier: i32) -> (Oid, i32) {
     found
 }
 
-/// NULLs are not read, but a domain may refuse them all the same.
+/// Checks NULLs against a domain. They do not pass through the input function, but the domain may
+/// reject them.
 fn check_nulls<'v>(
     catalog: &Catalog,
     context: &dyn EvalContext,

@@ -1,4 +1,5 @@
-//! What the entries of an index were computed with, so that an upgrade can tell which indexes need REINDEX.
+//! Records the Unicode data that an index was built with, so that an upgrade can tell which indexes
+//! need REINDEX.
 
 use serde::{Deserialize, Serialize};
 use types::Oid;

@@ -26,7 +26,8 @@ pub enum Site {
     Routine,
 }
 
-/// What a definition is for, which decides its scope, its type and what it may contain.
+/// The purpose of a definition, which decides its scope, its type and the constructs that it may
+/// contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     Default(SqlType),

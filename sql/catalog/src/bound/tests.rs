@@ -19,34 +19,34 @@ fn stored(text: &str) -> String {
 }
 
 #[test]
-fn a_stored_definition_is_valid_sql() {
+fn stored_definition_is_valid_sql() {
     let text = stored("*/ it's");
     assert_eq!(sql(&text), "'*/ it''s'::text");
     assert_eq!(syntax::parse_expression(&text).expect("parses").to_string(), sql(&text));
 }
 
 #[test]
-fn sql_built_around_a_definition_is_unbound() {
+fn sql_around_stored_definition_is_unbound() {
     assert!(Tree::decode(&stored("a")).is_some());
     assert!(Tree::decode(&format!("{} || 'b'", stored("a"))).is_none());
 }
 
 #[test]
-fn a_list_is_not_split_inside_a_constant() {
+fn split_list_ignores_commas_in_constants() {
     let members = [stored(&format!(", {}", stored("a"))), stored("b")];
     assert_eq!(split_list(&members.join(", ")), members);
     assert_eq!(split_list("f(a, b), c"), ["f(a, b)", "c"]);
 }
 
 #[test]
-fn another_unicode_version_calls_for_reindex() {
+fn unicode_version_change_requires_reindex() {
     let built = |version| IndexBuild { index: 1, unicode_version: version, suspicion: None };
     assert_eq!(built(Some(unicode_version())).reindex_reason(), None);
     assert!(built(Some("Unicode 9.0".to_owned())).reindex_reason().is_some());
 }
 
 #[test]
-fn the_recorded_icu_version_is_the_linked_one() {
+fn icu_version_matches_cargo_lock() {
     let lock = include_str!("../../../../Cargo.lock");
     for package in ["icu_collator_data", "icu_casemap_data"] {
         let entry = format!("name = \"{package}\"\nversion = \"{}.", index_builds::ICU_VERSION);
@@ -56,7 +56,7 @@ fn the_recorded_icu_version_is_the_linked_one() {
 
 /// `format-1.txt` is a stored view with most kinds of nodes, as release 0.2.0 stored it. Never regenerate it.
 #[test]
-fn a_tree_of_format_1_keeps_its_meaning() {
+fn format_1_tree_lowers_to_its_released_sql() {
     let stored = include_str!("format-1.txt").trim_end();
     let tree = Tree::decode(stored).expect("it decodes");
     let catalog = Catalog::default();

@@ -115,7 +115,7 @@ pub enum Callee {
     Constructor(Oid),
 }
 
-/// Which row of the owning table an expression reads.
+/// The row of the owning table that an expression reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnRow {
     Table,

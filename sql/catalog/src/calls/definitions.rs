@@ -1,4 +1,4 @@
-//! `pg_get_*def`, `pg_get_expr`, descriptions and names.
+//! `pg_get_*def`, `pg_get_expr`, and the functions that return comments.
 
 use functions::tables;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
@@ -100,7 +100,7 @@ pub(super) fn call(
         },
         "pg_identify_object" => {
             let (class, object) = (arguments.oid(0), arguments.oid(1));
-            describe::identity(scope, class, object, arguments.integer(2))
+            super::identify::identify_object(scope, class, object, arguments.integer(2))
         }
         "pg_describe_object" => {
             let (class, object) = (arguments.oid(0), arguments.oid(1));
@@ -168,7 +168,7 @@ fn view(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
     } else {
         arguments.oid(0)
     };
-    // A number is the width of a line, which only the pretty form has.
+    // An integer argument is the line width, and implies the pretty form.
     let pretty = match arguments.len() {
         0 | 1 => false,
         _ => arguments.integer(1) != 0 || arguments.boolean(1),

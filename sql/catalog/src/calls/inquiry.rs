@@ -1,4 +1,5 @@
-//! Visibility, `to_reg*`, and small questions about the server.
+//! Visibility functions, `to_reg*`, index properties, and information about the server and the
+//! connection.
 
 use functions::tables;
 use types::charset::Charset;
@@ -11,12 +12,12 @@ use crate::objects;
 use crate::scope::{Scope, array};
 use crate::snapshot::TEMPORARY_SCHEMA;
 
-fn visible(answer: Option<bool>) -> Datum {
+fn nullable_bool(answer: Option<bool>) -> Datum {
     answer.map_or(Datum::Null, Datum::Bool)
 }
 
-/// Whether a row with fixed content has this number.
-fn is_fixed(relation: &str, object: Oid) -> Datum {
+/// True if the static rows of a system catalog contain this OID, otherwise NULL.
+fn has_static_row(relation: &str, object: Oid) -> Datum {
     let found = facts::rows(relation)
         .iter()
         .any(|row| matches!(row.first(), Some(Datum::Oid(number)) if *number == object));
@@ -30,39 +31,7 @@ pub(super) fn call(
 ) -> Option<SqlResult<Datum>> {
     let (catalog, context) = (scope.catalog, scope.context);
     let object = arguments.oid(0);
-    let inet = |address: &str| {
-        functions::input_output::input(context, oid::INET, address, -1).unwrap_or_default()
-    };
     let answer = match name {
-        "pg_table_is_visible" => visible(objects::relation_is_visible(catalog, context, object)),
-        "pg_type_is_visible" => visible(objects::type_is_visible(catalog, context, object)),
-        "pg_function_is_visible" => visible(
-            tables::function(object)
-                .map(|_| true)
-                .or_else(|| objects::routine_is_visible(catalog, context, object)),
-        ),
-        "pg_statistics_obj_is_visible" => visible(crate::statistics::is_visible(scope, object)),
-        "pg_operator_is_visible" => visible(
-            tables::operator(object)
-                .map(|_| true)
-                .or_else(|| objects::operator_is_visible(catalog, context, object)),
-        ),
-        "pg_opclass_is_visible" => is_fixed("pg_opclass", object),
-        "pg_opfamily_is_visible" => is_fixed("pg_opfamily", object),
-        "pg_collation_is_visible" if catalog.collation(object).is_some() => {
-            Datum::Bool(crate::collations::is_visible(catalog, context, object))
-        }
-        "pg_collation_is_visible" => is_fixed("pg_collation", object),
-        "pg_ts_parser_is_visible" => is_fixed("pg_ts_parser", object),
-        "pg_ts_dict_is_visible" | "pg_ts_config_is_visible" | "pg_ts_template_is_visible" => {
-            crate::pg_catalog::text_search::is_visible(
-                catalog,
-                &objects::search_path(catalog, context),
-                object,
-            )
-            .map_or(Datum::Null, Datum::Bool)
-        }
-        "pg_conversion_is_visible" => Datum::Null,
         "regclass" => {
             return Some(
                 objects::object_by_name(catalog, context, oid::REGCLASS, arguments.text(0))
@@ -78,9 +47,9 @@ pub(super) fn call(
         "to_regnamespace" => return Some(to_reg(scope, oid::REGNAMESPACE, arguments)),
         "to_regrole" => return Some(to_reg(scope, oid::REGROLE, arguments)),
         "to_regcollation" => return Some(to_reg(scope, oid::REGCOLLATION, arguments)),
-        "pg_relation_is_publishable" => {
-            visible(catalog.relation(object).map(|relation| relation.kind == RelationKind::Table))
-        }
+        "pg_relation_is_publishable" => nullable_bool(
+            catalog.relation(object).map(|relation| relation.kind == RelationKind::Table),
+        ),
         "pg_relation_is_updatable" => match catalog.relation(object) {
             // INSERT, UPDATE and DELETE.
             Some(relation) if is_updatable(relation) => Datum::Int4(28),
@@ -119,6 +88,68 @@ pub(super) fn call(
         "row_security_active" => return Some(row_security_active(scope, arguments)),
         "pg_safe_snapshot_blocking_pids" => array(oid::INT4, Vec::new()),
         "pg_settings_get_flags" => array(oid::TEXT, Vec::new()),
+        "age" | "mxid_age" => Datum::Int4(0),
+        "pg_index_column_has_property" => index_column_property(scope, arguments),
+        "pg_index_has_property" => scope
+            .catalog
+            .table_of_index(object)
+            .and_then(|relation| relation.index_by_oid(object))
+            .map_or(Datum::Null, |index| index_property(index.access_method(), arguments.text(1))),
+        "pg_indexam_has_property" => access_method_name(object)
+            .map_or(Datum::Null, |method| method_property(method, arguments.text(1))),
+        _ => visibility(scope, name, object).or_else(|| server_information(scope, name))?,
+    };
+    Some(Ok(answer))
+}
+
+/// `pg_*_is_visible`.
+fn visibility(scope: &Scope<'_>, name: &str, object: Oid) -> Option<Datum> {
+    let (catalog, context) = (scope.catalog, scope.context);
+    Some(match name {
+        "pg_table_is_visible" => {
+            nullable_bool(objects::relation_is_visible(catalog, context, object))
+        }
+        "pg_type_is_visible" => nullable_bool(objects::type_is_visible(catalog, context, object)),
+        "pg_function_is_visible" => nullable_bool(
+            tables::function(object)
+                .map(|_| true)
+                .or_else(|| objects::routine_is_visible(catalog, context, object)),
+        ),
+        "pg_statistics_obj_is_visible" => {
+            nullable_bool(crate::statistics::is_visible(scope, object))
+        }
+        "pg_operator_is_visible" => nullable_bool(
+            tables::operator(object)
+                .map(|_| true)
+                .or_else(|| objects::operator_is_visible(catalog, context, object)),
+        ),
+        "pg_opclass_is_visible" => has_static_row("pg_opclass", object),
+        "pg_opfamily_is_visible" => has_static_row("pg_opfamily", object),
+        "pg_collation_is_visible" if catalog.collation(object).is_some() => {
+            Datum::Bool(crate::collations::is_visible(catalog, context, object))
+        }
+        "pg_collation_is_visible" => has_static_row("pg_collation", object),
+        "pg_ts_parser_is_visible" => has_static_row("pg_ts_parser", object),
+        "pg_ts_dict_is_visible" | "pg_ts_config_is_visible" | "pg_ts_template_is_visible" => {
+            crate::pg_catalog::text_search::is_visible(
+                catalog,
+                &objects::search_path(catalog, context),
+                object,
+            )
+            .map_or(Datum::Null, Datum::Bool)
+        }
+        "pg_conversion_is_visible" => Datum::Null,
+        _ => return None,
+    })
+}
+
+/// Functions about the node and the client's connection.
+fn server_information(scope: &Scope<'_>, name: &str) -> Option<Datum> {
+    let context = scope.context;
+    let inet = |address: &str| {
+        functions::input_output::input(context, oid::INET, address, -1).unwrap_or_default()
+    };
+    Some(match name {
         "pg_reload_conf" => Datum::Bool(context.reload_configuration()),
         "pg_postmaster_start_time" => {
             context.server().map_or(Datum::Null, |server| Datum::TimestampTz(server.started_at))
@@ -148,21 +179,10 @@ pub(super) fn call(
         "inet_server_port" => {
             context.server().map_or(Datum::Null, |server| Datum::Int4(server.address.port().into()))
         }
-        "age" | "mxid_age" => Datum::Int4(0),
-        "pg_index_column_has_property" => index_column_property(scope, arguments),
-        "pg_index_has_property" => scope
-            .catalog
-            .table_of_index(object)
-            .and_then(|relation| relation.index_by_oid(object))
-            .map_or(Datum::Null, |index| index_property(index.access_method(), arguments.text(1))),
-        "pg_indexam_has_property" => access_method_name(object)
-            .map_or(Datum::Null, |method| method_property(method, arguments.text(1))),
         _ => return None,
-    };
-    Some(Ok(answer))
+    })
 }
 
-/// NULL instead of an error for a name that means nothing; numbers are not names here.
 fn is_updatable(relation: &crate::Relation) -> bool {
     match relation.kind {
         RelationKind::Table => true,
@@ -171,6 +191,7 @@ fn is_updatable(relation: &crate::Relation) -> bool {
     }
 }
 
+/// `to_regclass` and related functions, which return NULL if the name does not resolve.
 fn to_reg(scope: &Scope<'_>, reg_type: Oid, arguments: &Arguments<'_>) -> SqlResult<Datum> {
     match objects::object_by_name(scope.catalog, scope.context, reg_type, arguments.text(0)) {
         Ok(object) => Ok(Datum::Oid(object)),
@@ -178,7 +199,7 @@ fn to_reg(scope: &Scope<'_>, reg_type: Oid, arguments: &Arguments<'_>) -> SqlRes
     }
 }
 
-/// Whether policies decide what the current role sees of a table, given by number or name.
+/// Whether row-level security applies to the current role on a table, given by OID or name.
 fn row_security_active(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
     let (catalog, context) = (scope.catalog, scope.context);
     let table = match arguments.is_text(0) {
@@ -191,7 +212,7 @@ fn row_security_active(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResul
     Ok(Datum::Bool(active))
 }
 
-/// The name of an access method of indexes; tables' have no such properties.
+/// The name of an index access method; `None` for `heap`.
 fn access_method_name(method: Oid) -> Option<&'static str> {
     facts::rows("pg_am").iter().find_map(|row| match row.as_slice() {
         [Datum::Oid(number), Datum::Text(name), ..] if *number == method && **name != *"heap" => {
@@ -201,7 +222,7 @@ fn access_method_name(method: Oid) -> Option<&'static str> {
     })
 }
 
-/// What PostgreSQL's access methods can do: its table in the documentation of `pg_indexam_has_property`.
+/// The capabilities of PostgreSQL's index access methods, for `pg_indexam_has_property`.
 fn method_property(method: &str, property: &str) -> Datum {
     Datum::Bool(match property {
         "can_order" | "can_unique" => method == "btree",

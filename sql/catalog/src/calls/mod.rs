@@ -1,7 +1,8 @@
-//! Functions whose answers come from the catalog.
+//! Built-in functions that read the catalog.
 
 mod definitions;
 mod describe;
+mod identify;
 mod inquiry;
 mod privileges;
 pub(crate) mod routines;
@@ -66,7 +67,7 @@ impl Arguments<'_> {
     }
 }
 
-/// Calls a function; each group of them answers for the names it knows.
+/// Calls a function by name. Each submodule returns `None` for names that it does not implement.
 pub fn call(
     catalog: &Catalog,
     context: &dyn SystemContext,

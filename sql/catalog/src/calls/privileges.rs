@@ -8,7 +8,7 @@ use crate::objects;
 use crate::privileges::{self, DATABASE_PRIVILEGES, SCHEMA_PRIVILEGES, SEQUENCE_PRIVILEGES};
 use crate::scope::{Scope, acl};
 
-/// SQL's words for privileges.
+/// The ACL letter and the SQL keyword of each privilege.
 pub const WORDS: &[(char, &str)] = &[
     ('a', "INSERT"),
     ('r', "SELECT"),
@@ -27,7 +27,8 @@ pub const WORDS: &[(char, &str)] = &[
     ('A', "ALTER SYSTEM"),
 ];
 
-/// `SELECT, UPDATE WITH GRANT OPTION` as letters with their grant options.
+/// Parses a list such as `SELECT, UPDATE WITH GRANT OPTION` into ACL letters, each with its grant
+/// option.
 fn parse(text: &str, allowed: &str) -> SqlResult<Vec<(char, bool)>> {
     text.split(',')
         .map(|word| {
@@ -56,7 +57,8 @@ fn role_by_name(scope: &Scope<'_>, name: &str) -> SqlResult<Oid> {
     })
 }
 
-/// The role asked about: the first argument if there is one more than the others need.
+/// The role to check and the position of the next argument. The role is the first argument if there
+/// are more than `others`, and otherwise the current role.
 fn role(scope: &Scope<'_>, arguments: &Arguments<'_>, others: usize) -> SqlResult<(Oid, usize)> {
     if arguments.len() <= others {
         return Ok((scope.context.current_role(), 0));
@@ -171,7 +173,7 @@ fn routine(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
         arguments.oid(at)
     };
     let wanted = parse(arguments.text(at + 1), "X")?;
-    // Functions that nobody made are open to all.
+    // Every role may execute built-in functions.
     let Some(routine) = scope.catalog.routine(oid) else {
         let known = functions::tables::function(oid).is_some();
         return Ok(if known { Datum::Bool(true) } else { Datum::Null });
@@ -181,8 +183,8 @@ fn routine(scope: &Scope<'_>, arguments: &Arguments<'_>) -> SqlResult<Datum> {
     })))
 }
 
-/// USAGE of languages and of types that nobody made cannot be granted or revoked here: everybody has it, superusers with
-/// its grant option.
+/// USAGE on languages and built-in types cannot be granted or revoked. Every role has it, and
+/// superusers have the grant option.
 fn usage(scope: &Scope<'_>, role: Oid, words: &str) -> SqlResult<Datum> {
     let superuser = privileges::is_superuser(scope.catalog, role);
     Ok(any(parse(words, "U")?.into_iter().map(|(_, option)| superuser || !option)))

@@ -1,4 +1,4 @@
-//! `pg_get_functiondef` and its like for functions that users made.
+//! `pg_get_functiondef` and related functions, for user-defined routines.
 
 use types::{Datum, Oid};
 
@@ -20,7 +20,7 @@ const LISTS: &[&str] = &[
     "local_preload_libraries",
 ];
 
-/// `None` if the function is not about a routine that a user made.
+/// `None` unless this is a `pg_get_function*` call whose argument is a user-defined routine.
 pub(super) fn call(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Option<Datum> {
     if !name.starts_with("pg_get_function") {
         return None;
@@ -90,7 +90,7 @@ pub fn argument_list(scope: &Scope<'_>, routine: &Routine, with_defaults: bool) 
     before + &parts.join(", ")
 }
 
-/// What follows RETURNS; nothing for a procedure.
+/// The text after RETURNS; `None` for a procedure.
 pub fn result(scope: &Scope<'_>, routine: &Routine) -> Option<String> {
     if routine.procedure {
         return None;
@@ -110,7 +110,7 @@ pub fn result(scope: &Scope<'_>, routine: &Routine) -> Option<String> {
 
 fn setting(name: &str, value: &str) -> String {
     let value = match LISTS.contains(&name) {
-        // A list is stored as written, each name quoted as it must be.
+        // A list is stored as written, with each name quoted where necessary.
         true => value
             .split(',')
             .map(|item| {
@@ -178,7 +178,7 @@ fn definition(scope: &Scope<'_>, routine: &Routine) -> String {
     out
 }
 
-/// A body that was not written as a string.
+/// The text of a `RETURN` or `BEGIN ATOMIC` body.
 fn standard_body(scope: &Scope<'_>, routine: &Routine) -> String {
     definitions::routine_body(scope, routine).unwrap_or_else(|| {
         let body = crate::bound::sql(&routine.body);

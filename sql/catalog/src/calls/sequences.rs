@@ -1,4 +1,4 @@
-//! Sequences, sizes, transactions and other sessions.
+//! Functions on sequences, transaction ids, jobs and cumulative statistics.
 
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -137,7 +137,7 @@ fn parameters(scope: &Scope<'_>, oid: Oid) -> Datum {
     )
 }
 
-/// Nothing is counted yet but the rows of tables.
+/// `pg_stat_get_*`. Counters that Quorate does not keep are 0.
 fn statistic(scope: &Scope<'_>, name: &str, arguments: &Arguments<'_>) -> Datum {
     let analyzed = || scope.context.relation_statistics(arguments.oid(0));
     let used = || {

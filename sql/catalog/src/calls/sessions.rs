@@ -1,4 +1,5 @@
-//! Functions of a session towards others: advisory locks, notifications, cancelling and terminating.
+//! Functions that affect other sessions: advisory locks, notifications, cancellation and
+//! termination.
 
 use types::{Datum, Severity, SqlError, SqlResult, oid, sqlstate};
 
@@ -8,7 +9,7 @@ use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array};
 use crate::system::{AdvisoryKey, AdvisoryRequest, SystemContext};
 
-/// The most bytes of a notification's payload, and of a channel's name, and one more.
+/// Exclusive limits for the length of a notification's payload and of a channel name.
 const PAYLOAD_BYTES: usize = 8_000;
 const NAME_BYTES: usize = 64;
 
@@ -33,19 +34,19 @@ pub(super) fn call(
         "pg_notification_queue_usage" => Ok(Datum::Float8(context.notification_queue_usage())),
         "pg_cancel_backend" => {
             let process_id = arguments.integer(0) as i32;
-            signalled(scope, process_id, &CANCEL)
+            check_signal(scope, process_id, &CANCEL)
                 .and_then(|found| Ok(Datum::Bool(found && context.cancel_session(process_id)?)))
         }
         "pg_terminate_backend" => {
             let process_id = arguments.integer(0) as i32;
-            signalled(scope, process_id, &TERMINATE)
+            check_signal(scope, process_id, &TERMINATE)
                 .and_then(|found| Ok(Datum::Bool(found && context.terminate_session(process_id)?)))
         }
         _ => return lock_request(name, key(arguments)).map(|request| lock(context, request)),
     })
 }
 
-/// One number of eight bytes, or two of four.
+/// The lock key from one `bigint` argument or two `integer` arguments.
 fn key(arguments: &Arguments<'_>) -> AdvisoryKey {
     let first = arguments.integer(0);
     match arguments.len() {
@@ -57,7 +58,7 @@ fn key(arguments: &Arguments<'_>) -> AdvisoryKey {
     }
 }
 
-/// What a function of the family `pg_[try_]advisory_[xact_]lock[_shared]` asks for.
+/// Parses a function name of the form `pg_[try_]advisory_[xact_]lock[_shared]`.
 fn lock_request(name: &str, key: AdvisoryKey) -> Option<AdvisoryRequest> {
     let (waits, rest) = match name.strip_prefix("pg_try_advisory_") {
         Some(rest) => (false, rest),
@@ -105,26 +106,26 @@ pub fn notify(context: &dyn SystemContext, channel: &str, payload: &str) -> SqlR
     context.notify(channel, payload)
 }
 
-/// Words of the refusal to signal a session.
-struct Words {
+/// The error texts for a role that may not signal a session.
+struct SignalErrors {
     denied: &'static str,
     superuser: &'static str,
     others: &'static str,
 }
 
-const CANCEL: Words = Words {
+const CANCEL: SignalErrors = SignalErrors {
     denied: "permission denied to cancel query",
     superuser: "Only roles with the SUPERUSER attribute may cancel queries of roles with the SUPERUSER attribute.",
     others: "Only roles with privileges of the role whose query is being canceled or with privileges of the \"pg_signal_backend\" role may cancel this query.",
 };
-const TERMINATE: Words = Words {
+const TERMINATE: SignalErrors = SignalErrors {
     denied: "permission denied to terminate process",
     superuser: "Only roles with the SUPERUSER attribute may terminate processes of roles with the SUPERUSER attribute.",
     others: "Only roles with privileges of the role whose process is being terminated or with privileges of the \"pg_signal_backend\" role may terminate this process.",
 };
 
-/// Whether there is such a session; an error if the role may not signal it.
-fn signalled(scope: &Scope<'_>, process_id: i32, words: &Words) -> SqlResult<bool> {
+/// Whether the session exists; an error if the current role may not signal it.
+fn check_signal(scope: &Scope<'_>, process_id: i32, errors: &SignalErrors) -> SqlResult<bool> {
     let Some(session) = scope.context.cluster_sessions(Some(process_id))?.pop() else {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
         let warning = SqlError::new(sqlstate::WARNING, message);
@@ -138,17 +139,17 @@ fn signalled(scope: &Scope<'_>, process_id: i32, words: &Words) -> SqlResult<boo
         return Ok(true);
     }
     let denied = |detail: &str| {
-        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, words.denied).detail(detail))
+        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, errors.denied).detail(detail))
     };
     let owner = catalog.role(session.user_oid).map(|role| role.oid);
-    // Of a role that is no more, nobody but superusers can tell what it was.
+    // A dropped role may have been a superuser, so only superusers may signal its sessions.
     if owner.is_none_or(is_superuser) {
-        return denied(words.superuser);
+        return denied(errors.superuser);
     }
     let signals = catalog.role_by_name("pg_signal_backend").map(|role| role.oid);
     match [owner, signals].into_iter().flatten().any(|role| has_privileges_of(catalog, own, role)) {
         true => Ok(true),
-        false => denied(words.others),
+        false => denied(errors.others),
     }
 }
 
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_what_is_asked_for() {
+    fn advisory_function_name_selects_wait_scope_and_mode() {
         let key = AdvisoryKey::default();
         let request = |name| {
             let request = lock_request(name, key)?;
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn one_number_and_two_are_different_locks() {
+    fn advisory_keys_of_one_and_two_arguments_differ() {
         let one = key(&Arguments(&[Datum::Int8(-2)]));
         assert_eq!(one, AdvisoryKey { class: u32::MAX, object: u32::MAX - 1, part: 1 });
         let two = key(&Arguments(&[Datum::Int4(-1), Datum::Int4(7)]));

@@ -1,4 +1,4 @@
-//! Functions that return rows.
+//! Set-returning functions that read the catalog.
 
 use types::{Datum, Row, SqlResult, oid};
 
@@ -10,7 +10,7 @@ use crate::scope::Scope;
 use crate::snapshot::{Catalog, PG_CATALOG};
 use crate::system::SystemContext;
 
-/// The function behind each view, where there is one.
+/// Functions that return the rows of a system view, each with that view.
 const VIEWS: &[(&str, &str)] = &[
     ("pg_show_all_settings", "pg_settings"),
     ("pg_prepared_statement", "pg_prepared_statements"),

@@ -30,7 +30,8 @@ fn row_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
     }
 }
 
-/// The primary key is the table itself, so it does not count again.
+/// The bytes of the secondary indexes. The primary key index is the table itself, and is not
+/// counted again.
 fn index_bytes(scope: &Scope<'_>, relation: &Relation) -> SqlResult<u64> {
     let secondary =
         relation.indexes.iter().filter(|index| !index.primary && crate::is_stored(relation.kind));

@@ -1,4 +1,4 @@
-//! `columns`, `attributes`, `domains`, `element_types`: what has a type.
+//! `columns`, `attributes`, `domains` and `element_types`: the views that describe types.
 
 use functions::TypeCatalog;
 use functions::type_catalog::base_type;
@@ -24,7 +24,7 @@ pub(super) fn data_type(scope: &Scope<'_>, type_oid: Oid) -> Datum {
     }
 }
 
-/// Whether the column's domain, or one under it, says NOT NULL.
+/// Whether the column's domain, or a base domain of that, is NOT NULL.
 fn requires_value(scope: &Scope<'_>, column: &Column) -> bool {
     let mut current = column.type_oid;
     while let Some(user_type) = scope.catalog.user_type(current) {
@@ -63,8 +63,8 @@ pub(super) fn udt_name(scope: &Scope<'_>, type_oid: Oid) -> (Oid, Datum) {
     }
 }
 
-/// The columns that say how long and how precise a type is.
-fn measures(scope: &Scope<'_>, type_oid: Oid, modifier: i32) -> Vec<(&'static str, Datum)> {
+/// The length, precision and scale columns for a type.
+fn size_columns(scope: &Scope<'_>, type_oid: Oid, modifier: i32) -> Vec<(&'static str, Datum)> {
     let int = Datum::Int4;
     let numeric = |precision, radix, scale| {
         vec![
@@ -191,7 +191,7 @@ pub(super) fn columns(builder: &mut Builder<'_>) {
                     ("domain_name", text(&user_type.name)),
                 ]);
             }
-            row.extend(measures(scope, column.type_oid, column.modifier));
+            row.extend(size_columns(scope, column.type_oid, column.modifier));
             row.extend(collation(builder, column));
             builder.row(&row);
         }
@@ -226,7 +226,7 @@ pub(super) fn attributes(builder: &mut Builder<'_>) {
                 ("dtd_identifier", text(&position.to_string())),
                 ("is_derived_reference_attribute", yes_or_no(false)),
             ];
-            row.extend(measures(scope, *type_oid, *modifier));
+            row.extend(size_columns(scope, *type_oid, *modifier));
             builder.row(&row);
         }
     }
@@ -255,7 +255,7 @@ pub(super) fn domains(builder: &mut Builder<'_>) {
             ("udt_name", udt),
             ("dtd_identifier", text("1")),
         ];
-        row.extend(measures(scope, *base, *modifier));
+        row.extend(size_columns(scope, *base, *modifier));
         builder.row(&row);
     }
 }
@@ -301,7 +301,7 @@ fn type_owner(scope: &Scope<'_>, type_oid: Oid) -> Oid {
         .unwrap_or(crate::BOOTSTRAP_ROLE)
 }
 
-/// Which columns use which types, or which domains.
+/// `column_udt_usage` and `column_domain_usage`.
 pub(super) fn usage(builder: &mut Builder<'_>) {
     let scope = builder.scope;
     let of_domains = scope.relation.name == "column_domain_usage";

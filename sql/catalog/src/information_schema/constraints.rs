@@ -1,4 +1,4 @@
-//! `table_constraints`, `key_column_usage`, `referential_constraints` and their like.
+//! `table_constraints`, `key_column_usage`, `referential_constraints` and related views.
 
 use types::Datum;
 
@@ -13,7 +13,8 @@ use crate::scope::Scope;
 
 fn tables<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
-    // In constraint_column_usage these columns name the table that is referred to.
+    // In the `constraint_*_usage` views these columns name the referenced table, so they cannot
+    // filter here.
     let own = !scope.relation.name.starts_with("constraint_");
     scope
         .user_relations()
@@ -26,7 +27,7 @@ fn tables<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
         .collect()
 }
 
-/// What the standard calls a NOT NULL: a check with a made-up name.
+/// The generated name of a NOT NULL constraint, which the standard treats as a check.
 fn not_null_name(relation: &Relation, number: AttributeNumber) -> String {
     format!("{}_{}_{number}_not_null", relation.schema, relation.oid)
 }
@@ -77,7 +78,7 @@ pub(super) fn table_constraints(builder: &mut Builder<'_>) {
                 ConstraintKind::PrimaryKey { .. } => "PRIMARY KEY",
                 ConstraintKind::Unique { .. } => "UNIQUE",
                 ConstraintKind::ForeignKey(_) => "FOREIGN KEY",
-                // The standard does not know them.
+                // The SQL standard has no exclusion constraints.
                 ConstraintKind::Exclude(_) => continue,
             };
             let distinct = match &constraint.kind {
@@ -139,7 +140,7 @@ pub(super) fn key_column_usage(builder: &mut Builder<'_>) {
     }
 }
 
-/// The table and columns that a constraint is about: of a foreign key, the parent's.
+/// The table and columns that a constraint uses. For a foreign key these are the referenced ones.
 fn used<'a>(
     scope: &Scope<'a>,
     relation: &'a Relation,

@@ -16,7 +16,7 @@ use crate::privileges;
 use crate::scope::{Scope, format_type, is_system_schema};
 use crate::triggers::{DELETE, INSERT, UPDATE};
 
-/// Makes rows by the names of their columns; what is not named is NULL.
+/// Builds rows from column names and values. Omitted columns are NULL.
 struct Builder<'a> {
     scope: &'a Scope<'a>,
     rows: Vec<Row>,
@@ -84,7 +84,8 @@ fn holds_on_column(
         })
 }
 
-/// Whether the current role has anything to do with the relation: `information_schema` shows no others.
+/// Whether the current role owns the relation or has a privilege on it. `information_schema` shows
+/// no other relations.
 fn is_shown(scope: &Scope<'_>, relation: &Relation) -> bool {
     holds_any(scope, relation, "arwdDxtU")
 }
@@ -93,7 +94,7 @@ fn is_column_shown(scope: &Scope<'_>, relation: &Relation, column: AttributeNumb
     holds_on_column(scope, relation, column, "arwx")
 }
 
-/// SELECT alone does not show a table's constraints and triggers.
+/// Whether the current role may see a table's constraints and triggers. SELECT alone is not enough.
 fn may_change(scope: &Scope<'_>, relation: &Relation) -> bool {
     holds_any(scope, relation, "awdDxt")
 }
@@ -107,7 +108,7 @@ fn shown_types<'a>(scope: &Scope<'a>) -> Vec<&'a UserType> {
     scope.catalog.user_types().map(|one| &**one).filter(is_usable).collect()
 }
 
-/// Tables and views that are shown, as far as the query's equalities leave them.
+/// The visible tables and views that match the query's equality conditions.
 fn shown_relations<'a>(scope: &Scope<'a>) -> Vec<&'a Relation> {
     let (name, schema) = (scope.equal_text("table_name"), scope.equal_text("table_schema"));
     scope

@@ -1,4 +1,4 @@
-//! `routines` and `parameters`: functions and procedures, the system's and those that users made.
+//! `routines` and `parameters`, for built-in and user-defined functions and procedures.
 
 use functions::definition::{FunctionKind, Volatility};
 use types::{Datum, Oid};
@@ -9,8 +9,8 @@ use crate::descriptor::Routine;
 use crate::facts::text;
 use crate::privileges;
 
-/// Those that the current role may call.
-fn own_routines<'a>(builder: &Builder<'a>) -> Vec<&'a Routine> {
+/// The user-defined routines that the current role may execute.
+fn executable_routines<'a>(builder: &Builder<'a>) -> Vec<&'a Routine> {
     let scope = builder.scope;
     let role = scope.context.current_role();
     let may_call =
@@ -40,7 +40,7 @@ fn put(builder: &mut Builder<'_>, row: &[(&str, Datum)], types: Vec<(String, Dat
     builder.row(&row);
 }
 
-/// What every routine has, whoever made it.
+/// The columns that built-in and user-defined routines fill alike.
 fn common(
     builder: &Builder<'_>,
     schema: Datum,
@@ -83,7 +83,7 @@ pub(super) fn routines(builder: &mut Builder<'_>) {
         ]);
         put(builder, &row, type_columns(builder, function.result, "type_udt"));
     }
-    for routine in own_routines(builder) {
+    for routine in executable_routines(builder) {
         let kind = match routine.kind_word() {
             "aggregate" => Datum::Null,
             word => text(&word.to_uppercase()),
@@ -99,7 +99,7 @@ pub(super) fn routines(builder: &mut Builder<'_>) {
             ("is_deterministic", yes_or_no(routine.volatility == 'i')),
             ("security_type", text(if routine.security_definer { "DEFINER" } else { "INVOKER" })),
         ]);
-        // A procedure returns nothing, and is called with NULL as with anything else.
+        // A procedure has no result type and no `is_null_call`.
         if routine.procedure {
             put(builder, &row, Vec::new());
         } else {
@@ -110,7 +110,7 @@ pub(super) fn routines(builder: &mut Builder<'_>) {
     }
 }
 
-/// Of one routine, by their positions from 1.
+/// The columns of one parameter. Positions start at 1.
 fn parameter(
     builder: &Builder<'_>,
     (schema, routine): (Datum, String),
@@ -146,7 +146,7 @@ pub(super) fn parameters(builder: &mut Builder<'_>) {
             put(builder, &row, type_columns(builder, *argument, "udt"));
         }
     }
-    for routine in own_routines(builder) {
+    for routine in executable_routines(builder) {
         let is_owned = is_owned(builder, routine);
         for (argument, position) in routine.arguments.iter().zip(1_i32..) {
             let of = (builder.schema(routine.schema), format!("{}_{}", routine.name, routine.oid));

@@ -1,4 +1,5 @@
-//! The `*_usage` views that list what stored definitions refer to. They show only referenced objects that the role owns.
+//! The `*_usage` views, which list the objects that stored definitions refer to. They show only
+//! objects that the role owns.
 
 use types::{Datum, Oid};
 
@@ -14,7 +15,8 @@ fn specific_name(routine: &Routine) -> Name {
     (routine.schema, format!("{}_{}", routine.name, routine.oid))
 }
 
-/// The leading columns of a row: the object that has the definition. `None` if the view is not about it.
+/// The leading columns of a row: the object that has the definition. `None` if `view` does not list
+/// this kind of definition.
 fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>> {
     let table = stored.owner.relation();
     Some(match (view.split('_').next()?, stored.site) {
@@ -43,7 +45,7 @@ fn user(catalog: &Catalog, view: &str, stored: &Stored<'_>) -> Option<Vec<Name>>
     })
 }
 
-/// The referenced object, its owner, and the column of it.
+/// The referenced object, its owner and the referenced column.
 fn used<'c>(
     catalog: &'c Catalog,
     view: &str,

@@ -1,4 +1,4 @@
-//! What sessions do, their settings, statements and cursors, and the statistics of tables.
+//! The views of sessions, settings, prepared statements, cursors, locks and cumulative statistics.
 
 use std::collections::HashMap;
 
@@ -19,19 +19,19 @@ fn address(text: Option<&str>) -> Datum {
     parsed.map_or(Datum::Null, |address| Datum::Inet(address.into()))
 }
 
-/// 0 is never.
+/// The time of the last scan; 0 means never, and is shown as NULL.
 fn scanned(at: i64) -> Datum {
     time(Some(at).filter(|at| *at > 0))
 }
 
-/// Whether the current role may see what a session does and where it comes from.
+/// Whether the current role may see a session's query, state and client address.
 fn may_inspect(scope: &Scope<'_>, session: &SessionActivity) -> bool {
     let role = scope.context.current_role();
     has_privileges_of(scope.catalog, role, session.user_oid)
         || reads_all_statistics(scope.catalog, role)
 }
 
-/// The sessions of the cluster. A condition on `pid` saves asking other nodes.
+/// The sessions of the cluster. A condition on `pid` avoids the RPCs to other nodes.
 fn sessions(scope: &Scope<'_>) -> SqlResult<Vec<SessionActivity>> {
     scope.context.cluster_sessions(match scope.equal("pid") {
         Some(Datum::Int4(process_id)) => Some(*process_id),
@@ -75,7 +75,7 @@ pub fn pg_stat_activity(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     Ok(sessions(scope)?.into_iter().map(row).collect())
 }
 
-/// Advisory and table locks, and the row locks that are waited for.
+/// Advisory locks, table locks, and the row locks that a session waits for.
 pub fn pg_locks(scope: &Scope<'_>) -> Vec<Row> {
     let locks = scope.context.advisory_locks();
     let row = |lock: crate::system::AdvisoryLock| {
@@ -256,8 +256,8 @@ pub fn pg_cursors(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// The rows of `pg_stat_*_tables` and `pg_statio_*_tables`: every table, with counters at zero but for what ANALYZE
-/// knows.
+/// The rows of `pg_stat_*_tables` and `pg_statio_*_tables`. Counters that Quorate does not keep are
+/// 0.
 pub fn table_statistics(scope: &Scope<'_>, users_only: bool) -> Vec<Row> {
     use crate::descriptor::RelationKind;
     let used = RelationUse::of_all(scope);
@@ -314,7 +314,7 @@ pub fn table_statistics(scope: &Scope<'_>, users_only: bool) -> Vec<Row> {
         .collect()
 }
 
-/// How a table or an index was used on this node.
+/// The scan and write counters of a table or an index on this node.
 #[derive(Clone, Copy, Default)]
 pub struct RelationUse {
     pub scans: i64,
@@ -327,7 +327,7 @@ pub struct RelationUse {
 }
 
 impl RelationUse {
-    /// By number.
+    /// The counters of all relations, by OID.
     pub fn of_all(scope: &Scope<'_>) -> HashMap<Oid, RelationUse> {
         let rows = scope.context.system_rows("relation_use").unwrap_or_default();
         let read = |row: Row| match row[..] {
@@ -349,7 +349,8 @@ impl RelationUse {
     }
 }
 
-/// `pg_stat_statements` and its like. What the node does not measure is zero.
+/// `pg_stat_statements` and `pg_stat_statements_info`. Columns that the node does not measure are
+/// zero.
 pub fn statement_statistics(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = scope.context.system_rows(&scope.relation.name).unwrap_or_default();
     for row in &mut rows {
@@ -414,7 +415,7 @@ fn zone_row(name: &str, now: jiff::Timestamp) -> Option<Row> {
     ])
 }
 
-/// The zones of the time zone database, as they are now.
+/// The zones of the time zone database, with their current offsets.
 pub fn pg_timezone_names(scope: &Scope<'_>) -> Vec<Row> {
     let seconds = scope.context.statement_time() / 1_000_000 + EPOCH_SHIFT;
     let now = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::UNIX_EPOCH);

@@ -18,10 +18,10 @@ use crate::snapshot::Catalog;
 use super::constraints::{CLASS_CATALOG, NAMESPACE_CATALOG};
 use super::partitions::bound_text;
 
-/// `pg_am` number of what tables are.
+/// The OID of the table access method in `pg_am`.
 const HEAP: Oid = 2;
 
-/// The `pg_am` number of an index's access method.
+/// The OID of an index's access method in `pg_am`.
 fn access_method(index: &Index) -> Oid {
     method_oid(index.access_method())
 }
@@ -39,7 +39,7 @@ pub fn method_oid(method: &str) -> Oid {
     }
 }
 
-/// As `pg_class.relkind`, which tells tables with partitions from others.
+/// `pg_class.relkind`, which has its own letter for partitioned tables.
 fn class_letter(relation: &Relation) -> char {
     if relation.is_partitioned() { 'p' } else { relation_letter(relation.kind) }
 }
@@ -53,7 +53,7 @@ pub fn relation_letter(kind: RelationKind) -> char {
     }
 }
 
-/// `relfilenode`: where the rows are, which TRUNCATE and rewrites change.
+/// `relfilenode`: identifies the relation's storage, and changes with TRUNCATE and rewrites.
 pub fn file_node(relation: &Relation) -> Oid {
     match relation.kind {
         RelationKind::View | RelationKind::VirtualView => 0,
@@ -280,7 +280,7 @@ pub fn type_layout(catalog: &Catalog, type_oid: Oid) -> (i16, bool, char, char) 
     }
 }
 
-/// `typalign` of what has a header of four bytes and then values of this alignment.
+/// `typalign` of a type that has a four-byte header followed by values with this alignment.
 pub fn double_or_int(of_values: char) -> char {
     if of_values == 'd' { 'd' } else { 'i' }
 }
@@ -352,9 +352,9 @@ pub fn index_attributes(relation: &Relation, index: &Index) -> Vec<Column> {
             let (type_oid, modifier) =
                 column.map_or((0, -1), |column| (column.type_oid, column.modifier));
             let name = unused_name(column.map_or("", |column| column.name.as_str()), &mut taken);
-            let mut made = plain_column(number, &name, type_oid, modifier);
-            made.collation = column.and_then(|column| column.collation.clone());
-            made
+            let mut key_column = plain_column(number, &name, type_oid, modifier);
+            key_column.collation = column.and_then(|column| column.collation.clone());
+            key_column
         }
         IndexKey::Expression { sql, type_oid, modifier } => {
             let name = unused_name(&expression_name(sql), &mut taken);
@@ -376,7 +376,7 @@ pub fn index_attributes(relation: &Relation, index: &Index) -> Vec<Column> {
         .collect()
 }
 
-/// The name, with a number after it if the index has it already.
+/// The name, with a numeric suffix if it is already taken.
 fn unused_name(name: &str, taken: &mut Vec<String>) -> String {
     let mut unused = name.to_owned();
     let mut number = 1;
@@ -388,7 +388,7 @@ fn unused_name(name: &str, taken: &mut Vec<String>) -> String {
     unused
 }
 
-/// A call is named after its function and a cast after what it casts; anything else is `expr`.
+/// A call is named after its function and a cast after its operand; any other expression is `expr`.
 fn expression_name(sql: &str) -> String {
     fn name(expr: &Expr) -> Option<String> {
         match expr {
@@ -473,7 +473,7 @@ pub fn default_class_of(catalog: &Catalog, method: &str, type_oid: Oid) -> Oid {
     default_operator_class(catalog, &index, type_oid)
 }
 
-/// An operator class of btree by its name; 0 if there is none.
+/// The OID of a btree operator class; 0 if there is none with this name.
 pub fn btree_class_named(name: &str) -> Oid {
     const BTREE: Oid = 403;
     let class = |row: &Row| match row.as_slice() {
@@ -485,7 +485,7 @@ pub fn btree_class_named(name: &str) -> Oid {
     facts::rows("pg_opclass").iter().find_map(class).unwrap_or(0)
 }
 
-/// The operator class that a column of the index has unless it names another: the access method's default for the type.
+/// The access method's default operator class for a type.
 pub fn default_operator_class(catalog: &Catalog, index: &Index, type_oid: Oid) -> Oid {
     let base = functions::type_catalog::base_type(catalog, type_oid);
     let default =
@@ -615,14 +615,15 @@ fn pg_index_row(scope: &Scope<'_>, relation: &Relation, index: &Index) -> Row {
     ]
 }
 
-/// What a schema of the system grants from the beginning.
+/// The initial grants of a system schema; `None` for other schemas and after GRANT or REVOKE.
 fn initial_schema_grants(schema: &Schema) -> Option<Vec<Grant>> {
     let grants = privileges::schema_grants(schema);
     let is_open = grants.iter().any(|grant| grant.grantee == 0);
     (schema.grants.is_none() && is_open).then_some(grants)
 }
 
-/// `pg_init_privs`: what the system's own objects grant, so that pg_dump does not take it for a change.
+/// `pg_init_privs`: the initial grants of system objects, so that pg_dump does not dump them as
+/// changes.
 pub fn pg_init_privs(scope: &Scope<'_>) -> Vec<Row> {
     let schemas = scope
         .catalog

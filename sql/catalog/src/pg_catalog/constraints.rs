@@ -9,8 +9,7 @@ use crate::facts::text;
 use crate::pg_catalog::routines::{AVAILABLE_EXTENSIONS, PLPGSQL_EXTENSION};
 use crate::scope::{Scope, array, int2_array, letter, opt_text, part_oid};
 
-/// Catalogs as `pg_depend` and `pg_description` name them.
-/// `pg_am`.
+/// The OIDs of system catalogs, by which `pg_depend` and `pg_description` classify objects.
 const ACCESS_METHOD_CATALOG: Oid = 2_601;
 pub const CLASS_CATALOG: Oid = 1_259;
 pub const CONSTRAINT_CATALOG: Oid = 2_606;
@@ -232,7 +231,7 @@ pub fn pg_constraint(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// Each view is a rule `_RETURN` on itself.
+/// Each view has one rule, `_RETURN`.
 pub fn pg_rewrite(scope: &Scope<'_>) -> Vec<Row> {
     scope
         .relations("ev_class")
@@ -273,7 +272,7 @@ pub fn pg_sequence(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// Comments: (object, catalog, part, text).
+/// All comments, or those on one object: (object, catalog, column number or 0, text).
 pub fn comments(scope: &Scope<'_>, wanted: Option<Oid>) -> Vec<(Oid, Oid, i32, String)> {
     let fixed =
         crate::facts::rows("pg_description").iter().filter_map(|row| match row.as_slice() {

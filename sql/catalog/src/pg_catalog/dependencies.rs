@@ -1,4 +1,4 @@
-//! `pg_depend`: what cannot be without what. pg_dump writes objects in this order.
+//! `pg_depend`: the dependencies between objects, by which pg_dump orders its output.
 
 use types::{Datum, Oid, Row, oid};
 
@@ -40,7 +40,7 @@ fn on_type(object: Object, type_oid: Oid, rows: &mut Vec<Row>) {
     }
 }
 
-/// What a stored expression or query refers to.
+/// The dependencies of a stored expression or query.
 fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object, char)> {
     let owner = stored.descriptor;
     let object = match stored.site {
@@ -129,7 +129,7 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     let definitions: std::collections::BTreeSet<_> = definitions.collect();
     rows.extend(definitions.into_iter().map(|(object, on, kind)| dependency(object, on, kind)));
     super::operators::dependencies(scope, &mut rows);
-    own_dependencies(scope, &mut rows);
+    sys_dependencies(scope, &mut rows);
     of_text_search(scope.catalog, &mut rows);
     rows
 }
@@ -233,7 +233,8 @@ fn of_relation(scope: &Scope<'_>, relation: &Relation, rows: &mut Vec<Row>) {
     }
 }
 
-/// What a partition has because its parent has it: it cannot be without either (`P`, `S`).
+/// An object that was cloned to a partition depends on the parent's object (`P`) and on the
+/// partition (`S`).
 fn of_partition(relation: &Relation, partition: &Partition, rows: &mut Vec<Row>) {
     let table = (CLASS_CATALOG, relation.oid, 0);
     let mut both = |own: Object, parent: Object| {
@@ -243,7 +244,7 @@ fn of_partition(relation: &Relation, partition: &Partition, rows: &mut Vec<Row>)
     let owner =
         |index: Oid| relation.constraints.iter().find(|known| index_of(known) == Some(index));
     for (own, parent) in &partition.indexes {
-        // An index that a constraint owns depends on that alone.
+        // An index that a constraint owns depends only on the constraint.
         if owner(*own).is_none() {
             both((CLASS_CATALOG, *own, 0), (CLASS_CATALOG, *parent, 0));
         }
@@ -284,8 +285,9 @@ fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
     }
 }
 
-/// The schema `sys` and what is in it come with the server, as PL/pgSQL does: as that extension's, pg_dump leaves them out.
-fn own_dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
+/// Lists the schema `sys` and its objects as members of the extension `plpgsql`, so that pg_dump
+/// omits them.
+fn sys_dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
     let relations = scope.catalog.relations().filter(|relation| relation.schema == SYS);
     let functions = functions::tables::all_functions()
         .filter(|function| super::routines::function_schema(function) == SYS);

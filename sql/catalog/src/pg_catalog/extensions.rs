@@ -1,4 +1,4 @@
-//! Where the system catalogs show the built-in objects of extensions.
+//! Shows the built-in objects of extensions in the system catalogs.
 //!
 //! Drivers look for a type in the schema of its extension. Functions and operators stay in `pg_catalog`.
 

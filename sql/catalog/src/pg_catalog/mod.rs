@@ -23,8 +23,9 @@ use crate::scope::Scope;
 const IVFFLAT: Oid = 9_960;
 const HNSW: Oid = 9_961;
 
-/// All rows, or those that the query's equalities leave. Relations not listed have only fixed rows, or none: there is
-/// nothing of their kind (rules, publications …).
+/// The rows of a relation, without some that fail the query's equality conditions. A relation
+/// without a builder has only its static rows, if any: rules, publications and the like are not
+/// implemented.
 pub fn rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     let mut rows = base_rows(scope)?;
     extensions::adapt(scope.catalog, &scope.relation.name, &mut rows);
@@ -119,7 +120,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
     })
 }
 
-/// Access methods of an extension are there once it was created.
+/// The access methods of an extension are listed only after CREATE EXTENSION.
 fn is_shown_method(scope: &Scope<'_>, method: Oid) -> bool {
     !matches!(method, IVFFLAT | HNSW)
         || scope.catalog.extensions().any(|known| known.name == "vector")

@@ -1,4 +1,4 @@
-//! `pg_operator`, `pg_cast`, `pg_aggregate`, and what those that users made depend on.
+//! `pg_operator`, `pg_cast` and `pg_aggregate`, and the dependencies of their user-defined entries.
 
 use functions::definition::OperatorDef;
 use functions::tables;
@@ -34,7 +34,7 @@ fn operator_row(operator: &OperatorDef) -> Row {
     ]
 }
 
-fn made_operator_row(operator: &Operator) -> Row {
+fn user_defined_operator_row(operator: &Operator) -> Row {
     let mut row = operator_row(&crate::operators::definition(operator));
     row[2] = Datum::Oid(operator.schema);
     row[3] = Datum::Oid(operator.owner);
@@ -44,7 +44,7 @@ fn made_operator_row(operator: &Operator) -> Row {
 }
 
 pub fn pg_operator(scope: &Scope<'_>) -> Vec<Row> {
-    let made = |wanted: Option<Oid>| {
+    let user_defined = |wanted: Option<Oid>| {
         let operators = scope.catalog.operators();
         operators.filter(move |known| wanted.is_none_or(|wanted| known.oid == wanted))
     };
@@ -53,17 +53,17 @@ pub fn pg_operator(scope: &Scope<'_>) -> Vec<Row> {
         Some(wanted) => tables::operator(wanted).map(operator_row).into_iter().collect(),
         None => tables::all_operators().map(operator_row).collect(),
     };
-    rows.extend(made(wanted).map(|operator| made_operator_row(operator)));
+    rows.extend(user_defined(wanted).map(|operator| user_defined_operator_row(operator)));
     rows
 }
 
-/// PostgreSQL's rows of the casts that exist here, and those that users made.
+/// PostgreSQL's rows for the implemented casts, and the user-defined casts.
 pub fn pg_cast(scope: &Scope<'_>) -> Vec<Row> {
     let exists = |row: &&Row| match row.get(1..3) {
         Some([Datum::Oid(source), Datum::Oid(target)]) => tables::cast(*source, *target).is_some(),
         _ => false,
     };
-    let made = scope.catalog.casts().map(|cast| {
+    let user_defined = scope.catalog.casts().map(|cast| {
         vec![
             Datum::Oid(cast.oid),
             Datum::Oid(cast.source),
@@ -73,7 +73,7 @@ pub fn pg_cast(scope: &Scope<'_>) -> Vec<Row> {
             letter(cast.method),
         ]
     });
-    facts::rows("pg_cast").iter().filter(exists).cloned().chain(made).collect()
+    facts::rows("pg_cast").iter().filter(exists).cloned().chain(user_defined).collect()
 }
 
 fn aggregate_row(aggregate: Oid, parts: &AggregateParts) -> Row {
@@ -105,20 +105,20 @@ fn aggregate_row(aggregate: Oid, parts: &AggregateParts) -> Row {
     ]
 }
 
-/// PostgreSQL's rows of the aggregates that exist here, and those that users made.
+/// PostgreSQL's rows for the implemented aggregates, and the user-defined aggregates.
 pub fn pg_aggregate(scope: &Scope<'_>) -> Vec<Row> {
     let exists = |row: &&Row| match row.first() {
         Some(Datum::Oid(function)) => tables::function(*function).is_some(),
         _ => false,
     };
-    let made = scope
+    let user_defined = scope
         .catalog
         .routines()
         .filter_map(|routine| Some(aggregate_row(routine.oid, routine.aggregate.as_deref()?)));
-    facts::rows("pg_aggregate").iter().filter(exists).cloned().chain(made).collect()
+    facts::rows("pg_aggregate").iter().filter(exists).cloned().chain(user_defined).collect()
 }
 
-/// What operators, casts and aggregates of users need; pg_dump sorts by it.
+/// The `pg_depend` rows of user-defined operators, casts and aggregates.
 pub(super) fn dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
     let mut needs = |object: (Oid, Oid, i32), on: &[(Oid, Oid)]| {
         for (class, on) in on.iter().filter(|(_, on)| *on >= oid::FIRST_USER_OID) {

@@ -1,4 +1,5 @@
-//! `pg_inherits`, `pg_partitioned_table`, and partitions as text.
+//! `pg_inherits`, `pg_partitioned_table`, and the SQL text of partition keys, bounds and
+//! constraints.
 
 use functions::{EvalContext, input_output};
 use types::{Datum, Oid, Row, oid};
@@ -132,7 +133,7 @@ fn value_text(value: &Datum, type_oid: Oid, context: &dyn EvalContext) -> String
         }
         _ => false,
     };
-    // A smallint is no integer to PostgreSQL's parser, and is quoted.
+    // PostgreSQL quotes a smallint, because its parser would read a bare number as an integer.
     if plain && type_oid != oid::INT2 { written } else { quote_literal(&written) }
 }
 
@@ -176,7 +177,7 @@ pub fn bound_text(scope: &Scope<'_>, relation: &Relation) -> Option<String> {
     })
 }
 
-/// A value with its type, as expressions have it.
+/// A value as a constant in an expression, with a cast if it is quoted.
 fn constant_text(scope: &Scope<'_>, value: &Datum, type_oid: Oid) -> String {
     let written = value_text(value, type_oid, scope.context);
     let is_plain = matches!(type_oid, oid::INT4 | oid::BOOL) || !written.starts_with('\'');
@@ -186,7 +187,7 @@ fn constant_text(scope: &Scope<'_>, value: &Datum, type_oid: Oid) -> String {
     }
 }
 
-/// What `pg_get_partition_constraintdef` shows: conditions that all rows of the partition satisfy.
+/// `pg_get_partition_constraintdef`: the conditions that all rows of the partition satisfy.
 pub fn constraint_text(scope: &Scope<'_>, relation: &Relation) -> Option<String> {
     let mut terms = Vec::new();
     let mut current = relation;
@@ -249,7 +250,7 @@ fn condition(scope: &Scope<'_>, parent: &Relation, bound: &Bound) -> Vec<String>
         }
         Bound::Default => {
             let Some(members) = members(scope, parent) else { return Vec::new() };
-            // That the key is there is said once for all ranges, and all lists are one.
+            // The NOT NULL tests appear once for all ranges, and all lists are merged into one.
             let mut ranges = Vec::new();
             let mut listed = Vec::new();
             for (_, bound) in members.iter() {
@@ -288,7 +289,8 @@ fn not_null(keys: &[String]) -> Vec<String> {
     keys.iter().map(|key| format!("({key} IS NOT NULL)")).collect()
 }
 
-/// A key within a range: columns that have only one value in it first.
+/// The conditions for a range: equalities for the leading columns that have one value in it, then
+/// both ends.
 fn range_terms(
     keys: &[String],
     from: &[End],
@@ -311,7 +313,7 @@ fn range_terms(
     terms
 }
 
-/// A row's key is at least the lower end, or less than the upper one.
+/// The condition that the key is at least the lower end, or less than the upper end.
 fn range_condition(
     keys: &[String],
     ends: &[End],
@@ -322,7 +324,8 @@ fn range_condition(
     let mut equal: Vec<String> = Vec::new();
     for (place, (key, end)) in keys.iter().zip(ends).enumerate() {
         let End::Value(value) = end else {
-            // MINVALUE below and MAXVALUE above let everything through that is equal so far.
+            // MINVALUE in a lower end and MAXVALUE in an upper end admit every key that is equal in
+            // the earlier columns.
             if equal.is_empty() {
                 return None;
             }
@@ -347,7 +350,8 @@ fn range_condition(
     Some(if arms.len() == 1 { arms.concat() } else { format!("({})", arms.join(" OR ")) })
 }
 
-/// `pg_partition_ancestors`: the relation and what it is a part of, upwards. Nothing for what is no partition.
+/// `pg_partition_ancestors`: the relation and its ancestors, from the bottom up. Empty unless it is
+/// partitioned or a partition.
 pub fn ancestors(scope: &Scope<'_>, relation: Oid) -> Vec<Oid> {
     let above = |oid: Oid| {
         if let Some(relation) = scope.catalog.relation(oid) {
@@ -365,7 +369,7 @@ pub fn ancestors(scope: &Scope<'_>, relation: Oid) -> Vec<Oid> {
     std::iter::successors(Some(relation), |oid| above(*oid)).collect()
 }
 
-/// `pg_partition_tree`: table, parent, whether it is a leaf, and how deep it is.
+/// `pg_partition_tree`: each relation with its parent, whether it is a leaf, and its depth.
 pub fn tree(scope: &Scope<'_>, root: Oid) -> Vec<Row> {
     if ancestors(scope, root).is_empty() {
         return Vec::new();
@@ -397,7 +401,7 @@ pub fn tree(scope: &Scope<'_>, root: Oid) -> Vec<Row> {
     rows
 }
 
-/// The partitions of a table, or the parts of an index.
+/// The direct partitions of a table or an index.
 fn parts(scope: &Scope<'_>, of: Oid) -> Vec<Oid> {
     if let Some(relation) = scope.catalog.relation(of) {
         return relation.partitions.clone();

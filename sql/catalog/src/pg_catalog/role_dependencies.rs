@@ -9,7 +9,8 @@ use super::constraints::{
 use crate::descriptor::Grant;
 use crate::scope::{Scope, letter};
 
-/// The dependencies on roles of databases, and of this database's schemas, relations, types, functions and policies.
+/// The dependencies on roles: those of all databases, and of this database's schemas, relations,
+/// types, functions and policies.
 pub fn pg_shdepend(scope: &Scope<'_>) -> Vec<Row> {
     let catalog = scope.catalog;
     let mut found = std::collections::BTreeSet::new();

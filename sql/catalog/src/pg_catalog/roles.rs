@@ -10,7 +10,7 @@ fn valid_until(role: &Role) -> Datum {
     role.valid_until.map_or(Datum::Null, Datum::TimestampTz)
 }
 
-fn secret() -> Datum {
+fn masked_password() -> Datum {
     text("********")
 }
 
@@ -51,7 +51,7 @@ pub fn pg_roles(scope: &Scope<'_>) -> Vec<Row> {
                 Datum::Bool(role.login),
                 Datum::Bool(role.replication),
                 Datum::Int4(role.connection_limit),
-                secret(),
+                masked_password(),
                 valid_until(role),
                 Datum::Bool(role.bypass_row_security),
                 options(&role.settings),
@@ -83,7 +83,7 @@ fn user_rows(scope: &Scope<'_>, password: impl Fn(&Role) -> Datum) -> Vec<Row> {
 }
 
 pub fn pg_user(scope: &Scope<'_>) -> Vec<Row> {
-    user_rows(scope, |_| secret())
+    user_rows(scope, |_| masked_password())
 }
 
 pub fn pg_shadow(scope: &Scope<'_>) -> Vec<Row> {
@@ -129,7 +129,7 @@ pub fn pg_auth_members(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// A limit as the catalog shows it: -1 is none.
+/// A connection limit as the catalog shows it: -1 means no limit.
 fn limit(limit: Option<u32>) -> i32 {
     limit.map_or(-1, |limit| i32::try_from(limit).unwrap_or(i32::MAX))
 }

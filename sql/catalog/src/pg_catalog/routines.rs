@@ -11,11 +11,11 @@ use crate::facts::{self, TypeFunction, text};
 use crate::scope::{Scope, array, letter, oid_vector, opt_acl, opt_text, text_array};
 use crate::snapshot::{BOOTSTRAP_ROLE, PG_CATALOG, SYS};
 
-/// `pg_language`: internal.
+/// OIDs in `pg_language`.
 const INTERNAL_LANGUAGE: Oid = 12;
 const SQL_LANGUAGE: Oid = 14;
 const PLPGSQL_LANGUAGE: Oid = 12_760;
-/// The extension that every database has from the beginning.
+/// The OID of `plpgsql`, which is installed in every database.
 pub const PLPGSQL_EXTENSION: Oid = 12_756;
 
 pub fn function_schema(function: &FunctionDef) -> Oid {
@@ -114,7 +114,7 @@ fn outputs(function: &FunctionDef) -> (Datum, Datum, Datum) {
     )
 }
 
-/// A function that reads or writes a type; joins with `pg_type` look for it.
+/// The row of a type's input or output function. Clients join these with `pg_type`.
 fn type_function_row(function: &TypeFunction) -> Row {
     let shown = FunctionDef {
         oid: function.oid,
@@ -137,7 +137,7 @@ fn type_function_row(function: &TypeFunction) -> Row {
     row
 }
 
-/// A function that a user made.
+/// The row of a user-defined routine.
 fn routine_row(scope: &Scope<'_>, routine: &Routine) -> Row {
     let inputs: Vec<Oid> = routine.input_types();
     let has_modes = routine.arguments.iter().any(|argument| argument.mode != 'i');
@@ -226,11 +226,11 @@ pub fn pg_proc(scope: &Scope<'_>) -> Vec<Row> {
     }
     let wanted_oid = scope.equal_oid("oid");
     let wanted_name = scope.equal_text("proname");
-    let made = scope.catalog.routines().filter(|routine| {
+    let user_defined = scope.catalog.routines().filter(|routine| {
         wanted_oid.is_none_or(|wanted| routine.oid == wanted)
             && wanted_name.is_none_or(|wanted| routine.name == wanted)
     });
-    rows.extend(made.map(|routine| routine_row(scope, routine)));
+    rows.extend(user_defined.map(|routine| routine_row(scope, routine)));
     rows
 }
 
@@ -253,7 +253,7 @@ pub fn pg_extension(scope: &Scope<'_>) -> Vec<Row> {
         .collect()
 }
 
-/// Extensions whose functions are built in; CREATE EXTENSION only records that they were asked for.
+/// Extensions whose functions are built in. CREATE EXTENSION only records that they are installed.
 pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("btree_gin", "1.3", "support for indexing common datatypes in GIN"),
     ("btree_gist", "1.7", "support for indexing common datatypes in GiST"),

@@ -38,7 +38,7 @@ pub enum Definition {
     Template,
 }
 
-/// Each class has its own names. The number is the OID of its system catalog.
+/// Each class has its own namespace. The discriminant is the OID of its system catalog.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Class {
     Dictionary = 3600,
@@ -81,7 +81,7 @@ impl TextSearchObject {
         Dictionary::new(*template, options).ok()
     }
 
-    /// The dictionaries or the template that it uses.
+    /// The dictionaries of a configuration, or the template of a dictionary.
     pub fn needs(&self) -> std::collections::BTreeSet<Oid> {
         match &self.definition {
             Definition::Configuration(mappings) => {
@@ -142,7 +142,7 @@ static BUILTIN: LazyLock<Vec<Arc<TextSearchObject>>> = LazyLock::new(|| {
     objects
 });
 
-/// The objects that an extension brings.
+/// The text search objects that an extension installs.
 pub fn members(extension: &crate::Extension) -> Vec<Arc<TextSearchObject>> {
     if extension.name != functions::extensions::UNACCENT {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! `pg_type`, `pg_enum`, `pg_range`, and the classes behind composite types.
+//! `pg_type`, `pg_enum`, `pg_range`, and the `pg_class` rows of composite types.
 
 use types::{Datum, Oid, Row};
 
@@ -7,7 +7,7 @@ use crate::facts::{self, text};
 use crate::pg_catalog::classes::{double_or_int, type_layout};
 use crate::scope::{Scope, letter, opt_acl, opt_text, part_oid, type_collation};
 
-/// The functions of `pg_proc` that read and write values: in, out, receive, send.
+/// The OIDs of the input, output, receive and send functions for each kind of type.
 const ARRAY: [Oid; 4] = [750, 751, 2_400, 2_401];
 const RECORD: [Oid; 4] = [2_290, 2_291, 2_402, 2_403];
 const ENUM: [Oid; 4] = [3_506, 3_507, 3_532, 3_533];
@@ -236,7 +236,7 @@ pub fn pg_enum(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// PostgreSQL's range types, and those that users made.
+/// The built-in and the user-defined range types.
 pub fn pg_range(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = facts::rows("pg_range").to_vec();
     for user_type in scope.catalog.user_types() {

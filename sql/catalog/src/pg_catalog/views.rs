@@ -91,7 +91,7 @@ pub fn pg_indexes(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-/// What ANALYZE found, of columns that the current role may read in all rows.
+/// The results of ANALYZE, for the columns that the current role may read in all rows.
 pub fn pg_stats(scope: &Scope<'_>) -> Vec<Row> {
     let wanted = scope.equal_text("tablename");
     let role = scope.context.current_role();

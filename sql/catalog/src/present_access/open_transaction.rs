@@ -1,10 +1,12 @@
 //! Brings committed changes of roles, owners, grants and policies into the catalog of an open transaction.
 //!
-//! The transaction keeps the definitions of its snapshot and its own changes. So this is a three-way merge of its catalog
-//! (`own`), the committed catalog that it has followed so far (`base`) and the newest one (`now`).
+//! The transaction keeps the definitions of its snapshot and its own changes. So this is a
+//! three-way merge of its catalog (`own`), the committed catalog that it last merged (`base`) and
+//! the newest one (`now`).
 //!
-//! A merged descriptor is never stored. Another transaction wrote it after the snapshot, so a commit that writes it too
-//! is refused. An object that was dropped keeps the privileges that the transaction saw last.
+//! A merged descriptor is never stored: another transaction wrote it after the snapshot, so a
+//! commit that also writes it is rejected. A dropped object keeps the privileges that the
+//! transaction saw last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +32,8 @@ impl Catalog {
         catalog
     }
 
-    /// The catalog of an open transaction, after the changes of access that lead to the committed catalog `now`.
+    /// The catalog of an open transaction, with the access changes up to the committed catalog
+    /// `now`.
     pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
         let base = self.present_access.committed.as_deref().unwrap_or(self);
         let mut access = self.present_access.clone();
@@ -47,9 +50,9 @@ impl Catalog {
 
     /// Whether the role may have a privilege that it lacked at the transaction's snapshot.
     pub fn has_gained_access(&self, role: Oid) -> bool {
-        let gainers = &self.present_access.gainers;
-        gainers.contains(&ALL_ROLES)
-            || self.memberships(role).iter().any(|one| gainers.contains(one))
+        let roles_with_new_access = &self.present_access.roles_with_new_access;
+        roles_with_new_access.contains(&ALL_ROLES)
+            || self.memberships(role).iter().any(|one| roles_with_new_access.contains(one))
     }
 }
 
@@ -78,7 +81,7 @@ fn follow_items<T: Clone + PartialEq>(own: &mut Vec<T>, base: &[T], now: &[T]) {
     }
 }
 
-/// One grant for each privilege.
+/// Splits grants into one for each privilege.
 fn single_grants(grants: &[Grant]) -> Vec<Grant> {
     let single = |grant: &Grant, privilege: char| Grant {
         privileges: privilege.to_string(),
@@ -93,7 +96,8 @@ fn single_grants(grants: &[Grant]) -> Vec<Grant> {
     singles
 }
 
-/// The transaction's version of an object and the two committed ones, if it is in all three and may have changed.
+/// The transaction's version of an object and the two committed ones, if it exists in all three and
+/// may have changed.
 fn versions<'c, T: Clone>(
     base: &'c Arc<T>,
     now: Option<&'c Arc<T>>,
@@ -126,12 +130,12 @@ impl Merge<'_> {
         let oids: BTreeSet<Oid> = base.roles().chain(now.roles()).map(|role| role.oid).collect();
         let mut merged = Vec::new();
         for oid in oids.into_iter().filter(|oid| base.role(*oid) != now.role(*oid)) {
-            // All removals go first: names may have moved between roles.
+            // All removals come first, because a name may have moved from one role to another.
             self.changes.push(DescriptorChange::Remove(oid));
             match (own.role(oid), base.role(oid), now.role(oid)) {
                 (Some(own), Some(base), Some(now)) => merged.push(self.role(own, base, now)),
                 (_, None, Some(created)) => {
-                    self.access.gainers.insert(oid);
+                    self.access.roles_with_new_access.insert(oid);
                     merged.push(Role::clone(created));
                 }
                 (None, Some(_), _) | (_, _, None) => {}
@@ -145,7 +149,7 @@ impl Merge<'_> {
             || now.bypass_row_security && !base.bypass_row_security
             || now.member_of.iter().any(|membership| !base.member_of.contains(membership))
         {
-            self.access.gainers.insert(now.oid);
+            self.access.roles_with_new_access.insert(now.oid);
         }
         if own == base {
             return now.clone();
@@ -163,19 +167,19 @@ impl Merge<'_> {
 
     fn owner(&mut self, own: &mut Oid, base: Oid, now: Oid) {
         if base != now {
-            self.access.gainers.insert(now);
+            self.access.roles_with_new_access.insert(now);
             follow(own, &base, &now);
         }
     }
 
-    /// Takes the grants that are in force in each version, defaults included.
+    /// Merges into `stored` the effective grants of the three versions, defaults included.
     fn grants(&mut self, stored: &mut Option<Vec<Grant>>, [own, base, now]: [Vec<Grant>; 3]) {
         if base == now {
             return;
         }
         let (before, after) = (single_grants(&base), single_grants(&now));
         let added = after.iter().filter(|grant| !before.contains(grant));
-        self.access.gainers.extend(added.map(|grant| grant.grantee));
+        self.access.roles_with_new_access.extend(added.map(|grant| grant.grantee));
         *stored = Some(if own == base {
             now
         } else {

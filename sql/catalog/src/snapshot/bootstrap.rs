@@ -24,7 +24,7 @@ const PREDEFINED_ROLES: &[(Oid, &str)] = &[
     (6_304, "pg_create_subscription"),
 ];
 
-/// A role of the bootstrap: the superuser that owns everything, or a predefined one that can do nothing by itself.
+/// An initial role: the superuser, or a predefined role without attributes.
 fn role(oid: Oid, name: &str, superuser: bool) -> Descriptor {
     Descriptor::Role(Role {
         oid,
@@ -48,7 +48,7 @@ fn role(oid: Oid, name: &str, superuser: bool) -> Descriptor {
     })
 }
 
-/// What a new cluster contains.
+/// The descriptors of a new cluster.
 pub fn bootstrap_descriptors() -> Vec<Descriptor> {
     let mut descriptors = vec![
         Descriptor::Database(Database {

@@ -10,11 +10,12 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// More than all fields that were ever added to a descriptor take when they are zeros.
+/// An upper bound on the encoded size of all fields that were ever appended to a descriptor, when
+/// they have their defaults.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {
-    /// The keys in the name table that this descriptor holds: two descriptors with the same name conflict there.
+    /// The descriptor's keys in the name table. Two descriptors with the same name conflict there.
     pub fn name_keys(&self) -> Vec<Bytes> {
         let key = name_key;
         match self {
@@ -46,7 +47,7 @@ impl Descriptor {
                 oid::to_stored(cast.source),
                 &oid::to_stored(cast.target).to_string(),
             )],
-            // One for each table.
+            // A table has at most one such descriptor.
             Descriptor::RowSecurity(security) => vec![key(b'p', security.table, "")],
             Descriptor::Routine(routine) => {
                 let mut name = routine.name.clone();
@@ -75,8 +76,8 @@ impl Descriptor {
         Bytes::from(bytes)
     }
 
-    /// `None` unless this binary understands all of the bytes. Those of an earlier version end before the fields that were
-    /// added since: these are read from zeros.
+    /// `None` unless this binary understands all of the bytes. A descriptor from an earlier version
+    /// ends before the fields that were added since, which are decoded from zeros.
     pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
         let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
         extra.iter().all(|byte| *byte == 0).then_some(descriptor)
@@ -102,7 +103,7 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
     [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
-/// Where the descriptor of `oid` is stored, if it is shared or in `postgres`; see [`crate::databases`].
+/// The key of a descriptor that is shared or in `postgres`; see [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {
     let mut key = prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec();
     key.push(crate::databases::OF_CLUSTER);

@@ -19,7 +19,7 @@ use super::{BOOTSTRAP_DATABASE, Catalog};
 use crate::databases::{cluster_descriptors, key_in, own_rows};
 use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 
-/// What a catalog could not read.
+/// The objects whose descriptors a catalog could not read, or not in full.
 #[derive(Default)]
 pub(super) struct Gaps {
     newer: BTreeSet<Oid>,
@@ -85,7 +85,8 @@ impl Catalog {
                         descriptors.push(descriptor.turned(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // An object of `postgres`, or a role or database whose name stays taken.
+                    // The row is an object of `postgres`, or a role or database. The name of a role
+                    // or database must stay reserved.
                     None => {
                         let oid = trailing_oid(&row.key);
                         for kind in [b'a', b'd'] {
@@ -189,7 +190,8 @@ impl Catalog {
         error.or_else(|| self.gaps.newer.first().map(|oid| newer(*oid))).map_or(Ok(()), Err)
     }
 
-    /// The first relation with this name in `schemas`. One that is unavailable is an error, not a miss.
+    /// The first relation with this name in `schemas`. A relation that is unavailable because of an
+    /// unreadable descriptor is an error.
     pub fn find_relation(&self, schemas: &[Oid], name: &str) -> SqlResult<Option<Arc<Relation>>> {
         for schema in schemas {
             if let Some(found) = self.relation_by_name(*schema, name) {
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_follows_names_that_are_swapped_and_objects_that_come_and_go() {
+    fn refresh_applies_swapped_names_creates_and_drops() {
         let rows = |tables: &[(Oid, &str)]| -> Vec<StoredRow> {
             let row = |(oid, name): &(Oid, &str)| StoredRow {
                 key: crate::descriptor_key(*oid),
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_descriptor_with_newer_fields_is_read_but_not_rewritten() {
+    fn descriptor_with_newer_fields_is_read_only() {
         for catalog in catalogs(CHILD, |bytes| bytes.extend([0, 7])) {
             assert_eq!(usable(&catalog), [true; 3]);
             assert_eq!(catalog.check_writable(CHILD, None), Err(newer(CHILD)));
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_descriptor_fails_only_what_needs_it() {
+    fn unreadable_descriptor_fails_only_its_dependents() {
         for catalog in catalogs(CHILD, |bytes| bytes[0] = 9) {
             assert_eq!(usable(&catalog), [true, false, false]);
             let create =

@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn citext_is_stored_under_the_number_that_the_first_release_reads() {
+    fn citext_is_stored_under_first_release_oid() {
         let with_type = |type_oid| {
             let mut relation = crate::system_relations().swap_remove(0);
             relation.columns[0].type_oid = type_oid;
