@@ -287,7 +287,7 @@ impl SystemContext for StatementEnvironment {
         Ok(self.xid()?.to_uuid())
     }
 
-    fn forget_use(&self, statements: Option<(Oid, Oid, i64)>) {
+    fn reset_statistics(&self, statements: Option<(Oid, Oid, i64)>) {
         self.services.shared.monitor.reset_usage(&self.services, statements);
     }
 

@@ -68,7 +68,7 @@ impl Descriptor {
 
     /// Converts the descriptor from the view of one database to that of another: a role's
     /// `default_privileges` become those of `to`. Descriptors are stored as `postgres` sees them.
-    pub fn turned(mut self, from: Oid, to: Oid) -> Descriptor {
+    pub fn as_seen_by(mut self, from: Oid, to: Oid) -> Descriptor {
         if let Descriptor::Role(role) = &mut self {
             switch_default_privileges(role, from, to);
         }
@@ -90,7 +90,7 @@ fn switch_default_privileges(role: &mut Role, from: Oid, to: Oid) {
 }
 
 /// The schemas of a new database. `public` belongs to `pg_database_owner`.
-pub fn first_schemas() -> Vec<Descriptor> {
+pub fn initial_schemas() -> Vec<Descriptor> {
     let schema = |oid, name: &str, owner, comment: &str| {
         Descriptor::Schema(Schema {
             oid,
@@ -141,7 +141,7 @@ pub fn has_templates(catalog: &Catalog) -> bool {
 
 /// The catalog rows of a new database, apart from its own descriptor.
 pub fn first_rows(database: Oid) -> Vec<(Bytes, Bytes)> {
-    first_schemas().iter().flat_map(|schema| rows_of(schema, database)).collect()
+    initial_schemas().iter().flat_map(|schema| rows_of(schema, database)).collect()
 }
 
 /// The catalog rows of one descriptor: its names and the descriptor itself.
@@ -149,7 +149,7 @@ pub fn rows_of(descriptor: &Descriptor, database: Oid) -> Vec<(Bytes, Bytes)> {
     let (key, names) = descriptor.keys_in(database);
     let oid = Bytes::copy_from_slice(&descriptor.oid().to_be_bytes());
     let mut rows: Vec<(Bytes, Bytes)> = names.into_iter().map(|name| (name, oid.clone())).collect();
-    rows.push((key, descriptor.clone().turned(database, BOOTSTRAP_DATABASE).encode()));
+    rows.push((key, descriptor.clone().as_seen_by(database, BOOTSTRAP_DATABASE).encode()));
     rows
 }
 

@@ -241,7 +241,7 @@ pub fn type_name(catalog: &Catalog, context: &dyn SystemContext, type_oid: Oid) 
         let name = types::builtin::format_type(type_oid, -1)?;
         return Some(extension_prefix(catalog, context, extension) + &name);
     }
-    made_type_name(catalog, &search_path(catalog, context), type_oid)
+    user_defined_type_name(catalog, &search_path(catalog, context), type_oid)
 }
 
 /// The schema and the name of a user-defined type or a relation's row type; `None` for an array type.
@@ -253,10 +253,11 @@ pub(crate) fn user_defined_type_parts(catalog: &Catalog, type_oid: Oid) -> Optio
 }
 
 /// The name of a user-defined type, qualified unless `path` finds it.
-pub fn made_type_name(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<String> {
+pub fn user_defined_type_name(catalog: &Catalog, path: &[Oid], type_oid: Oid) -> Option<String> {
     let Some((schema, name)) = user_defined_type_parts(catalog, type_oid) else {
         let element = functions::type_catalog::element_type(catalog, type_oid);
-        return (element != 0).then(|| Some(made_type_name(catalog, path, element)? + "[]"))?;
+        return (element != 0)
+            .then(|| Some(user_defined_type_name(catalog, path, element)? + "[]"))?;
     };
     if is_visible_along(catalog, path, type_oid)? {
         return Some(quote_identifier(name));

@@ -56,7 +56,8 @@ pub fn is_superuser(catalog: &Catalog, role: Oid) -> bool {
 pub fn reachable_roles(catalog: &Catalog, role: Oid, follows: fn(&Membership) -> bool) -> Vec<Oid> {
     crate::inheritance::closure(role, |role| {
         let memberships = catalog.role(role).into_iter().flat_map(|role| &role.member_of);
-        let implicit = (catalog.standing_for(DATABASE_OWNER) == role).then_some(DATABASE_OWNER);
+        let implicit =
+            (catalog.resolve_database_owner(DATABASE_OWNER) == role).then_some(DATABASE_OWNER);
         memberships.filter(|one| follows(one)).map(|one| one.role).chain(implicit).collect()
     })
 }
@@ -358,14 +359,14 @@ pub fn check_database(
 }
 
 /// Whether only superusers may call this built-in function.
-pub fn is_secret_function(name: &str) -> bool {
+pub fn requires_superuser(name: &str) -> bool {
     SUPERUSER_FUNCTIONS.contains(&name)
 }
 
 /// Fails with 42501 if only superusers may call this built-in function and the role is not a
 /// superuser.
 pub fn check_system_function(catalog: &Catalog, role: Oid, name: &str) -> SqlResult<()> {
-    match is_secret_function(name) && !is_superuser(catalog, role) {
+    match requires_superuser(name) && !is_superuser(catalog, role) {
         true => Err(denied(format!("permission denied for function {name}"))),
         false => Ok(()),
     }

@@ -451,7 +451,7 @@ impl Catalog {
 
     /// Resolves `pg_database_owner` to the owner of the database. Other roles are returned
     /// unchanged.
-    pub fn standing_for(&self, role: Oid) -> Oid {
+    pub fn resolve_database_owner(&self, role: Oid) -> Oid {
         match (role, self.own_database()) {
             (DATABASE_OWNER, Some(database)) => database.owner,
             _ => role,
@@ -595,7 +595,7 @@ impl Catalog {
 
     /// Whether `role` is `member_of` or a member of it, directly or through others.
     pub fn is_member(&self, role: Oid, member_of: Oid) -> bool {
-        let member_of = self.standing_for(member_of);
+        let member_of = self.resolve_database_owner(member_of);
         role == member_of || self.memberships(role).contains(&member_of)
     }
 

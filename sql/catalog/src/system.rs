@@ -303,7 +303,7 @@ pub trait SystemContext: EvalContext {
 
     /// `pg_stat_statements_reset(user, database, queryid)`, where 0 matches all. With `None` it is
     /// `pg_stat_reset()`, which resets the counters of tables.
-    fn forget_use(&self, _statements: Option<(Oid, Oid, i64)>) {}
+    fn reset_statistics(&self, _statements: Option<(Oid, Oid, i64)>) {}
 
     /// `pg_reload_conf()`: reads the configuration files again. Returns whether they were applied.
     fn reload_configuration(&self) -> bool {

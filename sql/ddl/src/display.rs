@@ -264,7 +264,7 @@ pub(crate) fn signature_with_name(scope: &Scope<'_>, name: &str, of: &Routine) -
 /// A type's name, qualified only if the search path does not find it.
 pub(crate) fn type_name(scope: &Scope<'_>, type_oid: Oid) -> String {
     let path = scope.catalog().complete_path(&scope.environment().search_path());
-    catalog::objects::made_type_name(scope.catalog(), &path, type_oid)
+    catalog::objects::user_defined_type_name(scope.catalog(), &path, type_oid)
         .unwrap_or_else(|| functions::type_catalog::name_of(scope.catalog(), type_oid))
 }
 

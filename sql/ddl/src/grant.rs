@@ -384,7 +384,7 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
                 } else if let ObjectReference::Routine { name, .. } = object {
                     let name = name.name();
                     let public_privileges =
-                        if catalog::privileges::is_secret_function(name) { "" } else { "X" };
+                        if catalog::privileges::requires_superuser(name) { "" } else { "X" };
                     grant_built_in(
                         ddl.effects_mut(),
                         grant,

@@ -73,7 +73,8 @@ pub fn write_descriptors_as(
         for name in names_after.iter().filter(|name| !names_before.contains(name)) {
             write(name.clone(), Some(Bytes::copy_from_slice(&oid.to_be_bytes())))?;
         }
-        let stored = |one: &Descriptor| one.clone().turned(database, BOOTSTRAP_DATABASE).encode();
+        let stored =
+            |one: &Descriptor| one.clone().as_seen_by(database, BOOTSTRAP_DATABASE).encode();
         let Some(key) = key_after.or(key_before) else { continue };
         let (value, class) = (after.map(stored), Some(class_of(oid)));
         environment.transaction.write(Write { key, value, class })?;

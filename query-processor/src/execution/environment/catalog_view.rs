@@ -36,7 +36,7 @@ impl TypeCatalog for StatementEnvironment {
 
     fn type_name(&self, type_oid: Oid) -> Option<String> {
         let path = self.catalog.complete_path(&self.search_path);
-        catalog::objects::made_type_name(&self.catalog, &path, type_oid)
+        catalog::objects::user_defined_type_name(&self.catalog, &path, type_oid)
             .or_else(|| self.catalog.type_name(type_oid))
     }
 

@@ -105,12 +105,12 @@ pub(super) fn call(
         "pg_trigger_depth" => Ok(Datum::Int4(0)),
         "pg_stat_clear_snapshot" | "pg_stat_force_next_flush" => Ok(text("")),
         "pg_stat_reset" => {
-            context.forget_use(None);
+            context.reset_statistics(None);
             Ok(text(""))
         }
         "pg_stat_statements_reset" => {
             let number = arguments.integer(2);
-            context.forget_use(Some((arguments.oid(0), arguments.oid(1), number)));
+            context.reset_statistics(Some((arguments.oid(0), arguments.oid(1), number)));
             Ok(text(""))
         }
         _ if name.starts_with("pg_stat_get_") => Ok(statistic(scope, name, arguments)),

@@ -62,7 +62,7 @@ pub fn bootstrap_descriptors() -> Vec<Descriptor> {
         role(BOOTSTRAP_ROLE, "admin", true),
     ];
     descriptors.extend(crate::databases::templates().map(Descriptor::Database));
-    descriptors.extend(crate::databases::first_schemas());
+    descriptors.extend(crate::databases::initial_schemas());
     descriptors.extend(PREDEFINED_ROLES.iter().map(|(oid, name)| role(*oid, name, false)));
     descriptors
 }

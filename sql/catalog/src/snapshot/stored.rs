@@ -82,7 +82,7 @@ impl Catalog {
                     Some((descriptor, extra)) if is_own || descriptor.is_shared() => {
                         gaps.newer
                             .extend(extra.iter().any(|byte| *byte != 0).then(|| descriptor.oid()));
-                        descriptors.push(descriptor.turned(BOOTSTRAP_DATABASE, database));
+                        descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
                     }
                     None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
                     // The row is an object of `postgres`, or a role or database. The name of a role
@@ -151,7 +151,7 @@ impl Catalog {
         for row in added {
             decode(row)?
                 .into_iter()
-                .for_each(|one| catalog.put(one.turned(BOOTSTRAP_DATABASE, self.database)));
+                .for_each(|one| catalog.put(one.as_seen_by(BOOTSTRAP_DATABASE, self.database)));
         }
         (self.database == BOOTSTRAP_DATABASE || catalog.own_database().is_some()).then_some(catalog)
     }

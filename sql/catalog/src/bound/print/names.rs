@@ -62,7 +62,7 @@ impl Printer<'_> {
                 objects::type_name(self.catalog, session, ty.oid)
             }
             (None, Style::Message) => {
-                objects::made_type_name(self.catalog, &[crate::PUBLIC], ty.oid)
+                objects::user_defined_type_name(self.catalog, &[crate::PUBLIC], ty.oid)
             }
         }
     }
