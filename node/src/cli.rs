@@ -241,7 +241,7 @@ enum NodeCommand {
     Change(NodeChange),
 }
 
-/// Runs the command; the code is that of success unless the command says otherwise.
+/// Runs the command and returns the process's exit code.
 pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
     match command_line.command {
         Command::Start(options) => {

@@ -1,15 +1,18 @@
-//! `last-start.json`: tells a copied data directory from its original, which has the same ids.
+//! `last-start.json`: distinguishes a copied data directory from its original, which has the same
+//! ids.
 //!
-//! The file says where the directory last ran. A start is that of the original if it has the same files on the same host, or
-//! if it takes the original's address, which two nodes cannot hold at once, and the original directory is gone.
+//! The file records where the directory last ran. The directory is the original if it has the same
+//! inode on the same host. It is also the original if it takes the original's address, which two
+//! nodes cannot hold at once, and the original directory no longer exists.
 //!
-//! A copy runs under another cluster id, which is not stored in the identity. So the original's peers, archive, standbys and
-//! clients all take it for another cluster. It stays a copy until an operator decides:
+//! A copy runs under a derived cluster id, which is not stored in the identity. The original's
+//! peers, archive, standbys and clients therefore treat it as another cluster. It stays a copy
+//! until an operator decides:
 //!
 //! | command | effect |
 //! | --- | --- |
 //! | `quorate cluster detach` | gives it a cluster id of its own; the next start drops the standbys and the archive |
-//! | `quorate node confirm-move` | forgets the place, so that it is the original again |
+//! | `quorate node confirm-move` | clears the recorded location, so that it counts as the original |
 //!
 //! Writing this file is the commit point of a detach. Every later step is repeated by each start until it is complete.
 
@@ -27,21 +30,21 @@ use crate::exit::{Exit, from_io};
 
 const FILE: &str = "last-start.json";
 
-/// What a data directory is to the cluster whose data it holds.
+/// Whether a data directory is the original or a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provenance {
     Original,
     Copy,
-    /// It was detached, and no start has completed that yet.
+    /// A detached copy whose next start has to complete the detach.
     Detaching,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Place {
+struct Location {
     path: String,
     device: u64,
     inode: u64,
-    /// Of the directory, in nanoseconds; not every file system has it.
+    /// The directory's creation time in nanoseconds, if the file system records it.
     created: Option<u64>,
     host: String,
     /// Containers usually have none.
@@ -52,15 +55,15 @@ struct Place {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct LastStart {
-    place: Option<Place>,
+    place: Option<Location>,
     /// The cluster id under which a copy runs.
     copy_id: Option<Uuid>,
     /// The cluster id of a detach that is not complete.
     detached_id: Option<Uuid>,
 }
 
-impl Place {
-    fn of(directory: &Path, node_addr: &str) -> Result<Place, Exit> {
+impl Location {
+    fn of(directory: &Path, node_addr: &str) -> Result<Location, Exit> {
         let failed = |error: std::io::Error| from_io(directory, "read", &error);
         let metadata = std::fs::metadata(directory).map_err(failed)?;
         let created = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
@@ -68,7 +71,7 @@ impl Place {
             let text = std::fs::read_to_string(file).ok()?;
             Some(text.trim().to_owned()).filter(|text| !text.is_empty())
         };
-        Ok(Place {
+        Ok(Location {
             path: std::fs::canonicalize(directory).map_err(failed)?.display().to_string(),
             device: metadata.dev(),
             inode: metadata.ino(),
@@ -79,8 +82,9 @@ impl Place {
         })
     }
 
-    /// A device number may change at a boot, and a path by renaming. Both change for a mounted snapshot.
-    fn has_files_of(&self, last: &Place) -> bool {
+    /// Whether both are the same directory on disk. A device number may change at a boot, and a
+    /// path by renaming; both change for a mounted snapshot.
+    fn is_same_directory(&self, last: &Location) -> bool {
         self.inode == last.inode
             && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
             && (self.device == last.device || self.path == last.path)
@@ -94,22 +98,24 @@ impl Place {
         }
     }
 
-    /// Whether the directory that last ran is another one than this, and still where it was.
-    fn is_beside(&self, last: &Place) -> bool {
-        !self.has_files_of(last)
-            && Place::of(Path::new(&last.path), "").is_ok_and(|there| there.has_files_of(last))
+    /// Whether the directory that last ran is a different one and still exists at its recorded
+    /// path.
+    fn original_still_exists(&self, last: &Location) -> bool {
+        !self.is_same_directory(last)
+            && Location::of(Path::new(&last.path), "")
+                .is_ok_and(|there| there.is_same_directory(last))
     }
 
-    fn is_copy_of(&self, last: &Place) -> bool {
+    fn is_copy_of(&self, last: &Location) -> bool {
         let is_other_host = self.host != last.host;
         let machines = self.machine_id.as_ref().zip(last.machine_id.as_ref());
         let is_other_machine = machines.is_some_and(|(own, last)| own != last);
-        match (self.has_files_of(last), self.node_addr == last.node_addr) {
+        match (self.is_same_directory(last), self.node_addr == last.node_addr) {
             (false, false) => true,
             // A copy of a whole disk has the same inodes.
             (true, false) => is_other_host || is_other_machine,
             (false, true) => self.has_local_address() && (is_other_host || is_other_machine),
-            // A container that is created again has another host name.
+            // The host name is ignored, because a recreated container gets a new one.
             (true, true) => self.has_local_address() && is_other_machine,
         }
     }
@@ -132,13 +138,14 @@ impl LastStart {
     }
 }
 
-/// Keeps the first half of the id, which the journal's files carry.
+/// Replaces the second half of a cluster id. The first half must stay, because the journal's files
+/// store it.
 fn with_second_half(id: Uuid, half: u64) -> Uuid {
     const VARIANT: u64 = 0b10 << 62;
     Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
 }
 
-/// The same on every node, so that the copies of all nodes of a cluster form a cluster.
+/// Deterministic, so that copies of all nodes of a cluster form a cluster together.
 fn id_of_copy(original: Uuid) -> Uuid {
     const ODD_STEP: u64 = 0x1e37_79b9_7f4a_7c15;
     with_second_half(original, original.as_u64_pair().1.wrapping_add(ODD_STEP))
@@ -156,11 +163,15 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
         directory.identity = data_directory::update(&path, |identity| take_id(identity, id))?;
         directory.provenance = Provenance::Detaching;
     }
-    let (place, mut next) = (Place::of(&path, node_addr)?, last.clone());
-    if last.place.as_ref().is_some_and(|last| place.is_copy_of(last) || place.is_beside(last)) {
+    let (place, mut next) = (Location::of(&path, node_addr)?, last.clone());
+    if last
+        .place
+        .as_ref()
+        .is_some_and(|last| place.is_copy_of(last) || place.original_still_exists(last))
+    {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
     }
-    // A detach that is not complete has shared its id with nobody.
+    // During a detach no location is recorded: no other directory has the new id yet.
     next.place = Some(place).filter(|_| last.detached_id.is_none());
     if let Some(id) = next.copy_id {
         let original = directory.identity.cluster_id;
@@ -168,7 +179,7 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;
     }
-    // A node with a full disk must start, and its next start comes to the same result.
+    // A node with a full disk must still start. Its next start computes the same result.
     if next != last
         && let Err(error) = next.write(&path)
     {
@@ -181,7 +192,7 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
 pub fn is_original(directory: &Path) -> Result<bool, Exit> {
     let last = LastStart::read(directory)?;
     let Some(place) = last.place.filter(|_| last.copy_id.is_none()) else { return Ok(false) };
-    Ok(!Place::of(directory, "")?.is_copy_of(&place))
+    Ok(!Location::of(directory, "")?.is_copy_of(&place))
 }
 
 /// Gives a locked directory a cluster id of its own, and returns it.
@@ -194,7 +205,7 @@ pub fn begin_detach(directory: &Path, identity: &Identity) -> Result<Uuid, Exit>
 }
 
 pub fn complete_detach(directory: &Path, node_addr: &str) -> Result<(), Exit> {
-    let place = Some(Place::of(directory, node_addr)?);
+    let place = Some(Location::of(directory, node_addr)?);
     LastStart { place, ..LastStart::default() }.write(directory)
 }
 
@@ -211,13 +222,13 @@ mod tests {
     const ADDRESS: &str = "127.0.0.1:7432";
 
     #[test]
-    fn a_move_is_told_from_a_copy() {
-        let files: fn(&mut Place) = |place| (place.inode, place.created) = (8, Some(2));
-        let path: fn(&mut Place) = |place| place.path = "/other".to_owned();
-        let device: fn(&mut Place) = |place| place.device = 2;
-        let address: fn(&mut Place) = |place| place.node_addr = "10.0.0.2:7432".to_owned();
-        let host: fn(&mut Place) = |place| place.host = "other".to_owned();
-        let machine: fn(&mut Place) = |place| place.machine_id = Some("other".to_owned());
+    fn move_is_distinguished_from_copy() {
+        let files: fn(&mut Location) = |place| (place.inode, place.created) = (8, Some(2));
+        let path: fn(&mut Location) = |place| place.path = "/other".to_owned();
+        let device: fn(&mut Location) = |place| place.device = 2;
+        let address: fn(&mut Location) = |place| place.node_addr = "10.0.0.2:7432".to_owned();
+        let host: fn(&mut Location) = |place| place.host = "other".to_owned();
+        let machine: fn(&mut Location) = |place| place.machine_id = Some("other".to_owned());
         let (own, any) = ("db1:7432", "0.0.0.0:7432");
         for (name, node_addr, changes, is_copy) in [
             ("restart", own, vec![], false),
@@ -232,7 +243,7 @@ mod tests {
             ("copy on another host", any, vec![files, host], true),
             ("copied machine", any, vec![host, machine], true),
         ] {
-            let last = Place {
+            let last = Location {
                 path: "/data".to_owned(),
                 device: 1,
                 inode: 7,
@@ -254,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_stays_one_until_its_move_is_confirmed_or_a_detach_is_recorded() {
+    fn copy_remains_a_copy_until_confirm_move_or_detach() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let [first, moved, detached] = ["a", "b", "c"].map(|name| parent.path().join(name));
         let (_, original) = start(&first, ADDRESS);
@@ -273,7 +284,7 @@ mod tests {
         confirm_move(&moved).expect("written");
         assert_eq!(start(&moved, "127.0.0.1:7434"), (Provenance::Original, original));
 
-        // The command ends after its first write.
+        // Simulates a crash of `detach` after its first write.
         let id = with_second_half(original, 5);
         let begun = LastStart { detached_id: Some(id), ..LastStart::default() };
         begun.write(&detached).expect("written");

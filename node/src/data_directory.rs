@@ -18,16 +18,16 @@ use crate::copies::Provenance;
 use crate::exit::{Code, Exit, from_io};
 use crate::origin;
 
-const MARKER: &str = "quorate.json";
+const IDENTITY_FILE: &str = "quorate.json";
 const LOCK: &str = "lock";
-/// What `quorate init` writes before it becomes the marker.
-const DRAFT: &str = "founding";
-/// The folder of the node's certificates, unless it is told another.
+/// `quorate init` writes the identity here, and then links it as the identity file.
+const INIT_DRAFT: &str = "founding";
+/// The folder of the node's certificates, unless `--certs-dir` names another.
 pub const CERTIFICATES: &str = "certs";
-/// The nodes of the cluster, as this one last knew them.
+/// The cached membership table, which is readable before storage opens.
 pub const ADDRESS_CACHE: &str = "nodes.json";
 
-/// How to reach the running node, for the commands of the same program.
+/// The contents of `running.json`: how local commands reach the running node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Running {
     pub pid: u32,
@@ -37,13 +37,13 @@ pub struct Running {
     pub sql_host: Option<String>,
     pub http_addr: String,
     pub secure: bool,
-    /// The authority that signed its certificate, if it is not in the data directory.
+    /// The file of the CA that signed the node's certificate, if it is not in the data directory.
     #[serde(default)]
     pub authority: Option<PathBuf>,
-    /// Its `--hba-file`.
+    /// The node's `--hba-file`.
     #[serde(default)]
     pub hba_file: Option<PathBuf>,
-    /// What commands that change the cluster say to prove that they may read this file.
+    /// The bearer token for admin routes. Presenting it proves read access to the data directory.
     #[serde(default)]
     pub command_token: String,
 }
@@ -58,17 +58,17 @@ pub struct DataDirectory {
     _lock: File,
 }
 
-/// A locked directory whose identity is still to be read or made.
+/// A locked directory whose identity has not been read or created yet.
 pub struct DirectoryLock {
     path: PathBuf,
-    marker: PathBuf,
+    identity_file: PathBuf,
     lock: File,
 }
 
 impl DirectoryLock {
-    /// Makes the directory if there is none, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
-        if path.exists() && !path.join(MARKER).exists() && !is_empty(path)? {
+        if path.exists() && !path.join(IDENTITY_FILE).exists() && !is_empty(path)? {
             let problem = match is_unfinished_restore(path) {
                 true => {
                     "holds an unfinished restore or clone; repeat that command, or delete the directory"
@@ -80,29 +80,30 @@ impl DirectoryLock {
         DirectoryLock::create_and_lock(path)
     }
 
-    /// The same for a directory that has passed [`check_restorable`].
+    /// Like [`DirectoryLock::take`], but also accepts an unfinished restore; see
+    /// [`check_restorable`].
     pub fn take_for_restore(path: &Path) -> Result<DirectoryLock, Exit> {
         let lock = DirectoryLock::create_and_lock(path)?;
         check_restorable(path).map(|()| lock)
     }
 
     fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {
-        let marker = path.join(MARKER);
+        let identity_file = path.join(IDENTITY_FILE);
         if !path.exists() {
             create_private(path).map_err(|e| from_io(path, "create", &e))?;
         }
         let lock = take_lock(&path.join(LOCK))?;
-        // After a crash it names ports that may belong to another node by now. Usually there is none to remove.
+        // A file left by a crash names ports that may belong to another node by now.
         let _ = std::fs::remove_file(path.join("running.json"));
-        Ok(DirectoryLock { path: path.to_owned(), marker, lock })
+        Ok(DirectoryLock { path: path.to_owned(), identity_file, lock })
     }
 
-    /// Whose directory it is; `None` if it is new. That of a node that has left its cluster is refused.
+    /// The directory's identity; `None` if it is new. Fails for a decommissioned node.
     pub fn identity(&self) -> Result<Option<Identity>, Exit> {
-        if !self.marker.exists() {
+        if !self.identity_file.exists() {
             return Ok(None);
         }
-        let identity = read_identity(&self.marker)?;
+        let identity = read_identity(&self.identity_file)?;
         if identity.gone {
             return Err(Exit::new(
                 Code::DataDirectory,
@@ -115,12 +116,14 @@ impl DirectoryLock {
     /// Whether `quorate init` has run on the directory and no node has stored anything in it yet.
     pub fn is_init_pending(&self) -> bool {
         let is_unused = ["journal", "storage"].iter().all(|name| !self.path.join(name).exists());
-        is_unused && read_identity(&self.marker).is_ok_and(|identity| identity.joined.is_none())
+        is_unused
+            && read_identity(&self.identity_file).is_ok_and(|identity| identity.joined.is_none())
     }
 
     /// Makes the directory new again; requires [`DirectoryLock::is_init_pending`].
     pub fn undo_init(&self) -> Result<(), Exit> {
-        std::fs::remove_file(&self.marker).map_err(|error| from_io(&self.marker, "remove", &error))
+        std::fs::remove_file(&self.identity_file)
+            .map_err(|error| from_io(&self.identity_file, "remove", &error))
     }
 
     /// Opens the directory of a node that a cluster has just admitted. The identity replaces that of a concurrent
@@ -130,13 +133,14 @@ impl DirectoryLock {
         config: &ClusterConfig,
         identity: Identity,
     ) -> Result<DataDirectory, Exit> {
-        write_private(&self.marker, identity.to_json().as_bytes())?;
+        write_private(&self.identity_file, identity.to_json().as_bytes())?;
         let mut directory = self.open(config, || identity)?;
         directory.is_new = true;
         Ok(directory)
     }
 
-    /// Opens the directory; a new one becomes that of `new`.
+    /// Opens the directory and checks `config` against its identity. A new directory gets its
+    /// identity from `new`.
     pub fn open(
         self,
         config: &ClusterConfig,
@@ -154,7 +158,7 @@ impl DirectoryLock {
             Some(identity) => (identity, false),
             None => {
                 let identity = new();
-                write_private(&self.marker, identity.to_json().as_bytes())?;
+                write_private(&self.identity_file, identity.to_json().as_bytes())?;
                 (identity, true)
             }
         };
@@ -191,7 +195,7 @@ impl DirectoryLock {
     }
 }
 
-/// Durably creates a directory that only this user can enter, and its parents; fine if it is there.
+/// Durably creates a directory with mode 0700, and its parents. Succeeds if it exists.
 fn create_private(path: &Path) -> std::io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -203,9 +207,10 @@ fn create_private(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Decodes the file, because a restore replaces the storage of such a directory.
+/// Requires a valid `origin.json`, not just the file's name, because a restore replaces the storage
+/// of such a directory.
 fn is_unfinished_restore(path: &Path) -> bool {
-    !path.join(MARKER).exists()
+    !path.join(IDENTITY_FILE).exists()
         && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
 }
 
@@ -239,16 +244,17 @@ pub fn write_json(path: &Path, value: &impl Serialize) -> Result<(), Exit> {
 
 /// Initializes a new cluster, even while a node with `--join` is waiting on the directory.
 pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
-    let marker = path.join(MARKER);
+    let identity_file = path.join(IDENTITY_FILE);
     std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
-    if !marker.exists() && !is_empty(path)? {
+    if !identity_file.exists() && !is_empty(path)? {
         let message = format!("{} is not empty and not a Quorate data directory", path.display());
         return Err(Exit::new(Code::DataDirectory, message));
     }
     let identity = Identity::new_cluster(config);
-    let draft = path.join(DRAFT);
+    let draft = path.join(INIT_DRAFT);
     write_private(&draft, identity.to_json().as_bytes())?;
-    let linked = std::fs::hard_link(&draft, &marker).and_then(|()| File::open(path)?.sync_all());
+    let linked =
+        std::fs::hard_link(&draft, &identity_file).and_then(|()| File::open(path)?.sync_all());
     let _ = std::fs::remove_file(&draft);
     match linked {
         Ok(()) => Ok(identity),
@@ -256,7 +262,7 @@ pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit>
             Code::DataDirectory,
             format!("{} already belongs to a cluster", path.display()),
         )),
-        Err(error) => Err(from_io(&marker, "write", &error)),
+        Err(error) => Err(from_io(&identity_file, "write", &error)),
     }
 }
 
@@ -268,7 +274,7 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
     loop {
         let is_decided =
             is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
-        let current = read_identity(&path.join(MARKER));
+        let current = read_identity(&path.join(IDENTITY_FILE));
         if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
             let message = "no new cluster was created: a node in the --join list already belongs to a cluster, is \
                            creating one, or cannot reach this node; this node's log names it";
@@ -286,14 +292,14 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
     }
 }
 
-/// Durably changes the marker of a directory that this process has locked.
+/// Durably updates the identity file of a directory that this process has locked.
 pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
     static UPDATING: Mutex<()> = Mutex::new(());
     let _guard = UPDATING.lock();
-    let marker = path.join(MARKER);
-    let mut identity = read_identity(&marker)?;
+    let identity_file = path.join(IDENTITY_FILE);
+    let mut identity = read_identity(&identity_file)?;
     change(&mut identity);
-    write_private(&marker, identity.to_json().as_bytes())?;
+    write_private(&identity_file, identity.to_json().as_bytes())?;
     Ok(identity)
 }
 
@@ -306,23 +312,23 @@ pub fn removed_message(path: &Path, node: u32) -> String {
     )
 }
 
-/// What the node of a directory is there for; `None` if the directory is nobody's yet.
+/// The role and storage shard of a directory's node; `None` if the directory has no identity.
 pub fn role(path: &Path) -> Option<(Role, Share)> {
-    read_identity(&path.join(MARKER)).ok().map(|identity| (identity.role, identity.share))
+    read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
 }
 
-/// Whose directory it is, even if that node has left its cluster.
+/// The directory's identity, even if its node has been decommissioned.
 pub fn identity(path: &Path) -> Option<Identity> {
-    read_identity(&path.join(MARKER)).ok()
+    read_identity(&path.join(IDENTITY_FILE)).ok()
 }
 
-/// Whether the node of a directory has left its cluster.
-pub fn has_left(path: &Path) -> bool {
-    read_identity(&path.join(MARKER)).is_ok_and(|identity| identity.gone)
+/// Whether the node of a directory has been decommissioned.
+pub fn is_decommissioned(path: &Path) -> bool {
+    read_identity(&path.join(IDENTITY_FILE)).is_ok_and(|identity| identity.gone)
 }
 
 impl DataDirectory {
-    /// Opens or makes the directory of a node that founds its cluster, and locks it until it is dropped.
+    /// Opens or creates the directory of a cluster's first node, and locks it until it is dropped.
     #[cfg(test)]
     pub fn open(
         path: &Path,
@@ -333,7 +339,7 @@ impl DataDirectory {
         DirectoryLock::take(path)?.open(&config, || Identity::new_cluster(&config))
     }
 
-    /// Notes that the node has left its cluster: it will not start again.
+    /// Records that the node has been decommissioned, so that it does not start again.
     pub fn mark_removed(&mut self) -> Result<(), Exit> {
         self.identity = update(&self.path, |identity| identity.gone = true)?;
         Ok(())
@@ -343,7 +349,7 @@ impl DataDirectory {
         self.path.join(name)
     }
 
-    /// Tells other commands where the node is.
+    /// Writes `running.json`, through which local commands find the node.
     pub fn publish(&self, running: &Running) -> Result<(), Exit> {
         let text = serde_json::to_string_pretty(running).expect("plain data");
         write_private(&self.file("running.json"), text.as_bytes())
@@ -352,12 +358,12 @@ impl DataDirectory {
 
 impl Drop for DataDirectory {
     fn drop(&mut self) {
-        // Best effort: a stale file is recognised by the lock that nobody holds.
+        // Best effort: readers ignore the file while the directory is unlocked.
         let _ = std::fs::remove_file(self.file("running.json"));
     }
 }
 
-/// The node that runs on a data directory, as it told of itself.
+/// Reads `running.json`; `None` if no node is running on the directory.
 pub fn running(path: &Path) -> Option<Running> {
     if is_unlocked(path) {
         return None;
@@ -373,14 +379,15 @@ fn is_unlocked(path: &Path) -> bool {
 
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
-    // A first start, an init or a restore that ends early leaves the lock or its first file under another name. Certificates
-    // may be put there before it. A new file system has lost+found.
-    let unfinished = [MARKER, DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
-    let may_be = |name: std::ffi::OsString| {
-        [LOCK, DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
+    // An interrupted first start, init or restore leaves the lock or a temporary file. Certificates
+    // may be installed before the first start. A new file system has lost+found.
+    let unfinished =
+        [IDENTITY_FILE, INIT_DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
+    let is_allowed = |name: std::ffi::OsString| {
+        [LOCK, INIT_DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
             || unfinished.iter().any(|known| known.as_os_str() == name)
     };
-    Ok(entries.all(|entry| entry.is_ok_and(|entry| may_be(entry.file_name()))))
+    Ok(entries.all(|entry| entry.is_ok_and(|entry| is_allowed(entry.file_name()))))
 }
 
 /// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds for an instant.
@@ -412,7 +419,7 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // Only for the message.
+            // The process id is only for the message.
             let _ = file.read_to_string(&mut holder);
             return Err(Exit::new(
                 Code::DataDirectory,
@@ -433,10 +440,11 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
     Ok(file)
 }
 
-fn read_identity(marker: &Path) -> Result<Identity, Exit> {
-    let text = std::fs::read_to_string(marker).map_err(|e| from_io(marker, "read", &e))?;
+fn read_identity(identity_file: &Path) -> Result<Identity, Exit> {
+    let text =
+        std::fs::read_to_string(identity_file).map_err(|e| from_io(identity_file, "read", &e))?;
     let value: serde_json::Value = serde_json::from_str(&text).map_err(|error| {
-        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", marker.display()))
+        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", identity_file.display()))
     })?;
     let format = value.get("format").and_then(serde_json::Value::as_u64).unwrap_or(0);
     if format > u64::from(NEWEST_FORMAT) {
@@ -445,7 +453,7 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
             format!(
                 "{} was written by a newer Quorate (format {format}; this binary supports up to \
                  {NEWEST_FORMAT}); use that version",
-                marker.parent().unwrap_or(marker).display()
+                identity_file.parent().unwrap_or(identity_file).display()
             ),
         ));
     }
@@ -455,12 +463,12 @@ fn read_identity(marker: &Path) -> Result<Identity, Exit> {
             format!(
                 "{} was written by a pre-release Quorate (format {format}; this binary needs {FORMAT}); \
                  export the data with pg_dump using that version",
-                marker.parent().unwrap_or(marker).display()
+                identity_file.parent().unwrap_or(identity_file).display()
             ),
         ));
     }
     serde_json::from_value(value).map_err(|error| {
-        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", marker.display()))
+        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", identity_file.display()))
     })
 }
 
@@ -468,7 +476,7 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
-/// Writes a file that only this user can read, durably, all or nothing.
+/// Atomically and durably replaces a file, with mode 0600.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
     let temporary = temporary_path(path);
     let write = || -> std::io::Result<()> {
@@ -497,7 +505,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_locked_versioned_and_keeps_its_mode() {
+    fn open_checks_lock_format_and_initial_options() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let first = DataDirectory::open(&path, Some(2), true).expect("new");
@@ -513,9 +521,9 @@ mod tests {
         assert_eq!((again.identity.cluster_id, again.identity.adjudicators), (id, 2));
         drop(again);
         let config = ClusterConfig { secure: true, ..ClusterConfig::default() };
-        let taken = initialize(&path, &config).expect_err("it is a cluster's already");
+        let taken = initialize(&path, &config).expect_err("already initialized");
         assert!(taken.message.contains("already"), "{}", taken.message);
-        std::fs::write(path.join(MARKER), r#"{"format": 99}"#).expect("writable");
+        std::fs::write(path.join(IDENTITY_FILE), r#"{"format": 99}"#).expect("writable");
         let newer = DataDirectory::open(&path, None, true).err().expect("newer");
         assert!(newer.message.contains("newer"));
         let foreign = parent.path().join("foreign");
@@ -526,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_only_an_unfinished_first_file_is_new() {
+    fn directory_with_only_temporary_files_is_new() {
         for name in ["quorate.new", "founding.new", "founding", "origin.new"] {
             let directory = tempfile::tempdir().expect("temporary directory");
             std::fs::write(directory.path().join(name), "{").expect("writable");
@@ -539,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_waits_to_join_can_be_told_to_found_the_cluster() {
+    fn init_works_on_directory_locked_by_a_joining_node() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let waiting = DirectoryLock::take(&path).expect("new");
@@ -547,11 +555,11 @@ mod tests {
         let homes = vec!["eu".to_owned(), "us".to_owned()];
         let config =
             ClusterConfig { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
-        let identity = initialize(&path, &config).expect("founded");
+        let identity = initialize(&path, &config).expect("initialized");
         assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
         assert_eq!(Identity::at_version(&config, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
         let other = || panic!("the directory is not new any more");
-        let directory = waiting.open(&ClusterConfig::default(), other).expect("founded");
+        let directory = waiting.open(&ClusterConfig::default(), other).expect("initialized");
         assert_eq!(directory.identity.home_regions, homes);
         assert_eq!(directory.identity.cluster_id, identity.cluster_id);
         assert_eq!((directory.identity.adjudicators, directory.identity.joined), (2, None));
@@ -568,15 +576,19 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_of_a_node_that_has_left_is_refused() {
+    fn open_rejects_decommissioned_node() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let mut directory = DataDirectory::open(&path, None, false).expect("new");
-        assert!(!has_left(&path));
+        assert!(!is_decommissioned(&path));
         directory.mark_removed().expect("written");
         drop(directory);
         let refused = DataDirectory::open(&path, None, false).err().expect("refused");
         assert_eq!(refused.code, Code::DataDirectory);
-        assert!(refused.message.contains("--join") && has_left(&path), "{}", refused.message);
+        assert!(
+            refused.message.contains("--join") && is_decommissioned(&path),
+            "{}",
+            refused.message
+        );
     }
 }

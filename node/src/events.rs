@@ -29,21 +29,21 @@ use tokio::time::Instant;
 use self::state::{JournalState, NodeObservation, Observation, State};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
-/// A lone node has little to observe, and should sleep while it is idle.
+/// Longer for a single node, which has little to observe and should not wake often while idle.
 const LONE_OBSERVE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node is silent once it has missed its heartbeats for this long.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Observations that wait for a commit. Beyond this, the last one is replaced.
+/// The limit on uncommitted observations. Beyond it, the newest is replaced.
 const PENDING_MAX: usize = 256;
 
 struct Recorder {
     member: Arc<Member>,
     replication: Arc<Replication>,
     commits: Gate,
-    /// With their times, oldest first.
+    /// Uncommitted observations with their times, oldest first.
     pending: Mutex<VecDeque<(i64, Observation)>>,
     observed: tokio::sync::Notify,
 }
@@ -77,7 +77,7 @@ impl Recorder {
         (leads && membership.version().allows(ClusterVersion::V3)).then_some(status.term)
     }
 
-    /// A snapshot that has everything that was committed before now.
+    /// Waits for a snapshot that includes every commit up to now, and returns its timestamp.
     async fn catch_up(&self) -> Result<Timestamp, String> {
         let (storage, now) = (self.member.storage(), self.member.clock().now().latest);
         let reached = tokio::time::timeout(CATCH_UP_TIMEOUT, storage.wait_for(now)).await;
@@ -101,14 +101,15 @@ impl Recorder {
         let mut last_time = 0;
         loop {
             changes.borrow_and_update();
-            // Followers keep the times too, so that a new leader need not start counting.
+            // Followers track silence too, so that a new leader need not restart the timers.
             let nodes = self.member.membership().all().into_iter();
             let nodes = nodes.map(|node| self.observe_node(node, &mut silent_since)).collect();
             match self.term() {
                 Some(term) if last.as_ref().is_some_and(|last| last.term == term) => {
                     let observation = self.observe(term, nodes);
                     if last.as_ref() != Some(&observation) {
-                        // Times order the observations, also if the clock is set back.
+                        // Times order the observations, so they must increase even if the clock is
+                        // set back.
                         last_time = self.now().max(last_time + 1);
                         self.enqueue(last_time, observation.clone());
                         last = Some(observation);
@@ -123,13 +124,13 @@ impl Recorder {
             }
             let is_alone = !self.member.membership().is_multi_node();
             let interval = if is_alone { LONE_OBSERVE_INTERVAL } else { OBSERVE_INTERVAL };
-            // Either way there is something to look at.
+            // Observe again after a membership change or the interval, whichever comes first.
             let _ = tokio::time::timeout(interval, changes.changed()).await;
         }
     }
 
-    /// Of the first journal's voters.
-    fn hears_a_majority(&self) -> bool {
+    /// Whether a majority of the first journal's voters answers this node's heartbeats.
+    fn reaches_majority(&self) -> bool {
         let Ok(status) = self.member.journals().status(JournalId(0)) else { return false };
         let voters = || status.members.iter().filter(|one| one.votes);
         let answering = voters()
@@ -146,7 +147,7 @@ impl Recorder {
         let answers = if heartbeats.last_response(record.node).is_some() {
             silent_since.remove(&record.node);
             Some(true)
-        } else if self.hears_a_majority() {
+        } else if self.reaches_majority() {
             let since = silent_since.entry(record.node).or_insert_with(Instant::now);
             (since.elapsed() >= SILENCE).then_some(false)
         } else {
@@ -234,7 +235,8 @@ impl Recorder {
         Ok(())
     }
 
-    /// Only a log that has grown is looked at, so an idle cluster deletes nothing either.
+    /// Deletes expired events. Skips a log that has not grown, so that an idle cluster commits
+    /// nothing.
     async fn expire_events(&self) {
         let storage = self.member.storage();
         let mut newest_keys = [None, None];

@@ -17,11 +17,11 @@ pub enum Code {
     DiskFull = 7,
     Corrupt = 8,
     Clock = 9,
-    /// Never an exit code: the process starts again in place ([`crate::server::restart::exec`]).
+    /// Never an exit code: the process restarts in place with `exec`.
     Restart = 255,
 }
 
-/// One clear line, and a code.
+/// An error that ends the program: a one-line message and an exit code.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Exit {
@@ -106,7 +106,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// What an I/O error on the data directory means to the operator.
+/// Converts an I/O error on the data directory into a message and an exit code for the operator.
 pub fn from_io(path: &std::path::Path, doing: &str, error: &std::io::Error) -> Exit {
     let shown = path.display();
     match error.kind() {

@@ -22,7 +22,7 @@ mod security;
 mod server;
 mod sql;
 
-/// Threads for statements that may take long, all sessions together.
+/// The limit on threads for long-running statements, across all sessions.
 const BLOCKING_THREADS: usize = 512;
 
 /// Runs the command that the process's arguments name.
@@ -44,7 +44,7 @@ pub fn run() -> ExitCode {
         }
     };
     let result = runtime.block_on(cli::run(command_line));
-    // Statements that still run are not waited for: the journal has all that was acknowledged.
+    // Running statements are not awaited: every acknowledged commit is already in the journal.
     runtime.shutdown_background();
     match result {
         Ok(code) => code,
@@ -53,7 +53,7 @@ pub fn run() -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "the last word of a program that fails")]
+#[expect(clippy::print_stderr, reason = "a fatal error goes to standard error")]
 fn failed(exit: &exit::Exit) -> ExitCode {
     eprintln!("quorate: {exit}");
     ExitCode::from(exit.code as u8)

@@ -6,7 +6,8 @@ use tracing_subscriber::EnvFilter;
 
 /// Starts logging to standard error. `QUORATE_LOG` chooses levels, as in `info,journal=debug`.
 pub fn start(level: &str) {
-    // openraft warns of every heartbeat and vote that a dead node misses; the node says once that it is dead.
+    // openraft warns of every heartbeat and vote that a dead node misses. The node logs the failure
+    // once itself.
     let level = if level == "warn" { "warn,openraft=error" } else { level };
     // Settings such as `log_statement` decide what the statement log gets.
     let level = format!("statements=info,{level}");
@@ -18,6 +19,6 @@ pub fn start(level: &str) {
         true => builder.with_ansi(std::env::var_os("NO_COLOR").is_none()).try_init(),
         false => builder.json().try_init(),
     };
-    // Started twice only in tests; the first one counts.
+    // Fails only if logging is already started, as in tests.
     drop(started);
 }

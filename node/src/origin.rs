@@ -42,10 +42,10 @@ pub struct Origin {
     pub timestamp: Timestamp,
     pub parent: Parent,
     pub pin: String,
-    /// The clone of `restore --table`, which may have no pin.
+    /// Marks the temporary clone of `restore --table`, which may have no pin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_temporary: bool,
-    /// `None` once the first start has done it.
+    /// `None` once the first start has applied these options.
     pub first_start: Option<FirstStart>,
 }
 
@@ -66,7 +66,8 @@ impl Origin {
     }
 }
 
-/// Lays the engine of a clone over its base. Any other engine is complete as it is.
+/// For a clone, layers the local engine over its base image in the archive. Returns any other
+/// engine unchanged.
 pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn KvEngine>, Exit> {
     let Some(pin) = storage::engine::overlay::base_name(&*local).map_err(archive::Error::from)?
     else {

@@ -72,7 +72,8 @@ type SqlListeners = Vec<(SqlAddress, TcpListener)>;
 
 /// Runs a node until it is stopped, fails or leaves the cluster.
 pub async fn run(options: StartOptions) -> Result<(), Exit> {
-    // The handler stays for the life of the process. There is nothing to reload before the node has joined.
+    // Installs the handler, which stays for the life of the process, so that an early SIGHUP does
+    // not kill it.
     drop(signals(SignalKind::hangup())?);
     restart::restore_process_name();
     memory::budget(&options).install();
@@ -239,8 +240,9 @@ impl Server {
         Ok(Some((server, listeners.sql)))
     }
 
-    /// Resolves if `--join` names a node of another cluster. A member that already serves beside its peers stays: the
-    /// address is then more likely that of a wiped first node, and the cluster may have no other voter to spare.
+    /// Resolves if `--join` names a node of another cluster. A member that is already serving with
+    /// peers only logs a warning: the address is then more likely that of a wiped first node, and
+    /// the cluster may need this node's vote.
     async fn detect_wrong_join(&self) -> NodeError {
         let is_copy = self.directory.provenance != Provenance::Original;
         let peers = if self.directory.is_new || is_copy { &[] } else { &self.options.join[..] };
@@ -336,7 +338,7 @@ impl Server {
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;
         match ended {
-            Ok(Ended::AtOnce) => {}
+            Ok(Ended::Forced) => {}
             Ok(Ended::Stopped) => {
                 self.status.backup.finish().await;
                 if self.options.ephemeral && ephemeral::leave(&self.member).await {
@@ -349,7 +351,7 @@ impl Server {
             Err(_) if !(is_leaving && has_served) => {
                 return Err(removed(&mut self.directory, &self.options));
             }
-            Ok(Ended::Gone) | Err(_) => {
+            Ok(Ended::Decommissioned) | Err(_) => {
                 self.directory.mark_removed()?;
                 self.member.shutdown().await;
                 announcement::announce_removal(&self.directory);
@@ -365,7 +367,8 @@ impl Drop for Server {
     }
 }
 
-/// Marks the directory of a node that its peers have removed, so that it never starts again.
+/// Marks the directory of a node that its peers have decommissioned, so that it never starts again
+/// under this id.
 fn removed(directory: &mut DataDirectory, options: &StartOptions) -> Exit {
     directory.mark_removed().err().unwrap_or_else(|| {
         if options.ephemeral && !options.join.is_empty() {
@@ -391,7 +394,8 @@ fn configure_security(
         detours: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
-    // From the first connection on, so that a lost voter that returns hears it before it can lead.
+    // Set before the first connection, so that a lost voter that returns is rejected before it can
+    // become leader.
     directory.identity.lost_nodes.iter().for_each(|lost| transport.dismissals.add((*lost).into()));
     Ok((transport, access))
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-/// What Debian's installer maps the machine's name to in /etc/hosts.
+/// The address that Debian's installer gives the machine's own name in /etc/hosts.
 const DEBIAN_OWN_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,12 +13,13 @@ pub enum AddressError {
     Unresolved {
         host: String,
         reason: String,
-        /// It is one word without a port, and not the machine's name.
+        /// The host is one word without a port, and not the machine's name.
         is_likely_typo: bool,
     },
 }
 
-/// The failed look-up that made an option invalid, if that was the cause. It may succeed later, unlike a usage error.
+/// The DNS failure that made an option invalid, if that was the cause. Unlike a usage error, it may
+/// be transient.
 pub fn failed_lookup(error: &clap::Error) -> Option<&AddressError> {
     let cause = std::error::Error::source(error)?.downcast_ref::<AddressError>()?;
     matches!(cause, AddressError::Unresolved { is_likely_typo: false, .. }).then_some(cause)
@@ -28,7 +29,7 @@ fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
-/// An address to listen on, and the host name that it was given as.
+/// An address to listen on, and the host name that it was resolved from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddress {
     socket: SocketAddr,
@@ -41,10 +42,12 @@ impl ListenAddress {
         self.name.as_deref()
     }
 
-    /// Where to listen so that other hosts can use the name. A machine often maps its own name to a loopback address,
-    /// as Debian does with 127.0.1.1, while the others resolve it to one of its interfaces.
+    /// The address to bind so that other hosts can connect by name. A machine often maps its own
+    /// name to a loopback address, as Debian does with 127.0.1.1, while other hosts resolve it to
+    /// one of its interfaces.
     ///
-    /// Which one is unknown here, so the result covers them all. It is only for ports that authenticate every request.
+    /// That interface is unknown here, so the result is the wildcard address. Use it only for ports
+    /// that authenticate every request.
     pub fn for_other_hosts(&self) -> SocketAddr {
         let socket = self.widened(&host_name());
         if let Some(name) = self.name().filter(|_| socket != self.socket) {
@@ -56,7 +59,8 @@ impl ListenAddress {
         socket
     }
 
-    /// The address as it resolved, for a port that must not be open on more interfaces than were named.
+    /// The resolved address unchanged, for a port that must not be open on more interfaces than the
+    /// operator named.
     pub fn exactly(&self, flag: &str) -> SocketAddr {
         if let Some(name) = self.name().filter(|_| self.widened(&host_name()) != self.socket) {
             tracing::warn!(
@@ -81,7 +85,7 @@ impl ListenAddress {
         }
     }
 
-    /// The host that a client on this machine connects to, and finds in the node's certificate.
+    /// The host that a client on this machine connects to. The node's certificate includes it.
     pub fn local_host(&self) -> String {
         let ip = match self.socket.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
@@ -124,7 +128,7 @@ pub fn listen(default_port: u16) -> impl Fn(&str) -> Result<ListenAddress, Addre
 /// A parser for the addresses of other nodes. Names are resolved at each connection, because they may not exist yet.
 pub fn peer(default_port: u16) -> impl Fn(&str) -> Result<String, AddressError> + Clone {
     move |text| match text.trim() {
-        // What a trailing comma leaves.
+        // A trailing comma leaves an empty item.
         "" => Ok(String::new()),
         text if text.parse::<SocketAddr>().is_ok() => Ok(text.to_owned()),
         text => split(text, default_port).map(|(host, port)| with_port(host, port)),
@@ -168,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_a_name_or_an_address_with_an_optional_port() {
+    fn peer_address_accepts_name_or_ip_with_optional_port() {
         for (text, expected) in [
             ("db1", "db1:7432"),
             (" db-1.example.com:9\r", "db-1.example.com:9"),
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_name_on_loopback_stands_for_all_interfaces() {
+    fn only_own_host_name_on_loopback_widens_to_wildcard() {
         for (name, resolved, expected) in [
             (Some("alias"), "127.0.1.1:9", "0.0.0.0:9"),
             (Some("DB1.example.com"), "127.0.0.1:9", "0.0.0.0:9"),
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exact_address_stays_on_loopback() {
+    fn exact_address_stays_on_loopback() {
         let socket = SocketAddr::from((DEBIAN_OWN_ADDRESS, 9));
         let address = ListenAddress { socket, name: Some("db1".to_owned()) };
         assert!(address.for_other_hosts().ip().is_unspecified());

@@ -24,7 +24,7 @@ use crate::http::admin::{PATH, UpgradeCommand};
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How a command reaches the cluster.
+/// The node that receives a command, and how long to wait for the result.
 #[derive(Debug, Args)]
 pub struct Target {
     /// Data directory of any node running on this machine.
@@ -35,7 +35,7 @@ pub struct Target {
     pub wait: Duration,
 }
 
-/// `quorate node`, as far as it changes something.
+/// The subcommands of `quorate node` that change something.
 #[derive(Debug, Subcommand)]
 pub enum NodeChange {
     /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across restarts.
@@ -190,7 +190,7 @@ async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exi
     }
 }
 
-/// What is left to be done; empty if nothing is.
+/// Describes the work that the command still has to finish; empty when it is complete.
 fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
     match command {
         Command::Drain { node } => {
@@ -224,7 +224,7 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "what comes of the command is its output")]
+#[expect(clippy::print_stdout, reason = "progress is this command's output")]
 pub(super) fn say(line: &str) {
     println!("{line}");
 }
@@ -233,7 +233,7 @@ async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exi
     submit(&target.data_dir, &command, target.wait, &say).await.map(drop)
 }
 
-/// Gives a command to the node of a data directory and prints its answer.
+/// Submits a command to the node of a data directory and prints the response.
 async fn submit(
     data_dir: &Path,
     command: &impl Serialize,
@@ -242,12 +242,13 @@ async fn submit(
 ) -> Result<Running, Exit> {
     let running = running_node(data_dir)?;
     let begun = Instant::now();
-    // A command may be repeated: a node that cannot take it now, or whose answer got lost, is asked again.
+    // Commands are idempotent, so one is retried if the node is unavailable or the response was
+    // lost.
     let response = loop {
         match send(&running, command).await {
             Ok(response) => break response,
             // The node decommissioned itself before it could answer.
-            Err(_) if data_directory::has_left(data_dir) => {
+            Err(_) if data_directory::is_decommissioned(data_dir) => {
                 break "the node has left the cluster".to_owned();
             }
             Err(exit)
@@ -277,7 +278,7 @@ pub(super) async fn run(
         let left = match status::fetch(&running.http_addr).await {
             Ok(document) => pending_work(command, &document),
             // The node has decommissioned itself.
-            Err(_) if data_directory::has_left(data_dir) => Vec::new(),
+            Err(_) if data_directory::is_decommissioned(data_dir) => Vec::new(),
             Err(exit) => vec![exit.message],
         };
         if left.is_empty() {

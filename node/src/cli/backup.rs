@@ -39,7 +39,7 @@ pub fn parse_retention(text: &str) -> Result<Duration, String> {
     check_retention(retention).map_err(|error| error.to_string())
 }
 
-/// A key file's path is stored, and used from other working directories.
+/// Makes a key file's path absolute, because it is stored and used from other working directories.
 pub fn absolute(key_file: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
     if key_file.is_some_and(|path| path.to_str().is_none()) {
         return Err(Exit::new(Code::Usage, "the path of the key file must be valid UTF-8"));
@@ -50,7 +50,8 @@ pub fn absolute(key_file: Option<&Path>) -> Result<Option<PathBuf>, Exit> {
 }
 
 impl BackupOptions {
-    /// The URL is parsed here, because clap would quote one that is refused for containing a secret.
+    /// The URL is parsed here, because clap's error would print a URL that was rejected for
+    /// containing a secret.
     pub fn change(&self) -> Result<SettingsChange, Exit> {
         let turn_off = self.archive.as_deref().is_some_and(super::config::is_off);
         Ok(SettingsChange {
@@ -140,7 +141,7 @@ impl Access {
     }
 }
 
-/// A closed pipe must not interrupt a restore.
+/// Prints a line and ignores errors, so that a closed pipe does not interrupt a command.
 pub fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -100,7 +100,8 @@ fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
 }
 
 impl Guardrails {
-    /// A rollback does not compare options: it returns to those that the clients had.
+    /// A rollback does not compare options, because it returns clients to the options that they had
+    /// before.
     async fn violations(&self, survey: &Survey, direction: Direction) -> Vec<String> {
         let limits = Limits { lag: self.max_lag, transaction_age: self.max_transaction_age };
         let mut found = survey.violations(direction, limits);
@@ -120,7 +121,7 @@ struct Report {
     active: Option<&'static str>,
     blue: Option<ClusterReport>,
     green: Option<ClusterReport>,
-    /// Those that are violated.
+    /// The violated guardrails.
     guardrails: Vec<String>,
     write_gap_seconds: Option<f64>,
 }

@@ -112,7 +112,6 @@ fn usage(message: impl Into<String>) -> Exit {
     Exit::new(Code::Usage, message)
 }
 
-/// Runs the command.
 pub fn run(options: CertOptions) -> Result<(), Exit> {
     let directory = options.certs_dir;
     match options.command {
@@ -159,12 +158,13 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
 
 fn revoke(directory: &Path, file: &Path, kind: Kind) -> Result<(), Exit> {
     revocation::revoke(directory, file, kind)?;
-    say("certificate revoked; copy ca.crl to every node");
+    print_line("certificate revoked; copy ca.crl to every node");
     Ok(())
 }
 
-/// A certificate must not pass for another node's. The endpoint's names are in the same zone.
-fn names_a_node(host: &str) -> bool {
+/// Whether the host is a node's reserved name, which would let the certificate impersonate that
+/// node. The endpoint's names are in the same zone and are allowed.
+fn is_node_name(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let id = host.strip_prefix("node-").and_then(|rest| rest.strip_suffix(".quorate.internal"));
     id.is_some_and(|id| id.bytes().all(|byte| byte.is_ascii_digit()))
@@ -182,7 +182,7 @@ fn node_request(node: u64, hosts: Vec<String>, lifetime: Duration) -> Result<Req
             let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
             !host.is_empty() && host.len() <= 253 && host.chars().all(is_plain)
         };
-        if names_a_node(&host) || !(host.parse::<IpAddr>().is_ok() || is_name(&host)) {
+        if is_node_name(&host) || !(host.parse::<IpAddr>().is_ok() || is_name(&host)) {
             return Err(usage(format!("invalid host name or address \"{host}\"")));
         }
         if !names.contains(&host) {
@@ -192,8 +192,8 @@ fn node_request(node: u64, hosts: Vec<String>, lifetime: Duration) -> Result<Req
     Ok(Request { kind: Kind::Node, subject: format!("node {node}"), names, lifetime })
 }
 
-#[expect(clippy::print_stdout, reason = "a command's answer")]
-fn say(line: &str) {
+#[expect(clippy::print_stdout, reason = "the result is this command's output")]
+fn print_line(line: &str) {
     println!("{line}");
 }
 
@@ -205,9 +205,12 @@ fn create_ca(directory: &Path, days: u32) -> Result<(), Exit> {
             return Err(usage(format!("{} exists; {hint}", shown.display())));
         }
     }
-    files::make_directory(directory)?;
+    files::create_directory(directory)?;
     Authority::create(days)?.write(directory, "")?;
-    say(&format!("created a CA in {}; do not copy ca.key to the nodes", directory.display()));
+    print_line(&format!(
+        "created a CA in {}; do not copy ca.key to the nodes",
+        directory.display()
+    ));
     Ok(())
 }
 
@@ -218,24 +221,24 @@ fn create(directory: &Path, folder: &str, request: &Request) -> Result<(), Exit>
         return Err(usage(format!("{} exists; {hint}", target.display())));
     }
     let authority = Authority::read(directory)?;
-    files::make_directory(&target)?;
+    files::create_directory(&target)?;
     authority.issue(&target, request)?;
     if request.kind == Kind::Node {
         revocation::copy_list(directory, &target)?;
     }
-    say(&format!("created a certificate for {} in {}", request.subject, target.display()));
+    print_line(&format!("created a certificate for {} in {}", request.subject, target.display()));
     Ok(())
 }
 
 fn list(directory: &Path, json: bool) -> Result<(), Exit> {
     let found = files::all(directory)?;
     if json {
-        let rows: Vec<_> = found.iter().map(files::Found::to_json).collect();
-        say(&serde_json::to_string_pretty(&rows).expect("plain data"));
+        let rows: Vec<_> = found.iter().map(files::CertificateInfo::to_json).collect();
+        print_line(&serde_json::to_string_pretty(&rows).expect("plain data"));
         return Ok(());
     }
     for certificate in &found {
-        say(&certificate.to_string());
+        print_line(&certificate.to_string());
     }
     Ok(())
 }
@@ -255,7 +258,7 @@ fn rotate(
             true => Authority::create(issue::AUTHORITY_DAYS)?,
             false => signer,
         };
-        // One that is being replaced is enough: an older one has been replaced everywhere by now.
+        // Only the previous CA is kept. Any older one was replaced by an earlier rotation.
         let older = match authority {
             true => Authority::read(directory)?.newest_pem(),
             false => String::new(),
@@ -269,7 +272,7 @@ fn rotate(
         } else {
             "only the new CA is trusted"
         };
-        say(&format!("{what}; copy ca.crt (with --ca-dir also ca.key) to every node"));
+        print_line(&format!("{what}; copy ca.crt (with --ca-dir also ca.key) to every node"));
         return Ok(());
     }
     for certificate in issued {
@@ -281,9 +284,9 @@ fn rotate(
         };
         let folder = certificate.file.parent().unwrap_or(directory);
         signer.issue(folder, &request)?;
-        say(&format!("certificate for {} renewed in {}", request.subject, folder.display()));
+        print_line(&format!("certificate for {} renewed in {}", request.subject, folder.display()));
     }
     renewal::request_rotation(directory)?;
-    say("nodes with --ca-dir renew their own certificates when they get ca.rotated");
+    print_line("nodes with --ca-dir renew their own certificates when they get ca.rotated");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The released command line keeps working.
+//! Checks that every released command, flag and environment variable is still accepted.
 //!
 //! `golden/command-line-1.txt` lists what `--help` showed in release 1cf666c: one command or argument per line, followed by its
 //! properties. Lines may be added but never changed.
@@ -36,7 +36,7 @@ fn properties(argument: &Arg) -> Vec<String> {
 }
 
 #[test]
-fn the_command_line_is_consistent() {
+fn command_line_passes_clap_assertions() {
     CommandLine::command().debug_assert();
 }
 

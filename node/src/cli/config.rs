@@ -129,7 +129,7 @@ fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Sett
             option(command, name).and_then(|one| matches.value_source(one.get_id().as_str()));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     };
-    // A client that is given a host does not mean the node of the file's data directory.
+    // With `--host`, a client ignores the file's data directory.
     let is_overridden = |name: &str| is_set(name) || name == "data-dir" && is_set("host");
     ConfigFile::read(path)?.settings(root, command, is_overridden)
 }

@@ -1,4 +1,5 @@
-//! `quorate cluster detach` and `quorate node confirm-move`: say what a copied data directory is. No node may run on it.
+//! `quorate cluster detach` and `quorate node confirm-move`: declare a copied data directory
+//! independent or moved. Its node must be stopped.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use super::restore::open_engine;
 use crate::copies;
 use crate::data_directory::{self, ADDRESS_CACHE, DirectoryLock, read_json};
 use crate::exit::{Code, Exit};
-use crate::server::recovery::alone::Departure;
+use crate::server::recovery::alone::DetachRecovery;
 
 #[derive(Debug, Args)]
 pub struct DetachOptions {
@@ -45,14 +46,14 @@ fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
         let message = format!("{} is not a Quorate data directory", path.display());
         Exit::new(Code::DataDirectory, message)
     };
-    // Taking the lock would create it.
+    // Checked first, because taking the lock would create the directory.
     data_directory::role(path).ok_or_else(missing)?;
     let lock = DirectoryLock::take(path)?;
     let identity = lock.identity()?.ok_or_else(missing)?;
     Ok((lock, identity))
 }
 
-/// The other nodes of its cluster.
+/// The ids of the other nodes of the directory's cluster.
 fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
     #[derive(Deserialize)]
     struct Cached {
@@ -88,18 +89,18 @@ impl DetachOptions {
                  and its archive for good"
             )));
         }
-        let departure = if peers.is_empty() { None } else { self.departure(&identity, peers)? };
+        let recovery = if peers.is_empty() { None } else { self.recovery(&identity, peers)? };
         let id = copies::begin_detach(path, &identity)?;
-        if let Some(departure) = &departure {
+        if let Some(recovery) = &recovery {
             data_directory::update(path, |identity| identity.role = Role::Full)?;
-            departure.store(path)?;
+            recovery.store(path)?;
         }
         print_line(&format!(
             "{shown} is now the independent database {id}, without standbys\n\
              start     quorate start --data-dir {shown}\n\
              backup    off until it gets its own --archive"
         ));
-        if let Some(Departure { complete_until, later_commits, .. }) = departure {
+        if let Some(DetachRecovery { complete_until, later_commits, .. }) = recovery {
             let time = WallTime::from_nanos(complete_until.0);
             print_line(&format!("rows      every commit of the cluster up to {time}"));
             if later_commits > 0 && !self.keep_later_commits {
@@ -112,15 +113,15 @@ impl DetachOptions {
         Ok(())
     }
 
-    fn departure(
+    fn recovery(
         &self,
         identity: &Identity,
         peers: BTreeSet<u32>,
-    ) -> Result<Option<Departure>, Exit> {
+    ) -> Result<Option<DetachRecovery>, Exit> {
         let engine = Arc::new(open_engine(&self.data_dir.join("storage"))?);
         let storage = Storage::open(engine, StorageOptions::default())
             .map_err(|error| Exit::failure(format!("could not open storage: {error}")))?;
-        Departure::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
+        DetachRecovery::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use crate::exit::{Code, Exit, from_io};
 
-/// Nodes at most: they share a machine.
+/// The limit on nodes, which all share one machine.
 const NODES_MAX: u32 = 15;
 
 /// Options of `quorate demo`.
@@ -66,14 +66,14 @@ pub struct DemoOptions {
     empty: bool,
 }
 
-/// A folder that is removed when the demo ends, unless it was asked for.
+/// The demo's directory. It is removed at the end, unless `--data-dir` named it.
 struct Folder {
     path: PathBuf,
     is_kept: bool,
 }
 
 impl Folder {
-    fn make(wanted: Option<&PathBuf>) -> Result<Folder, Exit> {
+    fn create(wanted: Option<&PathBuf>) -> Result<Folder, Exit> {
         let path = match wanted {
             Some(path) if path.exists() => {
                 let message =
@@ -94,13 +94,13 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if !self.is_kept {
-            // What cannot be removed is left in the folder of temporary files.
+            // Best effort: the directory is among the system's temporary files.
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// Runs the demo to its end.
+/// Runs the demo until the shell exits or a signal arrives.
 pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
     let count = options.regions * options.nodes_per_region;
     if count == 2 || count > NODES_MAX {
@@ -115,7 +115,7 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
     };
     let (mut interrupt, mut terminate) =
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let folder = Folder::make(options.data_dir.as_ref())?;
+    let folder = Folder::create(options.data_dir.as_ref())?;
     let path = folder.path.clone();
     let (regions, per_region, standbys) =
         (options.regions, options.nodes_per_region, options.standbys);
@@ -123,11 +123,11 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
         Nodes::prepare(path, Shape { regions, per_region, standbys }, options.latency).await?;
     let nodes = Arc::new(Mutex::new(prepared));
     let ended = tokio::select! {
-        code = show(&options, &nodes) => code,
+        code = run_session(&options, &nodes) => code,
         _ = interrupt.recv() => Ok(130),
         _ = terminate.recv() => Ok(0),
     };
-    // Commands that were given up hold the nodes no longer.
+    // The `select!` has dropped the shell's future, so this is the last strong reference.
     if let Some(nodes) = Arc::into_inner(nodes) {
         nodes.into_inner().stop().await;
     }
@@ -135,7 +135,7 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
     Ok(ExitCode::from(u8::try_from(ended?).unwrap_or(1)))
 }
 
-async fn show(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, Exit> {
+async fn run_session(options: &DemoOptions, nodes: &Arc<Mutex<Nodes>>) -> Result<i32, Exit> {
     let begun = Instant::now();
     let target = {
         let mut nodes = nodes.lock().await;
@@ -166,7 +166,7 @@ async fn run_shell(options: shell::ShellOptions) -> Result<i32, Exit> {
     shell::run(options).await.map_err(|error| Exit::new(Code::Usage, error.to_string()))
 }
 
-/// Prints how the nodes are reached; how the shell reaches the first.
+/// Prints a psql command for each node. Returns the shell's options for connecting to the first.
 #[expect(clippy::print_stdout, reason = "where clients connect is this command's output")]
 fn print_endpoints(
     nodes: &Nodes,
@@ -206,7 +206,7 @@ fn print_endpoints(
     })
 }
 
-/// The shell's commands of the demo.
+/// The shell's `\demo` commands.
 struct Commands(Arc<Mutex<Nodes>>);
 
 impl shell::MoreCommands for Commands {

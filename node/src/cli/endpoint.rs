@@ -17,7 +17,8 @@ use super::start_options::region;
 use crate::exit::{Code, Exit};
 use crate::logging;
 
-/// Listeners, polls of the nodes, DNS over TCP, and clients that are being refused.
+/// File descriptors kept for listeners, topology polls, DNS over TCP, and clients that are being
+/// rejected.
 const RESERVED_FILES: usize = 512;
 
 /// Options of `quorate endpoint`.
@@ -76,7 +77,8 @@ fn tag_address(text: &str) -> Result<(String, ListenAddress), String> {
 
 impl EndpointOptions {
     fn config(&self) -> Result<Config, Exit> {
-        // The nodes behind it may be insecure, or trust the endpoint's address.
+        // Never widened to all interfaces: the nodes may be insecure, or trust the endpoint's
+        // address.
         let mut listeners = vec![(Service::Writer, self.writer_addr.exactly("--writer-addr"))];
         listeners.extend(
             self.reader_addr.iter().map(|one| (Service::Reader, one.exactly("--reader-addr"))),
@@ -150,7 +152,7 @@ async fn serve(options: &EndpointOptions) -> Result<(), Exit> {
     }
 }
 
-/// A closed standard output must not end the connections.
+/// Ignores errors, so that a closed standard output does not stop the proxy.
 fn print(line: &str) {
     drop(writeln!(std::io::stdout(), "{line}"));
 }

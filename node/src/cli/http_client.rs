@@ -46,7 +46,8 @@ async fn send(
         let request = request.header(header::HOST, address).body(body)?;
         let stream = TokioIo::new(tokio::net::TcpStream::connect(address).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        // An error of the connection also fails the request or its body.
+        // A connection error also fails the request or its body, so the task's result is not
+        // needed.
         runtime::spawn(connection);
         Ok(sender.send_request(request).await?)
     };

@@ -133,7 +133,7 @@ impl RecoverOptions {
     }
 
     async fn recover_with_loss(&self, plan: &Preview) -> Result<(), Exit> {
-        // The node may restart before it has answered.
+        // The node may restart before it responds.
         if let Err(exit) = self.request(true).await
             && exit.code != Code::NotReady
         {

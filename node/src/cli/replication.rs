@@ -12,7 +12,7 @@ use crate::data_directory::{self, Running};
 use crate::exit::{Code, Exit};
 use crate::http::replication::{Line, PATH};
 
-/// After its timeout a command still has to cancel what it has begun.
+/// Extra time after its timeout, in which a command rolls back its changes.
 const CANCEL_TIME: Duration = Duration::from_secs(20);
 
 /// Options of `quorate start`.
@@ -33,7 +33,8 @@ pub struct StandbyOptions {
 }
 
 impl StandbyOptions {
-    /// Without what an empty variable or a trailing comma leaves.
+    /// The `--standby-of` addresses, without the empty items that a blank variable or a trailing
+    /// comma leaves.
     pub fn addresses(&self) -> Vec<String> {
         self.standby_of.iter().filter(|address| !address.is_empty()).cloned().collect()
     }

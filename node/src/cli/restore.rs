@@ -23,13 +23,15 @@ use crate::data_directory::{self, DataDirectory, DirectoryLock};
 use crate::exit::{Exit, from_io};
 use crate::origin::{FirstStart, Method, Origin};
 
-/// A running archiver extends the window more often than this, beyond the archive's idle interval.
+/// A live archiver extends the restorable window within this time, plus the archive's idle
+/// interval.
 const ARCHIVER_ALIVE_SECONDS: f64 = 6.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// An idle archiver notices late that an edit is due, and needs a new connection for it.
+/// Added to the idle interval: an idle archiver checks less often whether an edit is due, and has
+/// to reconnect.
 const IDLE_MARGIN: Duration = Duration::from_secs(10);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two progress lines when standard error is not a terminal.
+/// The interval between progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `quorate restore`.
@@ -145,13 +147,14 @@ pub async fn resolve(archive: &Archive, to: &str) -> Result<Timestamp, Exit> {
     Ok(archive.resolve(&target)?)
 }
 
-/// The age of the window's end, without the time for which an idle database's archiver leaves it alone.
+/// The age of the window's end, minus the interval at which an idle database's archiver extends it.
 fn overdue_seconds(archive: &Archive, latest: WallTime) -> f64 {
     let idle = archive.idle_interval().map_or(Duration::ZERO, |interval| interval + IDLE_MARGIN);
     WallTime::now().seconds_since(latest) - idle.as_secs_f64()
 }
 
-/// A running archiver also has layer files that no edit names yet, but it goes on to extend the window.
+/// Whether the archive has layer files that no edit references, and no archiver is extending the
+/// window. A live archiver has such files briefly.
 async fn may_have_lost_edits(archive: &Archive) -> Result<bool, Exit> {
     let Some(latest) = Summary::of(archive).latest_restorable else { return Ok(false) };
     // A known loss has its own message.
@@ -180,7 +183,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     let location: Location = options.archive.as_deref().expect("clap requires it").parse()?;
     let key_file = absolute(options.archive_key_file.as_deref())?;
     let archive = Archive::connect(&location, key_file.as_deref())?;
-    // A repeated command keeps its point in time, also if that was relative.
+    // A repeated command reuses the first run's timestamp, even if `--to` was relative.
     let is_same = |earlier: &Origin| {
         (earlier.method, &earlier.to, earlier.parent.cluster_id)
             == (method, &options.to, archive.cluster_id())
@@ -241,7 +244,8 @@ fn write_identity(lock: DirectoryLock, archive: &Archive) -> Result<DataDirector
     lock.open(&config, || Identity::new_cluster(&config))
 }
 
-/// Returns whether the directory holds an interrupted run with this pin. The rows of any other are removed.
+/// Returns whether the directory holds an interrupted run with this pin. Deletes the rows of a
+/// different run.
 fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<bool, Exit> {
     let Some(earlier) = Origin::read(path)? else { return Ok(false) };
     let storage = path.join("storage");
@@ -258,7 +262,8 @@ fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<
     Ok(false)
 }
 
-/// After an error here all tables are loaded, which reports the error if it persists.
+/// The tables that exist at `at`. After an error it returns `None`, so that all tables are loaded
+/// and a persistent error is reported there.
 fn live_tables(archive: &Archive, at: Timestamp) -> Option<LiveTables> {
     let image = archive.image(at).ok()?;
     LiveTables::read(|start| {

@@ -254,7 +254,8 @@ fn parse_delay(text: &str) -> Result<Duration, units::ParseError> {
     if text == "never" { Ok(Duration::MAX) } else { parse_duration(text) }
 }
 
-/// A round of heartbeats can take two seconds, so a shorter delay would act on a single lost one.
+/// A round of heartbeats can take two seconds, so a shorter delay would start a repair after a
+/// single lost heartbeat.
 fn repair_delay(text: &str) -> Result<Duration, String> {
     let delay = parse_delay(text).map_err(|error| error.to_string())?;
     (delay >= Duration::from_secs(3))
@@ -277,7 +278,7 @@ pub(super) fn time_between(
     }
 }
 
-/// A region's name, as `--locality` has it, or a tag.
+/// Parses a region name or a tag.
 pub fn region(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     match !text.is_empty() && text.chars().all(is_plain) {
@@ -286,7 +287,7 @@ pub fn region(text: &str) -> Result<String, String> {
     }
 }
 
-/// Regions, each once and no more than there can be homes.
+/// Rejects duplicate home regions, and more than the key format can address.
 pub fn validate_home_regions(regions: &[String]) -> Result<Vec<String>, Exit> {
     let most = 1 << protocol::key::HOME_BITS;
     let repeated = |(at, region): (usize, &String)| regions[..at].contains(region);
@@ -297,7 +298,7 @@ pub fn validate_home_regions(regions: &[String]) -> Result<Vec<String>, Exit> {
     Ok(regions.to_vec())
 }
 
-/// `10.0.0.7:7432=127.0.0.1:9000`.
+/// Parses one `--reach` item, such as `10.0.0.7:7432=127.0.0.1:9000`.
 fn address_override(text: &str) -> Result<(String, String), String> {
     let is_address = |text: &str| {
         text.rsplit_once(':')
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_override_needs_two_addresses() {
+    fn address_override_requires_two_addresses() {
         assert_eq!(address_override("a:1=b:2"), Ok(("a:1".to_owned(), "b:2".to_owned())));
         assert!(address_override("a:1=b").is_err() && address_override("a:1").is_err());
     }

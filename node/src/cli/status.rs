@@ -11,7 +11,7 @@ use crate::exit::{Code, Exit};
 use crate::http::{CORRUPT, StatusDocument};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A request gets at least this long, also at the end of `--wait`.
+/// The minimum timeout of a request, even when `--wait` has almost elapsed.
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which part of the status is shown.
@@ -121,7 +121,7 @@ fn show_journals(document: &StatusDocument) {
     );
     for journal in &document.journals {
         let leader = journal.leader.map_or("none".to_owned(), |node| node.to_string());
-        let lacks = journal.lacks.iter().map(|(node, lacks)| format!("node {node}: {lacks}"));
+        let lag = journal.lag.iter().map(|(node, lag)| format!("node {node}: {lag}"));
         println!(
             "{:>7}  {:>6}  {:>6}  {:<12}  {:<12}  {}",
             journal.journal,
@@ -129,7 +129,7 @@ fn show_journals(document: &StatusDocument) {
             journal.term,
             list(&journal.voters),
             list(&journal.learners),
-            lacks.collect::<Vec<_>>().join(", ")
+            lag.collect::<Vec<_>>().join(", ")
         );
     }
 }
@@ -201,29 +201,29 @@ fn show(document: &StatusDocument, json: bool) {
     }
 }
 
-/// Prints the connection URL of the local node, or of those with a tag.
+/// Prints the connection URL of the local node, or of all nodes with a tag.
 #[expect(clippy::print_stdout, reason = "the URL is this command's output")]
 pub async fn print_url(node: &LocalNode, tag: Option<&str>) -> Result<(), Exit> {
     let not_ready = |message: String| Exit::new(Code::NotReady, message);
     let target = node.sql_target()?;
-    let mut places = format!("{}:{}", target.host, target.port);
+    let mut hosts = format!("{}:{}", target.host, target.port);
     if let Some(tag) = tag {
         let nodes = fetch(&node.running()?.http_addr).await?.nodes;
         let serves = |node: &&crate::http::NodeEntry| {
-            let is_there = node.state != "unreachable" && node.lifecycle == NodeState::Member;
-            is_there && !node.sql_addr.is_empty() && node.tags.iter().any(|known| known == tag)
+            let is_available = node.state != "unreachable" && node.lifecycle == NodeState::Member;
+            is_available && !node.sql_addr.is_empty() && node.tags.iter().any(|known| known == tag)
         };
         let found: Vec<&str> =
             nodes.iter().filter(serves).map(|node| node.sql_addr.as_str()).collect();
         if found.is_empty() {
             return Err(not_ready(format!("no node with the tag \"{tag}\" is available")));
         }
-        places = found.join(",");
+        hosts = found.join(",");
     }
     let parameters = match &target.ca_file {
         Some(file) => format!("?sslmode=verify-full&sslrootcert={}", file.display()),
         None => "?sslmode=disable".to_owned(),
     };
-    println!("postgresql://admin@{places}/postgres{parameters}");
+    println!("postgresql://admin@{hosts}/postgres{parameters}");
     Ok(())
 }

@@ -12,15 +12,16 @@ use topology::ClusterRole;
 pub struct Observation {
     /// The observer's term in the first journal.
     pub term: u64,
-    /// Including removed nodes.
+    /// Includes decommissioned nodes.
     pub nodes: Vec<NodeObservation>,
-    /// Those that have a leader.
+    /// The journals that have a leader.
     pub journals: BTreeMap<u32, JournalState>,
-    /// With the epoch.
+    /// The cluster's replication role and epoch.
     pub role: (ClusterRole, u64),
 }
 
-/// What is `None` is not known, and stays as it was recorded.
+/// One node as the observer sees it. A field that is `None` is unknown, and keeps its recorded
+/// value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeObservation {
     pub record: NodeRecord,
@@ -32,7 +33,7 @@ pub struct NodeObservation {
 pub struct JournalState {
     pub term: u64,
     pub leader: u64,
-    /// In an observation, empty while they change.
+    /// Empty in an observation during a membership change.
     pub voters: Vec<u64>,
 }
 
@@ -43,14 +44,15 @@ struct RecordedNode {
     disk: DiskHealth,
 }
 
-/// What the log has told so far. Stored as JSON.
+/// The cluster state as of the last recorded event. Stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
     /// The term and the time of the last observation that changed anything.
     observed: (u64, i64),
     nodes: BTreeMap<u32, RecordedNode>,
-    /// Node ids are never reused, so a removed node below this that is not in `nodes` has been recorded.
+    /// Node ids are never reused, so a decommissioned node below this id that is not in `nodes`
+    /// already has its event.
     next_node: u32,
     journals: BTreeMap<u32, JournalState>,
     role: (ClusterRole, u64),
@@ -64,7 +66,8 @@ pub struct Change {
 }
 
 impl State {
-    /// Terms above the first journal's present one are of journals that have been replaced, as in a recovery.
+    /// Resets the journals' state if the recorded term is above the first journal's current one,
+    /// which means that a recovery has replaced the journals.
     pub fn adopt_new_journals(&mut self, term: u64) {
         if self.observed.0 > term {
             self.observed = (0, 0);
@@ -72,7 +75,8 @@ impl State {
         }
     }
 
-    /// Adopts an observation, unless a later one has been recorded: by a new leader, or by a commit whose outcome was unknown.
+    /// Applies an observation and returns its events. Ignores it if a later one has been recorded,
+    /// by a new leader or by a commit whose outcome was unknown.
     pub fn advance(&mut self, time: i64, observation: &Observation) -> Vec<Change> {
         let mut changes = Vec::new();
         if (observation.term, time) <= self.observed {
@@ -81,7 +85,7 @@ impl State {
         for node in &observation.nodes {
             self.advance_node(node, &mut changes);
         }
-        // A node that has always been alone elects itself at every start.
+        // Skipped for a single-node cluster, which would record an election at every start.
         if observation.nodes.len() > 1 {
             for (journal, seen) in &observation.journals {
                 self.advance_journal(*journal, seen, &observation.nodes, &mut changes);
@@ -96,14 +100,14 @@ impl State {
 
     fn advance_node(&mut self, seen: &NodeObservation, changes: &mut Vec<Change>) {
         let (id, state) = (seen.record.node, seen.record.state);
-        let mut tell = |kind, what: &str| {
+        let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
         let is_new = id >= self.next_node;
         self.next_node = self.next_node.max(id.saturating_add(1));
         if state == NodeState::Gone {
             if self.nodes.remove(&id).is_some() || is_new {
-                tell("departure", "left the cluster");
+                record_event("departure", "left the cluster");
             }
             return;
         }
@@ -112,27 +116,30 @@ impl State {
         let known = self.nodes.entry(id).or_insert(joining);
         if known.state == NodeState::Joining && state.is_established() {
             let NodeRecord { role, node_addr, .. } = &seen.record;
-            tell("join", &format!("joined the cluster at {node_addr} as a {} node", role.name()));
+            record_event(
+                "join",
+                &format!("joined the cluster at {node_addr} as a {} node", role.name()),
+            );
             known.state = NodeState::Member;
         }
         match state {
             _ if state == known.state => {}
-            NodeState::Member => tell("drain", "is no longer drained"),
-            NodeState::Drained => tell("drain", "is drained"),
-            NodeState::Leaving => tell("departure", "is being decommissioned"),
+            NodeState::Member => record_event("drain", "is no longer drained"),
+            NodeState::Drained => record_event("drain", "is drained"),
+            NodeState::Leaving => record_event("departure", "is being decommissioned"),
             NodeState::Joining | NodeState::Gone => {}
         }
         known.state = state;
         if state != NodeState::Joining && seen.answers == Some(known.is_silent) {
             known.is_silent = !known.is_silent;
             match known.is_silent {
-                true => tell("silence", "stopped answering"),
-                false => tell("return", "answers again"),
+                true => record_event("silence", "stopped answering"),
+                false => record_event("return", "answers again"),
             }
         }
         if let Some(disk) = seen.disk.filter(|disk| *disk != known.disk) {
             known.disk = disk;
-            tell(
+            record_event(
                 "disk",
                 match disk {
                     DiskHealth::Healthy => "has a healthy disk again",
@@ -189,7 +196,7 @@ impl State {
 
     fn advance_role(&mut self, (role, epoch): (ClusterRole, u64), changes: &mut Vec<Change>) {
         let (known_role, known_epoch) = std::mem::replace(&mut self.role, (role, epoch));
-        // The first epoch of a primary is no news.
+        // A primary's first epoch is not an event.
         if role != known_role || epoch != known_epoch && known_epoch > 0 && epoch > 1 {
             let description = format!("this cluster is now {} in epoch {epoch}", role.name());
             changes.push(Change { kind: "replication", node: None, description });
@@ -216,7 +223,8 @@ mod tests {
         }
     }
 
-    /// Also checks that the stored state makes a repetition change nothing.
+    /// Advances the state and returns the kinds of events. Also checks that repeating the
+    /// observation changes nothing.
     fn kinds(state: &mut State, observation: &Observation) -> Vec<&'static str> {
         let time = state.observed.1 + 1;
         let changes = state.advance(time, observation);
@@ -227,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_and_its_repair_are_recorded_once() {
+    fn failure_and_repair_are_recorded_once() {
         let (mut state, mut seen) = (State::default(), cluster(4));
         assert_eq!(kinds(&mut state, &seen), ["join", "join", "join", "join", "election"]);
         seen.term = 2;
@@ -258,14 +266,14 @@ mod tests {
         let mut new = Observation { term: 2, ..cluster(3) };
         new.nodes[2].record.state = NodeState::Drained;
         state.advance(10, &new);
-        assert!(state.advance(20, &old).is_empty(), "of a deposed leader");
+        assert!(state.advance(20, &old).is_empty(), "from a deposed leader");
         assert!(state.advance(9, &Observation { term: 2, ..old }).is_empty(), "committed already");
         state.adopt_new_journals(1);
         assert_eq!(kinds(&mut state, &cluster(3)), ["drain", "election"]);
     }
 
     #[test]
-    fn a_lone_node_records_no_restart_but_a_change_of_role() {
+    fn single_node_records_role_change_but_not_restart() {
         let (mut state, mut seen) = (State::default(), cluster(1));
         assert_eq!(kinds(&mut state, &seen), ["join"]);
         seen.term = 2;

@@ -36,7 +36,6 @@ struct AdminState {
     token: String,
 }
 
-/// The route that takes commands.
 pub fn router(member: Arc<Member>, token: String) -> Router {
     Router::new().route(PATH, post(execute)).with_state(Arc::new(AdminState { member, token }))
 }
@@ -86,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_long_differ_and_are_compared_whole() {
+    fn tokens_are_unique_and_compared_in_full() {
         let (one, other) = (new_token(), new_token());
         assert_eq!(one.len(), 64);
         assert!(constant_time_eq(one.as_bytes(), one.as_bytes()));

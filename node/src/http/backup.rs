@@ -38,7 +38,7 @@ pub enum Request {
     Run(Operation),
 }
 
-/// What a restore of the cluster's archive must contain.
+/// The cluster's row digest at one timestamp, which a restore of its archive must match.
 #[derive(Serialize, Deserialize)]
 pub struct ClusterDigest {
     pub archive: Location,
@@ -47,7 +47,8 @@ pub struct ClusterDigest {
     pub digest: Digest,
 }
 
-/// Runs in a node, or in the command itself if it is given the archive.
+/// An operation on named snapshots. It runs in a node, or in the command's process with
+/// `--archive`.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
@@ -57,7 +58,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// A new snapshot is of `now`, or else of the latest restorable time.
+    /// Creates a snapshot at `now`, or without it at the latest restorable time.
     pub fn run(&self, archive: &Archive, now: Option<Timestamp>) -> archive::Result<Summary> {
         match self {
             Operation::List => {}
@@ -121,7 +122,7 @@ async fn answer(service: &BackupService, request: Request) -> archive::Result<Va
             let (archive, is_change) = (service.archive().await?, operation != Operation::List);
             let summary = blocking(move || operation.run(&archive, now)).await?;
             if is_change {
-                // Only so that `sys.backups` shows the change when the command returns.
+                // Best effort, so that `sys.backups` shows the change when the command returns.
                 let _ = service.flush().await;
             }
             Ok(json!(summary))

@@ -27,7 +27,8 @@ use super::{NodeStatus, admin};
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
 
-/// Gives `quorate demo` the node's report. It takes the command token, and the newest slot that the caller has.
+/// The route from which `quorate demo` gets the node's report. It takes the command token, and the
+/// newest history slot that the caller has.
 pub const REPORT_PATH: &str = "/console/report";
 
 const REPORT_SERVICE: u16 = 41;
@@ -165,7 +166,7 @@ impl Host for NodeHost {
     }
 }
 
-/// The answer is JSON, which lets later versions add fields.
+/// The response is JSON, which lets later versions add fields.
 impl Service for NodeHost {
     fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let report = wire::decode(&body).map(|known_slot| self.report(known_slot));

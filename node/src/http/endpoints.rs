@@ -1,4 +1,5 @@
-//! `GET /api/v1/endpoints`: the endpoints that poll this node, and where each says that it sends writers.
+//! `GET /api/v1/endpoints`: the endpoints that poll this node, and the primary to which each routes
+//! writers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const MAXIMUM_HEADER_BYTES: usize = 128;
 pub struct EndpointReport {
     pub id: String,
     pub epoch: u64,
-    /// `None` while it holds writers.
+    /// `None` while the endpoint has no primary and queues new writer connections.
     pub primary: Option<String>,
 }
 
@@ -40,7 +41,7 @@ fn parse(header: &str) -> Option<EndpointReport> {
 
 impl Endpoints {
     fn forget_silent(&mut self, now: Instant) {
-        self.0.retain(|_, (_, heard)| now.saturating_duration_since(*heard) < FORGET_AFTER);
+        self.0.retain(|_, (_, received)| now.saturating_duration_since(*received) < FORGET_AFTER);
     }
 
     fn record(&mut self, report: EndpointReport, now: Instant) {
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_report_of_an_endpoint_counts_until_it_is_silent() {
+    fn last_endpoint_report_is_kept_until_it_expires() {
         let (mut endpoints, start) = (Endpoints::default(), Instant::now());
         let report = |header| parse(header).expect("valid");
         endpoints.record(report("a 1 blue"), start);

@@ -1,6 +1,7 @@
 //! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST /api/v1/replication`, with the command token.
 //!
-//! A command is answered with JSON lines: its progress, then its report. It goes on if the client disconnects.
+//! A command is answered with JSON lines: its progress, then its report. It continues if the client
+//! disconnects.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,12 +22,12 @@ use super::admin;
 
 pub const PATH: &str = "/api/v1/replication";
 
-/// Endpoints ask several times a second, and drivers every few seconds.
+/// Endpoints poll several times a second, and drivers every few seconds.
 const POLLING_PERIOD: Duration = Duration::from_secs(5);
 
 static LAST_POLL: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Whether something chooses nodes for clients by this node's topology document.
+/// Whether an endpoint or a driver has recently fetched this node's topology document.
 pub fn is_polled() -> bool {
     LAST_POLL.lock().is_some_and(|last| last.elapsed() < POLLING_PERIOD)
 }

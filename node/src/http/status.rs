@@ -1,4 +1,4 @@
-//! The admin listener: health, readiness, status document and metrics.
+//! The routes for health, readiness, the status document and metrics.
 
 mod disk;
 mod health_metrics;
@@ -33,7 +33,7 @@ use crate::security::access::Access;
 use crate::server::disk_space::SpaceGuard;
 use crate::sql::processors::{ProcessorEntry, Processors};
 
-/// Seconds of a histogram's buckets in `/metrics`.
+/// The bucket bounds of histograms in `/metrics`, in seconds.
 const BUCKETS: &[f64] = &[
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,
@@ -41,21 +41,21 @@ const BUCKETS: &[f64] = &[
 /// Histogram samples are buffered until upkeep folds them into buckets.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
-/// The node state, and the storage condition, after a corrupt block was met.
+/// The node state, and the storage condition, after storage has read a corrupt block.
 pub const CORRUPT: &str = "corrupt";
 
-/// Where the node is in its life.
+/// The node's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
     Starting = 0,
     Serving = 1,
     Draining = 2,
-    /// By an operator's command, until another.
+    /// Drained by an operator, until `quorate node undrain`.
     Drained = 3,
 }
 
-/// What the admin listener shows.
+/// The state from which the status routes are answered.
 pub struct NodeStatus {
     pub phase: AtomicU8,
     pub started: Instant,
@@ -74,13 +74,13 @@ pub struct NodeStatus {
     pub space: Arc<SpaceGuard>,
     pub disk: DiskSamples,
     pub sessions: Arc<CancelRegistry>,
-    /// Not there before the node serves.
+    /// Set when the node starts to serve SQL.
     pub processors: OnceLock<Arc<Processors>>,
     pub prometheus: PrometheusHandle,
     pub process: metrics_process::Collector,
 }
 
-/// The status document; grows, but does not change what is there.
+/// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StatusDocument {
     pub state: String,
@@ -94,7 +94,7 @@ pub struct StatusDocument {
     pub adjudicators: u32,
     pub secure: bool,
     pub sql_addr: String,
-    /// Where clients connect that only read, if there is such a place.
+    /// The address for read-only clients, from `--reader-addr`.
     #[serde(default)]
     pub reader_addr: Option<String>,
     pub http_addr: String,
@@ -113,7 +113,7 @@ pub struct StatusDocument {
     #[serde(default)]
     pub redundancy: Redundancy,
     pub settings: ClusterSettings,
-    /// The cluster's nodes as this one knows them.
+    /// This node's view of the membership table.
     pub nodes: Vec<NodeEntry>,
     pub journals: Vec<JournalEntry>,
     pub messages: Vec<String>,
@@ -123,7 +123,8 @@ pub struct StatusDocument {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeEntry {
     pub node_id: u32,
-    /// `ready`: it is this one; `reachable` or `unreachable`: as far as this one has tried.
+    /// `ready` for this node. For others `reachable` or `unreachable`, by the last connection
+    /// attempt.
     pub state: String,
     pub node_addr: String,
     pub sql_addr: String,
@@ -133,25 +134,25 @@ pub struct NodeEntry {
     #[serde(rename = "standing")]
     pub lifecycle: NodeState,
     pub version: String,
-    /// Journals that it leads.
+    /// The journals that the node leads.
     pub leads: Vec<u32>,
     #[serde(default)]
     pub tags: Vec<String>,
-    /// Why it cannot be reached.
+    /// The connection error, if the node is unreachable.
     pub problem: Option<String>,
-    /// The node through which it is reached while the direct link is cut.
+    /// The node that relays traffic to this one while the direct link is down.
     pub relayed_through: Option<u64>,
-    /// The rows that it keeps: `all`, `none`, or `K/N`.
+    /// The node's storage shard: `all`, `none`, or `K/N`.
     #[serde(default)]
     pub share: String,
-    /// Missing while it does not answer.
+    /// `None` while the node does not answer heartbeats.
     #[serde(default)]
     pub disk: Option<DiskHealth>,
-    /// These three are missing while it does not answer.
+    /// This and the clock fields are `None` while the node does not answer heartbeats.
     pub round_trip_ms: Option<f64>,
-    /// How far its clock may be from cluster time, as it says.
+    /// The node's own bound on its clock's distance from cluster time.
     pub clock_bound_ms: Option<f64>,
-    /// How far its clock is ahead of this node's.
+    /// How far the node's clock is ahead of the reporting node's.
     pub clock_offset_ms: Option<f64>,
 }
 
@@ -163,10 +164,12 @@ pub struct JournalEntry {
     pub term: u64,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
-    /// Its members are changed just now: until that is decided it may need those that voted before.
+    /// A membership change is in progress. Until it commits, the quorum may need the previous
+    /// voters.
     pub is_changing: bool,
-    /// Entries that members lack, known to the leader.
-    pub lacks: Vec<(u64, u64)>,
+    /// Each lagging member and its lag in entries. Known only on the leader.
+    #[serde(rename = "lacks")]
+    pub lag: Vec<(u64, u64)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -245,7 +248,8 @@ impl NodeStatus {
             && !self.disk_of(node).is_some_and(is_unusable)
     }
 
-    /// Whether clients have a better node to go to. If all disks are full, all nodes stay ready, because they still serve reads.
+    /// Whether another SQL node has a usable disk. If all disks are full, all nodes stay ready,
+    /// because they still serve reads.
     fn has_working_peer(&self) -> bool {
         self.member.membership().nodes().iter().any(|one| {
             one.node != self.node_id
@@ -260,14 +264,14 @@ impl NodeStatus {
         let nodes = self.member.membership().nodes();
         let mut working = nodes.clone();
         working.retain(|one| self.is_working(one.node));
-        // A lone node's full disk is told as that: it had no redundancy to lose.
+        // A single node's full disk is reported as a disk problem, not as lost redundancy.
         let working = if nodes.len() > 1 { &working } else { &nodes };
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let replicas = self.member.membership().settings().journal_replicas;
         Redundancy::of(&nodes, working, &voters, replicas as usize)
     }
 
-    /// What `/readyz` tells without failing.
+    /// The warnings that `/readyz` includes in a successful response.
     fn warnings(&self) -> Vec<String> {
         let redundancy = self.redundancy(&self.journal_entries());
         self.disk_status().warning().into_iter().chain(redundancy.warning()).collect()
@@ -283,10 +287,10 @@ impl NodeStatus {
                 (status.term, status.leader) = (term, Some(leader));
             }
             let members = |votes: bool| {
-                let those = status.members.iter().filter(move |member| member.votes == votes);
-                those.map(|member| member.node).collect()
+                let matching = status.members.iter().filter(move |member| member.votes == votes);
+                matching.map(|member| member.node).collect()
             };
-            let lacks = status.members.iter().filter_map(|member| {
+            let lag = status.members.iter().filter_map(|member| {
                 let lacks = member.lacks.filter(|lacks| *lacks > 0)?;
                 Some((member.node, lacks))
             });
@@ -297,7 +301,7 @@ impl NodeStatus {
                 voters: members(true),
                 learners: members(false),
                 is_changing: status.is_changing || status.is_joint,
-                lacks: lacks.collect(),
+                lag: lag.collect(),
             })
         };
         (0..self.adjudicators).filter_map(entry).collect()
@@ -307,13 +311,14 @@ impl NodeStatus {
         let entries = self.member.membership().nodes().into_iter().map(|record| {
             let led = journals.iter().filter(|one| one.leader == Some(u64::from(record.node)));
             let leads = led.map(|one| one.journal).collect();
-            let heard = self.member.heartbeats().last_response(record.node);
+            let response = self.member.heartbeats().last_response(record.node);
             NodeEntry {
                 share: record.rows().to_string(),
                 disk: self.disk_of(record.node),
-                round_trip_ms: heard.map(|heard| heard.round_trip.as_secs_f64() * 1e3),
-                clock_bound_ms: heard.map(|heard| heard.heartbeat.clock_error.as_secs_f64() * 1e3),
-                clock_offset_ms: heard
+                round_trip_ms: response.map(|response| response.round_trip.as_secs_f64() * 1e3),
+                clock_bound_ms: response
+                    .map(|response| response.heartbeat.clock_error.as_secs_f64() * 1e3),
+                clock_offset_ms: response
                     .and(self.member.clock_status(record.node))
                     .map(|clock| clock.offset_ms),
                 node_id: record.node,
@@ -423,7 +428,6 @@ impl NodeStatus {
     }
 }
 
-/// The routes of the admin listener.
 pub fn router(status: Arc<NodeStatus>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))

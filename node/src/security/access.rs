@@ -18,7 +18,7 @@ use crate::exit::{Code, Exit, from_io};
 use crate::security::certificates;
 use crate::security::credentials::{Credentials, POLL_INTERVAL};
 
-/// The rules' file within the data directory.
+/// The default rules file in the data directory.
 const RULES_FILE: &str = "pg_hba.conf";
 const MAX_RULES_BYTES: u64 = 4 << 20;
 
@@ -27,24 +27,24 @@ pub struct Access {
     /// `None` with `--insecure`.
     credentials: Option<Credentials>,
     rules_file: PathBuf,
-    /// Without the option there need not be a file.
+    /// Whether `--hba-file` was given. Otherwise the file is optional.
     is_file_named: bool,
-    /// Clients come in here now.
+    /// The gateway that currently accepts clients.
     gateway: Mutex<Weak<Gateway>>,
-    /// Locked during I/O.
+    /// Serializes reloads, and is held during file I/O.
     reloading: Mutex<()>,
-    in_force: Mutex<InForce>,
+    active: Mutex<Active>,
 }
 
 #[derive(Default)]
-struct InForce {
-    /// The text of the rules' file, if there is one.
+struct Active {
+    /// The text of the rules file, if there is one.
     rules: Option<String>,
     sql: Option<TlsIdentity>,
     https: Option<Arc<web_console::Tls>>,
 }
 
-/// What a gateway is started with.
+/// The TLS identity and rules for a new gateway.
 pub struct ClientAccess {
     pub tls: Option<TlsIdentity>,
     pub rules: Rules,
@@ -60,7 +60,7 @@ fn read_limited(file: &Path) -> io::Result<String> {
 }
 
 impl Access {
-    /// Fails if there are rules that cannot be followed.
+    /// Fails if the rules file or the certificates are invalid.
     pub fn open(options: &StartOptions, security: &Security) -> Result<Access, Exit> {
         let access = Access {
             credentials: Credentials::open(options, security)?,
@@ -71,7 +71,7 @@ impl Access {
             is_file_named: options.hba_file.is_some(),
             gateway: Mutex::default(),
             reloading: Mutex::default(),
-            in_force: Mutex::default(),
+            active: Mutex::default(),
         };
         if options.insecure && (access.is_file_named || access.rules_file.exists()) {
             let file = access.rules_file.display();
@@ -102,7 +102,7 @@ impl Access {
         })
     }
 
-    /// Gives all listeners these rules and the current certificates.
+    /// Applies these rules and the current certificates to the SQL and HTTPS listeners.
     fn enforce(&self, text: Option<String>) -> Result<(), Exit> {
         let Some(credentials) = &self.credentials else { return Ok(()) };
         let rules = self.rules(text.as_deref())?;
@@ -114,39 +114,37 @@ impl Access {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let https =
             web_console::Tls { config: Arc::new(config), names: credentials.chain().own.names };
-        let mut in_force = self.in_force.lock();
+        let mut active = self.active.lock();
         if let Some(gateway) = self.gateway() {
             gateway.reload(&sql, rules);
         }
-        *in_force = InForce { rules: text, sql: Some(sql), https: Some(Arc::new(https)) };
+        *active = Active { rules: text, sql: Some(sql), https: Some(Arc::new(https)) };
         Ok(())
     }
 
-    /// What is in force.
+    /// The active TLS identity and rules.
     pub fn client_access(&self) -> Result<ClientAccess, Exit> {
-        let in_force = self.in_force.lock();
-        Ok(ClientAccess {
-            tls: in_force.sql.clone(),
-            rules: self.rules(in_force.rules.as_deref())?,
-        })
+        let active = self.active.lock();
+        Ok(ClientAccess { tls: active.sql.clone(), rules: self.rules(active.rules.as_deref())? })
     }
 
-    /// About the certificates that the node presents.
+    /// Warnings about the certificates that the node presents.
     pub fn certificate_warnings(&self) -> Vec<String> {
         self.credentials.as_ref().map(Credentials::warnings).unwrap_or_default()
     }
 
-    /// Of the certificate that the node presents or of its CA, whichever expires first. `None` without TLS.
+    /// The seconds until the node's certificate or its CA expires, whichever is first. `None`
+    /// without TLS.
     pub fn certificate_seconds_left(&self) -> Option<i64> {
         Some(self.credentials.as_ref()?.chain().seconds_left())
     }
 
-    /// From now on this gateway is told of changes.
+    /// Registers the gateway that later reloads update.
     pub fn set_gateway(&self, gateway: &Arc<Gateway>) {
-        let in_force = self.in_force.lock();
+        let active = self.active.lock();
         *self.gateway.lock() = Arc::downgrade(gateway);
-        // There may have been a change while it was opened.
-        if let (Some(sql), Ok(rules)) = (&in_force.sql, self.rules(in_force.rules.as_deref())) {
+        // A reload may have happened while the gateway was starting.
+        if let (Some(sql), Ok(rules)) = (&active.sql, self.rules(active.rules.as_deref())) {
             gateway.reload(sql, rules);
         }
     }
@@ -158,17 +156,18 @@ impl Access {
 
     /// The node's certificate, for HTTPS; `None` with `--insecure`.
     pub fn https(&self) -> Option<Arc<web_console::Tls>> {
-        self.in_force.lock().https.clone()
+        self.active.lock().https.clone()
     }
 
-    /// Reads everything again. After an error, which is logged, what cannot be used is as before.
+    /// Reloads the certificates and rules, and returns whether both succeeded. A part that fails is
+    /// logged and keeps its previous state.
     pub fn reload(&self) -> bool {
         let Some(credentials) = &self.credentials else { return true };
         let _reloading = self.reloading.lock();
         let has_certificates = credentials.reload();
         if let Err(error) = self.read_rules().and_then(|text| self.enforce(text)) {
             tracing::error!(%error, "reload failed; keeping the previous settings for client connections");
-            self.keep_rules();
+            self.apply_certificates();
             return false;
         }
         if has_certificates {
@@ -177,9 +176,10 @@ impl Access {
         has_certificates
     }
 
-    /// Gives the listeners the current certificates. If these are unusable, the status says so already.
-    fn keep_rules(&self) {
-        let text = self.in_force.lock().rules.clone();
+    /// Applies the current certificates with the previous rules. The status already warns of
+    /// unusable certificates.
+    fn apply_certificates(&self) {
+        let text = self.active.lock().rules.clone();
         if let Err(error) = self.enforce(text) {
             tracing::debug!(%error, "keeping the previous certificates for client connections");
         }
@@ -189,11 +189,12 @@ impl Access {
         if let Some(credentials) = self.credentials.as_ref().filter(|one| one.is_outdated()) {
             let _reloading = self.reloading.lock();
             credentials.reload();
-            self.keep_rules();
+            self.apply_certificates();
         }
     }
 
-    /// `pg_hba_file_rules`: the file as it is now, which need not be in force. Without a file, what holds instead.
+    /// The rows of `pg_hba_file_rules`: the file's current contents, which may not be loaded yet.
+    /// Without a file, the default rule.
     pub fn shown_rules(&self) -> Vec<Vec<Datum>> {
         let read = match &self.credentials {
             None => Ok(None),
@@ -265,7 +266,7 @@ fn row(number: Option<i32>, [file, line]: [Datum; 2], rule: Result<&Rule, &str>)
     row
 }
 
-/// Reads everything again at each SIGHUP, and keeps the certificates current in between.
+/// Reloads everything at each SIGHUP, and polls the certificate files in between.
 pub async fn reload_on_hangups(access: Arc<Access>, mut hangups: Signal) {
     loop {
         let is_hangup = match tokio::time::timeout(POLL_INTERVAL, hangups.recv()).await {

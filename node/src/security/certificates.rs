@@ -14,9 +14,10 @@ use crate::security::files;
 use crate::security::issue::{Authority, DAY, Kind, Request};
 use crate::security::revocation::Revoked;
 
-/// What a node makes for itself does not expire while it is used: nobody would renew it.
+/// The validity of a generated CA and certificate. Nothing renews them, so they must not expire in
+/// practice.
 const OWN_DAYS: u32 = 36_500;
-/// The common name of such a certificate.
+/// The common name of a certificate that a node issues for itself.
 pub const OWN_SUBJECT: &str = "quorate node";
 
 /// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is
@@ -68,29 +69,31 @@ pub fn names(hosts: &[String], node: u64) -> Vec<String> {
     names
 }
 
-/// The contents of `node.crt` and `node.key`. They are kept, so that new rules and revocations apply while the files are unusable.
+/// The contents of `node.crt` and `node.key`. They are cached, so that new rules and revocations
+/// apply while the files are unusable.
 #[derive(Clone)]
-pub struct Presented {
+pub struct CertifiedKeyPem {
     file: PathBuf,
     certificate_pem: Vec<u8>,
     key_pem: Vec<u8>,
 }
 
-impl Presented {
-    pub fn read(folder: &Path) -> Result<Presented, Exit> {
+impl CertifiedKeyPem {
+    pub fn read(folder: &Path) -> Result<CertifiedKeyPem, Exit> {
         let [file, key] = Kind::Node.files(folder);
         let read = |file: &Path| std::fs::read(file).map_err(|error| from_io(file, "read", &error));
-        Ok(Presented { certificate_pem: read(&file)?, key_pem: read(&key)?, file })
+        Ok(CertifiedKeyPem { certificate_pem: read(&file)?, key_pem: read(&key)?, file })
     }
 }
 
-/// What the SQL listener presents: TLS 1.2 and 1.3, with ALPN `postgresql` for direct negotiation. With `clients`,
-/// a client may present a certificate that those authorities have signed and that is not revoked.
+/// The SQL listener's configuration: TLS 1.2 and 1.3, with ALPN `postgresql` for direct
+/// negotiation. With `clients`, a client may present a certificate that those CAs have signed and
+/// that is not revoked.
 pub fn identity(
-    presented: Presented,
+    presented: CertifiedKeyPem,
     clients: Option<(Arc<RootCertStore>, Revoked)>,
 ) -> Result<TlsIdentity, Exit> {
-    let Presented { file, certificate_pem, key_pem } = presented;
+    let CertifiedKeyPem { file, certificate_pem, key_pem } = presented;
     let unusable = |error: &dyn std::fmt::Display| {
         let message = format!("{} cannot be used: {error}", file.display());
         Exit::new(Code::DataDirectory, message)

@@ -1,4 +1,4 @@
-//! Keeps a running node's certificate, CAs and revocations current, and knows which of them are in use.
+//! Reloads and renews a running node's certificate, CAs and revocation lists.
 
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use transport::{CertificateStore, Security};
 
-use super::certificates::Presented;
+use super::certificates::CertifiedKeyPem;
 use super::expiry::Chain;
 use super::renewal::{ROTATION_FILE, Renewal};
 use super::revocation::{LIST_FILE, Revoked};
@@ -17,24 +17,25 @@ use crate::cli::StartOptions;
 use crate::exit::Exit;
 use crate::server::certificate_folder;
 
-/// Files are read when they have changed and then stayed the same for this long: they are replaced one by one.
+/// Changed files are read only after they have been stable for this long, because they are replaced
+/// one by one.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Inode, size and time of the last change of each file that exists.
-type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 #[derive(Default)]
 struct Watch {
-    loaded: Stamps,
-    seen: Stamps,
+    loaded: FileStamps,
+    seen: FileStamps,
     failed_at: Option<Instant>,
 }
 
 #[derive(Clone)]
-struct InUse {
+struct Loaded {
     chain: Chain,
-    presented: Presented,
+    presented: CertifiedKeyPem,
     revoked: Revoked,
     /// Why the last reload did not succeed in full.
     failure: Option<String>,
@@ -44,9 +45,9 @@ pub struct Credentials {
     pub store: Arc<CertificateStore>,
     folder: PathBuf,
     renewal: Option<Renewal>,
-    /// Locked during I/O.
+    /// Held during file I/O, so the status routes must not take it.
     watch: Mutex<Watch>,
-    in_use: Mutex<InUse>,
+    in_use: Mutex<Loaded>,
 }
 
 impl Credentials {
@@ -54,13 +55,13 @@ impl Credentials {
     pub fn open(options: &StartOptions, security: &Security) -> Result<Option<Credentials>, Exit> {
         let Security::Tls(store) = security else { return Ok(None) };
         let folder = certificate_folder(options);
-        let (chain, presented) = (Chain::read(&folder)?, Presented::read(&folder)?);
+        let (chain, presented) = (Chain::read(&folder)?, CertifiedKeyPem::read(&folder)?);
         let credentials = Credentials {
             store: store.clone(),
             folder,
             renewal: Renewal::of(options),
             watch: Mutex::default(),
-            in_use: Mutex::new(InUse {
+            in_use: Mutex::new(Loaded {
                 chain,
                 presented,
                 revoked: Revoked::default(),
@@ -71,7 +72,7 @@ impl Credentials {
         Ok(Some(credentials))
     }
 
-    fn stamps(&self) -> Stamps {
+    fn stamps(&self) -> FileStamps {
         let (folder, names) = match &self.renewal {
             Some(renewal) => {
                 (&renewal.ca_directory, ["ca.crt", "ca.key", ROTATION_FILE, LIST_FILE])
@@ -85,7 +86,7 @@ impl Credentials {
             .collect()
     }
 
-    /// Whether [`Credentials::reload`] has something to do. To be asked every [`POLL_INTERVAL`].
+    /// Whether files have changed, or a retry or renewal is due. Call it every [`POLL_INTERVAL`].
     pub fn is_outdated(&self) -> bool {
         let (stamps, mut watch) = (self.stamps(), self.watch.lock());
         let is_changed = stamps == watch.seen && stamps != watch.loaded;
@@ -97,7 +98,7 @@ impl Credentials {
             }
     }
 
-    /// A node that has been shut out stays out until it is restarted.
+    /// A node whose certificate was revoked issues no new one until it is restarted.
     fn own_renewal(&self) -> Option<&Renewal> {
         self.renewal.as_ref().filter(|_| !self.is_revoked())
     }
@@ -107,7 +108,8 @@ impl Credentials {
         in_use.revoked.contains(&in_use.chain.own.der)
     }
 
-    /// Returns whether everything could be read. What could not stays as it was, and does not hold up the rest.
+    /// Returns whether everything was loaded. A part that fails keeps its previous state and does
+    /// not block the others.
     pub fn reload(&self) -> bool {
         let mut watch = self.watch.lock();
         let failure = self.load(&mut watch).err().map(|exit| exit.message);
@@ -138,11 +140,13 @@ impl Credentials {
         Ok(())
     }
 
-    /// After an operator's change, connections move to the new certificate, so that the old one can be revoked. A renewal
-    /// leaves them alone.
+    /// After an operator changes the files, open connections are replaced, so that the old
+    /// certificate can be revoked. An automatic renewal keeps them.
     fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
-        let (chain, presented) = (Chain::read(&self.folder)?, Presented::read(&self.folder)?);
-        if let Some(reason) = objection(&self.chain(), &chain).filter(|_| self.renewal.is_none()) {
+        let (chain, presented) = (Chain::read(&self.folder)?, CertifiedKeyPem::read(&self.folder)?);
+        if let Some(reason) =
+            rejection_reason(&self.chain(), &chain).filter(|_| self.renewal.is_none())
+        {
             let file = chain.own.file.display();
             return Err(Exit::failure(format!("{file} cannot be used: {reason}")));
         }
@@ -160,7 +164,7 @@ impl Credentials {
         Ok(())
     }
 
-    pub fn presented(&self) -> Presented {
+    pub fn presented(&self) -> CertifiedKeyPem {
         self.in_use.lock().presented.clone()
     }
 
@@ -172,9 +176,9 @@ impl Credentials {
         self.in_use.lock().revoked.clone()
     }
 
-    /// For the status. Does not touch the disk.
+    /// Warnings for the status document. Does no I/O.
     pub fn warnings(&self) -> Vec<String> {
-        let InUse { chain, failure, .. } = self.in_use.lock().clone();
+        let Loaded { chain, failure, .. } = self.in_use.lock().clone();
         let mut warnings = chain.warnings(self.renewal.as_ref().map(|renewal| renewal.lifetime));
         warnings.extend(failure.map(|error| format!("could not reload certificates: {error}")));
         warnings.extend(
@@ -184,9 +188,9 @@ impl Credentials {
     }
 }
 
-/// Why other nodes would refuse `new`, although they accept `old`. A certificate without a node's name is for the clients of a
-/// lone node, and may have any issuer.
-fn objection(old: &Chain, new: &Chain) -> Option<String> {
+/// The reason why peers that accept `old` would reject `new`. A certificate without a node name
+/// serves only the clients of a single node, and may have any issuer.
+fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
     let node_names = |chain: &Chain| -> Vec<String> {
         let is_of_node =
             |name: &&String| name.starts_with("node-") && name.ends_with(".quorate.internal");
@@ -204,12 +208,13 @@ fn objection(old: &Chain, new: &Chain) -> Option<String> {
         .then(|| "no CA in ca.crt has signed it".to_owned())
 }
 
-/// For a node that waits for its cluster or its primary, which may take longer than a certificate lasts.
+/// Keeps the certificates current while a node waits for its cluster or its primary, which may take
+/// longer than their lifetime.
 pub async fn keep_current(options: &StartOptions, security: &Security) -> Infallible {
     let mut credentials: Option<Credentials> = None;
     loop {
         match &credentials {
-            // The start reports an error when the wait is over.
+            // An error is ignored here, and reported by the start once the wait ends.
             None => credentials = Credentials::open(options, security).ok().flatten(),
             Some(open) => {
                 if open.is_outdated() {

@@ -8,49 +8,50 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 
-use super::files::{self, Found};
+use super::files::{self, CertificateInfo};
 use super::issue::{DAY, Kind, now};
 use crate::exit::Exit;
 
-/// So long before a certificate expires the status says so.
+/// The status warns this long before a certificate expires.
 const WARNING_PERIOD: Duration = DAY.saturating_mul(30);
 
 #[derive(Clone)]
 pub struct Chain {
-    pub own: Found,
-    intermediates: Vec<Found>,
+    pub own: CertificateInfo,
+    intermediates: Vec<CertificateInfo>,
     /// The trusted CAs, the newest first.
-    authorities: Vec<Found>,
-    /// The index of the one that the chain leads to.
+    authorities: Vec<CertificateInfo>,
+    /// The index in `authorities` of the CA that signed the chain.
     pub signer: Option<usize>,
 }
 
 impl Chain {
-    /// Of `node.crt` and `ca.crt` in the folder.
+    /// Reads `node.crt` and `ca.crt` in the folder.
     pub fn read(folder: &Path) -> Result<Chain, Exit> {
         let read = |kind: Kind| files::read(&folder.join(kind.certificate_file()), kind);
         let (mut intermediates, authorities) = (read(Kind::Node)?, read(Kind::Authority)?);
         let own = intermediates.remove(0);
-        let signer = authorities.iter().position(|one| leads_to(&own, &intermediates, one));
+        let signer = authorities.iter().position(|one| is_signed_by(&own, &intermediates, one));
         Ok(Chain { own, intermediates, authorities, signer })
     }
 
     /// Without a known signer, any of the CAs may be the one that clients rely on.
-    fn issuers(&self) -> impl Iterator<Item = &Found> {
+    fn issuers(&self) -> impl Iterator<Item = &CertificateInfo> {
         let signers = self.signer.map_or(0..self.authorities.len(), |index| index..index + 1);
         self.intermediates.iter().chain(&self.authorities[signers])
     }
 
-    /// Until the first of its certificates expires.
+    /// The seconds until the first certificate of the chain expires.
     pub fn seconds_left(&self) -> i64 {
-        self.issuers().map(Found::seconds_left).fold(self.own.seconds_left(), i64::min)
+        self.issuers().map(CertificateInfo::seconds_left).fold(self.own.seconds_left(), i64::min)
     }
 
-    /// `renewed_for` is the lifetime of a certificate that the node renews itself, which needs attention only if that
-    /// is overdue.
+    /// Expiry warnings. `renewed_for` is the lifetime of a certificate that the node renews itself;
+    /// such a certificate causes a warning only if its renewal is overdue.
     pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
-        let is_near =
-            |found: &Found, period: Duration| found.seconds_left() < period.as_secs().cast_signed();
+        let is_near = |found: &CertificateInfo, period: Duration| {
+            found.seconds_left() < period.as_secs().cast_signed()
+        };
         let period = renewed_for.map_or(WARNING_PERIOD, |whole| WARNING_PERIOD.min(whole / 4));
         let own = is_near(&self.own, period).then(|| match renewed_for {
             Some(_) => format!("{}, and the node has not renewed it", describe(&self.own)),
@@ -64,17 +65,22 @@ impl Chain {
     }
 }
 
-fn describe(found: &Found) -> String {
+fn describe(found: &CertificateInfo) -> String {
     let tense = if found.seconds_left() < 0 { "expired" } else { "expires" };
     format!("{} {tense} on {}", found.file.display(), found.expires)
 }
 
-pub fn renewal_advice(own: &Found) -> String {
+pub fn renewal_advice(own: &CertificateInfo) -> String {
     format!("{}: renew it with quorate cert rotate", describe(own))
 }
 
-/// Compares signatures, because successive CAs have the same name. An expired certificate still has its signer.
-fn leads_to(own: &Found, intermediates: &[Found], authority: &Found) -> bool {
+/// Whether `authority` signed the chain, even if that has expired. Verifies signatures, because
+/// successive CAs have the same name.
+fn is_signed_by(
+    own: &CertificateInfo,
+    intermediates: &[CertificateInfo],
+    authority: &CertificateInfo,
+) -> bool {
     let mut roots = RootCertStore::empty();
     let (Ok(()), Ok(parsed)) =
         (roots.add(authority.der.clone()), ParsedCertificate::try_from(&own.der))

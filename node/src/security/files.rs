@@ -14,21 +14,21 @@ use crate::exit::{Code, Exit, from_io};
 
 /// A certificate on disk.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct CertificateInfo {
     pub file: PathBuf,
     pub kind: Kind,
     pub subject: String,
     pub names: Vec<String>,
-    /// Date.
+    /// The expiry date, as `YYYY-MM-DD`.
     pub expires: String,
     /// Negative when it has expired.
     pub days_left: i64,
-    /// The last valid second since 1970.
+    /// The last valid second, in Unix time.
     pub not_after: i64,
     pub der: CertificateDer<'static>,
 }
 
-impl Found {
+impl CertificateInfo {
     /// Negative when it has expired.
     pub fn seconds_left(&self) -> i64 {
         self.not_after - now().as_secs().cast_signed()
@@ -46,7 +46,7 @@ impl Found {
     }
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for CertificateInfo {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let left = match self.days_left {
             ..0 => "EXPIRED".to_owned(),
@@ -61,14 +61,14 @@ impl fmt::Display for Found {
     }
 }
 
-/// Makes a directory that only its owner may look into.
-pub fn make_directory(path: &Path) -> Result<(), Exit> {
+/// Creates a directory with mode 0700.
+pub fn create_directory(path: &Path) -> Result<(), Exit> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|error| from_io(path, "create", &error))
 }
 
-/// The authorities first, then nodes and clients by name.
-pub fn all(directory: &Path) -> Result<Vec<Found>, Exit> {
+/// Lists the certificates in a CA directory: the CAs first, then nodes and clients by folder name.
+pub fn all(directory: &Path) -> Result<Vec<CertificateInfo>, Exit> {
     let authority = directory.join("ca.crt");
     if !authority.exists() {
         let hint = "create a CA with `quorate cert create-ca`";
@@ -89,7 +89,7 @@ pub fn all(directory: &Path) -> Result<Vec<Found>, Exit> {
     Ok(found)
 }
 
-pub fn read(file: &Path, kind: Kind) -> Result<Vec<Found>, Exit> {
+pub fn read(file: &Path, kind: Kind) -> Result<Vec<CertificateInfo>, Exit> {
     let unusable = |reason: &dyn fmt::Display| {
         Exit::new(Code::DataDirectory, format!("{} cannot be read: {reason}", file.display()))
     };
@@ -107,7 +107,7 @@ fn describe(
     kind: Kind,
     der: CertificateDer<'static>,
     certificate: &X509Certificate<'_>,
-) -> Found {
+) -> CertificateInfo {
     let subject = certificate.subject().iter_common_name().next();
     let subject = subject.and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned();
     let mut names = Vec::new();
@@ -125,7 +125,16 @@ fn describe(
     let days_left = (not_after.timestamp() - now).div_euclid(86_400);
     let expires = not_after.to_datetime().date().to_string();
     let not_after = not_after.timestamp();
-    Found { file: file.to_owned(), kind, subject, names, expires, days_left, not_after, der }
+    CertificateInfo {
+        file: file.to_owned(),
+        kind,
+        subject,
+        names,
+        expires,
+        days_left,
+        not_after,
+        der,
+    }
 }
 
 fn address(bytes: &[u8]) -> Option<String> {

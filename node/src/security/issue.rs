@@ -17,10 +17,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::data_directory::write_private;
 use crate::exit::{Code, Exit, from_io};
 
-/// How long a new authority is good for.
+/// The validity of a new CA.
 pub const AUTHORITY_DAYS: u32 = 3650;
 pub const DAY: Duration = Duration::from_secs(86_400);
-/// Certificates are good since a while ago: other machines' clocks may be behind.
+/// Validity starts this long ago, because other machines' clocks may be behind.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Kind {
         }
     }
 
-    /// The certificate and its key.
+    /// The paths of the certificate and its key.
     pub fn files(self, folder: &Path) -> [PathBuf; 2] {
         [self.certificate_file(), self.key_file()].map(|file| folder.join(file))
     }
@@ -61,7 +61,7 @@ impl Kind {
     }
 }
 
-/// A certificate that is wanted.
+/// The contents of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub kind: Kind,
@@ -71,10 +71,10 @@ pub struct Request {
     pub lifetime: Duration,
 }
 
-/// Who signs.
+/// A certificate authority with its private key.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// All authorities that are trusted, the newest first.
+    /// All trusted CAs in PEM format, the newest first.
     certificates: String,
     key: String,
 }
@@ -83,12 +83,12 @@ fn failed(error: impl std::fmt::Display) -> Exit {
     Exit::failure(format!("could not create a certificate: {error}"))
 }
 
-/// Seconds since 1970.
+/// The time since the Unix epoch.
 pub fn now() -> Duration {
     Duration::from_nanos(SystemClock::new(0).now().latest.0)
 }
 
-fn date(params: &mut CertificateParams, lifetime: Duration) {
+fn set_validity(params: &mut CertificateParams, lifetime: Duration) {
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now().saturating_sub(BACKDATED);
     params.not_after = epoch + now() + lifetime;
@@ -123,7 +123,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "Quorate cluster CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        date(&mut params, DAY * days);
+        set_validity(&mut params, DAY * days);
         let certificates = params.self_signed(&key).map_err(failed)?.pem();
         let serialized = key.serialize_pem();
         Ok(Authority { issuer: Issuer::new(params, key), certificates, key: serialized })
@@ -158,7 +158,7 @@ impl Authority {
         Ok(Authority { issuer, certificates, key })
     }
 
-    /// The authority that signs, without older ones.
+    /// The certificate of the signing CA, without older ones.
     pub fn newest_pem(&self) -> String {
         const END: &str = "-----END CERTIFICATE-----";
         match self.certificates.find(END) {
@@ -167,19 +167,19 @@ impl Authority {
         }
     }
 
-    /// Writes the authority, and behind it older ones that are still trusted.
+    /// Writes `ca.key` and `ca.crt`. `older` holds the previous CAs that stay trusted.
     pub fn write(&self, directory: &Path, older: &str) -> Result<(), Exit> {
         write_private(&directory.join("ca.key"), self.key.as_bytes())?;
         self.write_trusted(directory, older)
     }
 
-    /// Writes who is trusted, without the key.
+    /// Writes only `ca.crt`.
     pub fn write_trusted(&self, directory: &Path, older: &str) -> Result<(), Exit> {
         let all = format!("{}{older}", self.newest_pem());
         write_private(&directory.join("ca.crt"), all.as_bytes())
     }
 
-    /// Brings the folder's list of trusted authorities up to date.
+    /// Updates the folder's `ca.crt` if it differs.
     pub fn copy_trusted(&self, folder: &Path) -> Result<(), Exit> {
         let file = folder.join("ca.crt");
         if std::fs::read(&file).is_ok_and(|known| known == self.certificates.as_bytes()) {
@@ -202,12 +202,13 @@ impl Authority {
         params.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(failed)
     }
 
-    /// Makes a key and a certificate, replacing those in the folder.
+    /// Generates a key and a certificate, replacing those in the folder.
     pub fn issue(&self, folder: &Path, request: &Request) -> Result<(), Exit> {
         self.issue_numbered(folder, request, None, write_private)
     }
 
-    /// The same, with this serial number instead of one that follows from the key. `write` replaces each of the two files.
+    /// Like [`Authority::issue`], with an explicit serial number instead of one derived from the
+    /// key. `write` replaces each of the two files.
     pub fn issue_numbered(
         &self,
         folder: &Path,
@@ -230,7 +231,7 @@ impl Authority {
             _ => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
         params.serial_number = serial.map(Into::into);
-        date(&mut params, request.lifetime);
+        set_validity(&mut params, request.lifetime);
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         self.copy_trusted(folder)?;
         write(&folder.join(request.kind.key_file()), key.serialize_pem().as_bytes())?;

@@ -1,8 +1,9 @@
-//! With `--ca-dir`: a node issues its own certificate, and follows the CA's directory.
+//! With `--ca-dir`: a node issues and renews its own certificate, and watches the CA's directory.
 //!
-//! While the CA is replaced, a node must not present the new CA's certificate before all its peers trust that CA. So a new
-//! `ca.crt` alone changes only whom the node trusts. It takes a new certificate when `quorate cert rotate` asks for that, when
-//! its signer is no longer trusted, or when half of the lifetime has passed.
+//! During a CA rotation, a node must not present a certificate of the new CA before all its peers
+//! trust that CA. So a new `ca.crt` alone changes only the trusted CAs. The node issues a new
+//! certificate when `quorate cert rotate` requests one, when its signer is no longer trusted, or
+//! when half of the lifetime has passed.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,7 +15,7 @@ use transport::{CertificateFiles, CertificateStore};
 
 use super::certificates::OWN_SUBJECT;
 use super::expiry::Chain;
-use super::files::{self, Found};
+use super::files::{self, CertificateInfo};
 use super::issue::{Authority, DAY, Kind, Request, now};
 use super::revocation::{Revoked, next_serial};
 use crate::cli::StartOptions;
@@ -23,7 +24,8 @@ use crate::exit::Exit;
 use crate::server::certificate_folder;
 
 const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
-/// In the CA's directory, the time of the last `quorate cert rotate`. A node keeps a copy of the one that it has followed.
+/// In the CA's directory, holds the time of the last `quorate cert rotate`. A node keeps a copy of
+/// the last one that it has acted on.
 pub const ROTATION_FILE: &str = "ca.rotated";
 
 /// Asks the nodes that use this directory for new certificates.
@@ -31,8 +33,8 @@ pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
     write_private(&ca_directory.join(ROTATION_FILE), format!("{}\n", now().as_nanos()).as_bytes())
 }
 
-/// If no new file can be made, as on a full disk, overwrites the old one, whose block has room. A crash can tear that write,
-/// but the next start issues another certificate.
+/// Replaces a file. If no new file can be created, as on a full disk, overwrites the old one, whose
+/// block has room. A crash can tear that write, but the next start issues another certificate.
 fn replace(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
     let overwrite = || {
         let mut file = File::options().write(true).open(path)?;
@@ -58,11 +60,12 @@ impl Renewal {
         })
     }
 
-    pub fn is_due(&self, own: &Found) -> bool {
+    pub fn is_due(&self, own: &CertificateInfo) -> bool {
         own.seconds_left() <= (self.lifetime / 2).as_secs().cast_signed()
     }
 
-    /// At a start: replaces whatever the folder holds, except a good certificate of a CA that is being replaced.
+    /// Issues a new certificate at startup. Keeps the existing one only if it is valid and signed
+    /// by the previous CA of a rotation in progress.
     pub fn issue_at_start(&self, names: &[String]) -> Result<(), Exit> {
         let revoked = Revoked::read([self.ca_directory.as_path()])?;
         let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
@@ -74,7 +77,7 @@ impl Renewal {
         })
     }
 
-    /// Copies the trusted CAs, and replaces the certificate if it is time.
+    /// Copies the trusted CAs, and renews the certificate if that is due.
     pub fn follow(&self, names: &[String]) -> Result<(), Exit> {
         let current = Chain::read(&self.folder).ok().map(|chain| chain.own.der);
         self.issue_unless(names, next_serial(current.as_ref()), |chain| chain.signer.is_some())
@@ -84,15 +87,15 @@ impl Renewal {
         &self,
         names: &[String],
         serial: Vec<u8>,
-        may_stay: impl Fn(&Chain) -> bool,
+        may_keep: impl Fn(&Chain) -> bool,
     ) -> Result<(), Exit> {
         let rotation = |folder: &Path| std::fs::read(folder.join(ROTATION_FILE)).ok();
         let requested = rotation(&self.ca_directory)
             .filter(|last| rotation(&self.folder).as_ref() != Some(last));
         let authority = Authority::read(&self.ca_directory)?;
-        files::make_directory(&self.folder)?;
+        files::create_directory(&self.folder)?;
         authority.copy_trusted(&self.folder)?;
-        let is_good = |chain: Chain| may_stay(&chain) && !self.is_due(&chain.own);
+        let is_good = |chain: Chain| may_keep(&chain) && !self.is_due(&chain.own);
         if requested.is_none() && Chain::read(&self.folder).is_ok_and(is_good) {
             return Ok(());
         }

@@ -31,8 +31,9 @@ fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
     (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
 }
 
-/// The serial numbers of a certificate that a node has issued itself and of its renewals begin with this mark and the same
-/// random bytes. They are revoked together, because open connections still use the earlier ones.
+/// The serial numbers of a self-issued certificate and its renewals form a series: they begin with
+/// this mark and the same random bytes. They are revoked together, because open connections still
+/// use the earlier ones.
 const SERIES_MARK: &[u8] = b"QREN";
 const SERIES_BYTES: usize = 12;
 const SERIAL_BYTES: usize = 20;
@@ -42,7 +43,8 @@ fn series_of(serial: &[u8]) -> Option<&[u8]> {
         .then(|| &serial[..SERIES_BYTES])
 }
 
-/// What an entry of a list revokes.
+/// The key under which revocations are compared: the certificate's series if it has one, otherwise
+/// its serial number.
 fn scope((issuer, serial): CertificateId) -> CertificateId {
     (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
 }
@@ -119,7 +121,7 @@ pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), 
     }
     let list = authority.sign_revocations(entries.into_iter().map(|(_, entry)| entry).collect())?;
     write_private(&directory.join(LIST_FILE), list.as_bytes())?;
-    for files::Found { file, kind, .. } in issued {
+    for files::CertificateInfo { file, kind, .. } in issued {
         if kind == Kind::Node {
             copy_list(directory, file.parent().unwrap_or(directory))?;
         }
@@ -142,7 +144,7 @@ pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
     }
 }
 
-/// The entries of some lists.
+/// The revoked certificates of one or more lists.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked(Arc<HashSet<CertificateId>>);
 
@@ -155,7 +157,8 @@ impl Revoked {
         Ok(Revoked(Arc::new(ids)))
     }
 
-    /// A certificate that cannot be parsed may be any of the entries.
+    /// Fails closed: a certificate that cannot be parsed counts as revoked, unless the lists are
+    /// empty.
     pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         !self.0.is_empty()
             && X509Certificate::from_der(certificate)

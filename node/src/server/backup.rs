@@ -131,7 +131,8 @@ pub fn start(
     Ok(service)
 }
 
-/// Drops the archive that a detached copy has inherited. The options of this start then all apply.
+/// Turns off the archive that a detached copy has inherited. All `--archive` options of this start
+/// then count as changed.
 pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
     server.status.backup.configure(&off, IfUnavailable::Accept).await?;

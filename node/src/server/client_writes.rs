@@ -1,4 +1,5 @@
-//! Orders the first write of a client against the decision to [give up a new cluster](super::rejoin): only one of them happens.
+//! Makes a client's first write and the decision to [abandon a new cluster](super::rejoin) mutually
+//! exclusive.
 //!
 //! Upholds: D1
 
@@ -13,7 +14,7 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 
 #[derive(Default)]
 pub struct ClientWrites {
-    /// False while the node initializes the catalog, which it does in a session too.
+    /// False during catalog bootstrap, whose session does not count as a client.
     has_clients: AtomicBool,
     is_allowed: OnceLock<bool>,
 }
@@ -23,7 +24,8 @@ impl ClientWrites {
         self.has_clients.store(true, Ordering::SeqCst);
     }
 
-    /// Refuses all writes of clients from now on. Returns false, and changes nothing, if one may have committed.
+    /// Rejects all client writes from now on. Returns false, and changes nothing, if one may
+    /// already have committed.
     pub fn forbid(&self) -> bool {
         !*self.is_allowed.get_or_init(|| false)
     }
@@ -33,7 +35,7 @@ impl ClientWrites {
     }
 }
 
-/// Passes commits on, and those of sessions only if [`ClientWrites`] admits them.
+/// Forwards commits, but rejects those of sessions once [`ClientWrites`] forbids them.
 pub struct Guarded {
     pub commits: Arc<dyn Commit>,
     pub client_writes: Arc<ClientWrites>,
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_a_client_write_and_the_prohibition_wins() {
+    fn first_of_client_write_and_forbid_wins() {
         let (written, unused) = (ClientWrites::default(), ClientWrites::default());
         for writes in [&written, &unused] {
             assert!(writes.admit(), "the catalog is initialized");

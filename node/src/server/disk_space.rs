@@ -1,15 +1,17 @@
-//! Free space on the data directory's disk: commits are refused before any part runs out.
+//! Tracks free space on the data directory's disk, so that commits are rejected before any
+//! component runs out.
 //!
-//! Storage needs room to sort out what it was given, and an engine that meets a full disk half-way has to be opened
-//! again. So commits stop (53100) while there is still twice the room that storage itself insists on; reads go on, and
-//! commits go on by themselves when there is space again.
+//! Storage needs room for flushes and compactions, and an engine that hits a full disk has to be
+//! reopened. So commits fail (53100) while twice storage's own reserve is still free. Reads
+//! continue, and commits resume when there is space again.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Milliseconds between two looks at the file system.
-const LOOK_MS: u64 = 20;
-/// A transaction is written to the journal, to the engine's log, and once more when the engine sorts it out.
+/// The minimum interval between two `statvfs` calls for small transactions.
+const REFRESH_MS: u64 = 20;
+/// The space reserved per byte of a transaction, which is written to the journal and the engine's
+/// log, and again by flushes and compactions.
 const COPIES: u64 = 4;
 
 pub struct DiskUsage {
@@ -18,11 +20,11 @@ pub struct DiskUsage {
     pub reserve_bytes: u64,
 }
 
-/// Watches one disk.
+/// The free space of one file system.
 pub struct SpaceGuard {
     path: PathBuf,
     reserve_bytes: u64,
-    looked_at_ms: AtomicU64,
+    refreshed_at_ms: AtomicU64,
     free_bytes: AtomicU64,
     full: AtomicBool,
 }
@@ -32,21 +34,21 @@ impl SpaceGuard {
         SpaceGuard {
             path,
             reserve_bytes,
-            looked_at_ms: AtomicU64::new(0),
+            refreshed_at_ms: AtomicU64::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             full: AtomicBool::new(false),
         }
     }
 
-    /// Whether a transaction of so many bytes may be written. `now_ms` only has to grow.
+    /// Whether a transaction of this size may be written. `now_ms` may be any monotonic clock.
     pub fn admits(&self, bytes: u64, now_ms: u64) -> bool {
-        let looked_at = self.looked_at_ms.load(Ordering::Relaxed);
+        let refreshed_at = self.refreshed_at_ms.load(Ordering::Relaxed);
         let large = bytes > self.reserve_bytes / 64;
-        if large || now_ms >= looked_at.saturating_add(LOOK_MS) {
-            self.looked_at_ms.store(now_ms, Ordering::Relaxed);
-            // A file system that does not answer is told by the writes themselves.
-            if let Ok(facts) = rustix::fs::statvfs(&self.path) {
-                let free = facts.f_bavail.saturating_mul(facts.f_frsize);
+        if large || now_ms >= refreshed_at.saturating_add(REFRESH_MS) {
+            self.refreshed_at_ms.store(now_ms, Ordering::Relaxed);
+            // If `statvfs` fails, the writes themselves will report the error.
+            if let Ok(disk) = rustix::fs::statvfs(&self.path) {
+                let free = disk.f_bavail.saturating_mul(disk.f_frsize);
                 self.free_bytes.store(free, Ordering::Relaxed);
             }
         }
@@ -61,7 +63,7 @@ impl SpaceGuard {
         self.usage().is_some_and(|disk| disk.free_bytes / 2 < disk.reserve_bytes)
     }
 
-    /// `None` if the file system does not answer.
+    /// `None` if `statvfs` fails.
     pub fn usage(&self) -> Option<DiskUsage> {
         let disk = rustix::fs::statvfs(&self.path).ok()?;
         Some(DiskUsage {
@@ -82,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_is_refused_below_the_reserve_only() {
+    fn transaction_is_rejected_only_below_the_reserve() {
         let folder = tempfile::tempdir().expect("temporary directory");
         let roomy = SpaceGuard::new(folder.path().to_owned(), 1);
         assert!(roomy.admits(1, 1_000) && !roomy.is_full());

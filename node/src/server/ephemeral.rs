@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use membership::{ChangeError, Command, Member};
 
-/// Without a quorum the node stops as a member, and can start again on its directory.
+/// After this timeout, as without a quorum, the node stops but stays a member, and can restart on
+/// its directory.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -1,4 +1,5 @@
-//! Determines who a starting node is: an existing member, the first node of a new cluster, or a joining node.
+//! Determines the identity of a starting node: an existing member, the first node of a new cluster,
+//! or a joining node.
 
 use membership::identity::{ClusterConfig, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
@@ -137,7 +138,7 @@ async fn join_if_new(
     let rejoin = Rejoin::resume(&options.data_dir)?;
     let has_old_id = rejoin.as_ref().is_some_and(|(_, has_old_id)| *has_old_id);
     let starts_over =
-        has_old_id || options.ephemeral && data_directory::has_left(&options.data_dir);
+        has_old_id || options.ephemeral && data_directory::is_decommissioned(&options.data_dir);
     let mut addresses = options.join.clone();
     addresses.extend(rejoin.iter().flat_map(|(rejoin, _)| rejoin.peers.iter().cloned()));
     let known = if starts_over { None } else { lock.identity()? };
@@ -177,7 +178,7 @@ async fn join_if_new(
     Ok(admission)
 }
 
-/// How a node that is not a member yet authenticates, and the id that it asks for.
+/// The transport security of a node that is not a member yet, and the id that it requests.
 fn credentials(
     options: &StartOptions,
     known: Option<&Identity>,

@@ -12,8 +12,9 @@
 //! | about to create one, with a lower claim | undoes `init` | joins |
 //! | about to create one, with a higher claim | asks again | asks again |
 //!
-//! A node shows its claim before it asks, and creates the cluster only if it sees no other. Of two nodes that ask at the same
-//! time, at least one therefore sees the other.
+//! A claim is a random number that a node publishes before it probes the others. The node creates
+//! the cluster only if it sees no other claim. Of two nodes that probe at the same time, at least
+//! one therefore sees the other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::exit::{Code, Exit};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict<'a> {
+enum Decision<'a> {
     Create,
     ClusterExists { member: &'a str },
     Undecided { address: &'a str, reason: &'a str },
@@ -42,25 +43,25 @@ enum Absent {
     MayBeMember,
 }
 
-fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent, claim: u64) -> Verdict<'a> {
-    let mut verdict = Verdict::Create;
+fn decide<'a>(answers: &'a BTreeMap<&str, Presence>, absent: Absent, claim: u64) -> Decision<'a> {
+    let mut decision = Decision::Create;
     for (address, presence) in answers {
         match presence {
-            Presence::Member => return Verdict::ClusterExists { member: address },
+            Presence::Member => return Decision::ClusterExists { member: address },
             Presence::Creating(other) if *other < claim => {
-                return Verdict::ClusterExists { member: address };
+                return Decision::ClusterExists { member: address };
             }
             Presence::Creating(other) if *other > claim => {
-                verdict = Verdict::Undecided { address, reason: "it is about to create one too" };
+                decision = Decision::Undecided { address, reason: "it is about to create one too" };
             }
-            Presence::Unknown(reason) => verdict = Verdict::Undecided { address, reason },
+            Presence::Unknown(reason) => decision = Decision::Undecided { address, reason },
             Presence::Absent if absent == Absent::MayBeMember => {
-                verdict = Verdict::Undecided { address, reason: "it is not running" };
+                decision = Decision::Undecided { address, reason: "it is not running" };
             }
             Presence::Absent | Presence::Waiting | Presence::Creating(_) => {}
         }
     }
-    verdict
+    decision
 }
 
 pub struct Initializer<'a> {
@@ -107,7 +108,8 @@ impl Initializer<'_> {
         }
     }
 
-    /// Nodes on several hosts that listen on loopback only would each find the others absent, and each create a cluster.
+    /// Fails if this node listens on loopback only while the list has other hosts. Such nodes would
+    /// each find the others absent, and each create a cluster.
     async fn check_reachable(
         &self,
         answers: &BTreeMap<&str, Presence>,
@@ -119,7 +121,7 @@ impl Initializer<'_> {
             return Ok(());
         }
         if self.options.node_addr.name().is_some() && !self.options.insecure {
-            // The machine's own name stands for all interfaces.
+            // The machine's own name was widened to all interfaces.
             return Ok(());
         }
         for (address, _) in answers.iter().filter(|(_, one)| **one == Presence::Absent) {
@@ -136,7 +138,8 @@ impl Initializer<'_> {
         Ok(())
     }
 
-    /// Asks until an address turns out to be a member, or none is.
+    /// Probes the list until an address turns out to be a member, which is returned, or all are
+    /// known not to be.
     async fn find_member(&self, absent: Absent) -> Result<Option<String>, Exit> {
         let mut last_logged = String::new();
         loop {
@@ -146,16 +149,17 @@ impl Initializer<'_> {
                 addresses.map(async |address| (&**address, probe(self.transport, address).await));
             let answers = join_all(asked).await.into_iter().collect();
             match decide(&answers, absent, claim) {
-                // With both --init and quorate init, the other search may have given way meanwhile.
-                Verdict::Create if !self.transport.claim.is(claim) => {}
-                Verdict::Create => {
+                // With both --init and quorate init, the concurrent search may have withdrawn the
+                // claim.
+                Decision::Create if !self.transport.claim.is(claim) => {}
+                Decision::Create => {
                     return self.check_reachable(&answers, claim).await.map(|()| None);
                 }
-                Verdict::ClusterExists { member } => {
+                Decision::ClusterExists { member } => {
                     self.transport.claim.withdraw();
                     return Ok(Some(member.to_owned()));
                 }
-                Verdict::Undecided { address, reason } if last_logged != address => {
+                Decision::Undecided { address, reason } if last_logged != address => {
                     tracing::warn!(
                         address,
                         reason,
@@ -163,7 +167,7 @@ impl Initializer<'_> {
                     );
                     address.clone_into(&mut last_logged);
                 }
-                Verdict::Undecided { .. } => {}
+                Decision::Undecided { .. } => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -175,25 +179,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_member_forbids_a_new_cluster_and_one_doubt_postpones_it() {
-        let verdict = |other: Presence, third: Presence, absent| {
+    fn any_member_prevents_creation_and_any_unknown_node_delays_it() {
+        let decision = |other: Presence, third: Presence, absent| {
             let answers = BTreeMap::from([("a", Presence::Waiting), ("b", other), ("c", third)]);
             match decide(&answers, absent, 5) {
-                Verdict::Create => "create".to_owned(),
-                Verdict::ClusterExists { member } => format!("member {member}"),
-                Verdict::Undecided { address, .. } => format!("ask {address}"),
+                Decision::Create => "create".to_owned(),
+                Decision::ClusterExists { member } => format!("member {member}"),
+                Decision::Undecided { address, .. } => format!("ask {address}"),
             }
         };
         let silent = || Presence::Unknown("timed out".to_owned());
         for absent in [Absent::NotStartedYet, Absent::MayBeMember] {
-            assert_eq!(verdict(Presence::Waiting, Presence::Waiting, absent), "create");
-            assert_eq!(verdict(silent(), Presence::Member, absent), "member c");
-            assert_eq!(verdict(silent(), Presence::Waiting, absent), "ask b");
-            assert_eq!(verdict(Presence::Creating(5), Presence::Waiting, absent), "create");
-            assert_eq!(verdict(Presence::Creating(5), Presence::Creating(4), absent), "member c");
-            assert_eq!(verdict(Presence::Creating(5), Presence::Creating(6), absent), "ask c");
+            assert_eq!(decision(Presence::Waiting, Presence::Waiting, absent), "create");
+            assert_eq!(decision(silent(), Presence::Member, absent), "member c");
+            assert_eq!(decision(silent(), Presence::Waiting, absent), "ask b");
+            assert_eq!(decision(Presence::Creating(5), Presence::Waiting, absent), "create");
+            assert_eq!(decision(Presence::Creating(5), Presence::Creating(4), absent), "member c");
+            assert_eq!(decision(Presence::Creating(5), Presence::Creating(6), absent), "ask c");
         }
-        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::NotStartedYet), "create");
-        assert_eq!(verdict(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "ask b");
+        assert_eq!(decision(Presence::Absent, Presence::Waiting, Absent::NotStartedYet), "create");
+        assert_eq!(decision(Presence::Absent, Presence::Waiting, Absent::MayBeMember), "ask b");
     }
 }

@@ -51,7 +51,7 @@ impl Listeners {
                 ));
             }
         }
-        // Its status routes have no authentication.
+        // Never widened to all interfaces, because the status routes have no authentication.
         let http = bind(options.http_addr.exactly("--http-addr"), "--http-addr").await?;
         let nodes = bind(socket(&options.node_addr), "--node-addr").await?;
         let listeners = Listeners { sql, http, nodes };
@@ -82,13 +82,13 @@ impl Listeners {
         Ok(())
     }
 
-    /// The read-only SQL address that others are told.
+    /// The advertised read-only SQL address.
     pub fn advertised_reader(&self, options: &StartOptions) -> Result<Option<String>, Exit> {
         let reader = options.reader_addr.as_ref().zip(self.sql.get(1));
         reader.map(|(given, (_, listener))| advertised(options, given, listener)).transpose()
     }
 
-    /// How this node describes itself to the cluster.
+    /// The addresses, role and locality that this node registers with the cluster.
     pub fn describe(
         &self,
         options: &StartOptions,
@@ -118,7 +118,8 @@ pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Exit> {
     listener.local_addr().map_err(|error| Exit::failure(error.to_string()))
 }
 
-/// The address that others are told: the one listened on, or the same port of `--advertise-host`.
+/// The address that other nodes and clients should use: the listen address, or its port on
+/// `--advertise-host`.
 fn advertised(
     options: &StartOptions,
     given: &ListenAddress,

@@ -10,7 +10,7 @@ use crate::cli::StartOptions;
 /// The default budget's share of the available memory. The rest covers stacks, fragmentation, and what statements allocate
 /// between two checks.
 const NODE_PERCENT: u64 = 60;
-/// What a default budget leaves to statements at least, however large the caches are.
+/// The minimum that a default budget leaves for statements, however large the caches are.
 const WORKING_BYTES: u64 = 256 << 20;
 
 pub fn budget(options: &StartOptions) -> Budget {
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_of_a_control_group_and_its_ancestors_counts() {
+    fn cgroup_limit_is_the_minimum_over_ancestors() {
         let mount = tempfile::tempdir().expect("a directory");
         for (group, file, limit) in [
             ("pod", "memory.max", "2000\n"),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_budget_makes_room_for_large_caches() {
+    fn default_budget_grows_for_large_caches() {
         const GB: u64 = 1_000_000_000;
         assert_eq!(default_node_bytes(10 * GB, GB), 6 * GB);
         assert_eq!(default_node_bytes(10 * GB, 7 * GB), 7 * GB + WORKING_BYTES);

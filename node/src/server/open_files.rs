@@ -16,16 +16,16 @@ use tokio::time::{Instant, Sleep};
 use crate::exit::{Code, Exit};
 use crate::sql::processors::Isolation;
 
-/// Listeners, logs, locks and the journal.
+/// Descriptors for listeners, logs, locks and the journal.
 const FIXED_FILES: usize = 48;
 /// Each core has a connection thread with its own event loop.
 const FILES_PER_CORE: usize = 4;
-/// The smallest number that is worth dividing.
+/// The node does not start with fewer descriptors than this left to divide.
 const MINIMUM_SHARED_FILES: usize = 64;
-/// An HTTP connection that has been sent nothing for this long gives its place up.
+/// An HTTP connection is closed after this long without a response, to free its slot.
 const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many of each kind may be open at once.
+/// The limits on open descriptors of each kind.
 #[derive(Clone, Copy, Debug)]
 pub struct FileBudget {
     pub sessions: usize,
@@ -63,11 +63,12 @@ impl FileBudget {
     }
 
     fn divide(files: usize, max_connections: usize, isolation: Isolation) -> FileBudget {
-        // In another process a session also has a channel, and a connection back to the node while it runs.
+        // With process isolation, a session also needs a channel, and a connection back to the node
+        // while it runs.
         let per_session = if isolation == Isolation::Process { 3 } else { 1 };
         let storage_files = (files / 8).clamp(10, 900);
         let http_connections = (files / 16).min(1_024);
-        // Other nodes, compactions and spill files.
+        // For connections to other nodes, compactions and spill files.
         let reserve = (files / 4).min(4_096);
         let clients = files - storage_files - http_connections - reserve;
         let sessions = ((clients - clients / 8) / per_session).min(max_connections);
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_limit_leaves_a_reserve_and_room_for_each_kind() {
+    fn file_budget_leaves_a_reserve_at_every_limit() {
         for files in (MINIMUM_SHARED_FILES..50_000).chain([usize::MAX]) {
             for (isolation, per_session) in [(Isolation::Thread, 1), (Isolation::Process, 3)] {
                 let budget = FileBudget::divide(files, 10_000, isolation);

@@ -139,7 +139,7 @@ impl Platform for SystemPlatform {
 
     fn stop_workers(&self, timeout: Duration) {
         if let Some(ended) = self.crossbar_ended.lock().take() {
-            // Nothing is ever sent.
+            // Nothing is sent: the call returns when the thread drops its sender.
             let _ = ended.recv_timeout(timeout);
         }
         drop(self.maintenance.lock().take());

@@ -4,11 +4,14 @@
 //! running ──order──▶ stop, store the order, restart ──▶ exchange surveys ──▶ store the plan ──▶ edit the log ──▶ running
 //! ```
 //!
-//! A node that has stored the order passes it on until every survivor has stopped and sent its survey. So all compute the same
-//! [`Plan`] from logs that no longer change, and no edited log ever meets a running unedited one. Every step is recorded in
-//! `recovery.json`: after a crash a node repeats its step, and a node that has the plan gives it to those that do not.
+//! The *order* is the operator's confirmed command, and a *survey* describes a stopped survivor's
+//! logs. A node that has stored the order forwards it until every survivor has stopped and sent its
+//! survey. All survivors therefore compute the same [`Plan`] from logs that no longer change, and
+//! no edited log ever replicates with an unedited one. Every step is recorded in `recovery.json`:
+//! after a crash a node repeats its step, and a node that has the plan sends it to the others.
 //!
-//! The lost nodes are stored in the identity before the log is edited, and are turned away from then on.
+//! The lost nodes are stored in the identity before the log is edited, and their connections are
+//! rejected from then on.
 
 pub mod alone;
 pub mod preview;
@@ -36,16 +39,16 @@ use crate::exit::{Code, Exit, from_io};
 
 const ORDER_SERVICE: u16 = 51;
 pub const FILE: &str = "recovery.json";
-/// Keeps the ends of the journals as they were before the edit.
+/// The folder that keeps the journals' tails as they were before the edit.
 const TAILS: &str = "recovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What the operator has confirmed.
+/// A recovery that the operator has confirmed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub lost: BTreeSet<u32>,
-    /// With their addresses.
+    /// Node ids and addresses.
     pub survivors: BTreeMap<u32, String>,
     pub keep_later_commits: bool,
 }
@@ -72,7 +75,7 @@ pub enum Progress {
 pub struct Record {
     pub order: Order,
     pub progress: Progress,
-    /// When the node stopped.
+    /// The storage watermark when the node stopped.
     watermark: Timestamp,
     survey: Option<Survey>,
     pub plan: Option<Plan>,
@@ -91,7 +94,7 @@ impl Record {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Answer {
+enum OrderResponse {
     Stopping,
     Stopped(Survey),
     Decided(Plan),
@@ -127,7 +130,7 @@ async fn call<T: serde::de::DeserializeOwned>(
     serde_json::from_slice(&body).map_err(|error| format!("node {node}: {error}"))
 }
 
-/// Opens the log of a node whose journals do not run.
+/// Opens the WAL of a node whose journals are stopped.
 pub fn open_log(directory: &Path, identity: &Identity) -> Result<StoppedLog, journal::OpenError> {
     let config = JournalConfig {
         identity: identity.cluster_id.as_u64_pair().0,
@@ -211,14 +214,14 @@ impl Recovery {
         Ok(recovery)
     }
 
-    /// Peers hear only of what is durable.
+    /// Writes the record before publishing it, so that peers see only durable state.
     fn store(&self, directory: &Path, record: &Record) -> Result<(), Exit> {
         record.write(directory)?;
         *self.record.lock() = Some(record.clone());
         Ok(())
     }
 
-    /// Passes the order on until all survivors have stopped, or one has the plan.
+    /// Forwards the order until all survivors have stopped, or one returns the plan.
     async fn agree(
         &self,
         directory: &DataDirectory,
@@ -245,32 +248,33 @@ impl Recovery {
                 self.store(&directory.path, record)?;
             }
             let asked = missing.iter().map(|node| call(network, (*node, ORDER_SERVICE), &order));
-            let answers: Vec<Result<Answer, String>> = join_all(asked).await;
+            let answers: Vec<Result<OrderResponse, String>> = join_all(asked).await;
             for (node, answer) in missing.iter().zip(answers) {
                 match answer {
-                    Ok(Answer::Decided(plan)) => return Ok(plan),
-                    Ok(Answer::Stopped(survey)) => {
+                    Ok(OrderResponse::Decided(plan)) => return Ok(plan),
+                    Ok(OrderResponse::Stopped(survey)) => {
                         surveys.insert(*node, survey);
                     }
-                    Ok(Answer::Stopping) | Err(_) => {}
+                    Ok(OrderResponse::Stopping) | Err(_) => {}
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn answer(&self, order: Order) -> Result<Answer, String> {
+    fn answer(&self, order: Order) -> Result<OrderResponse, String> {
         match &*self.record.lock() {
             Some(record) if record.order.is_same(&order) => {
-                let stopped = record.survey.clone().map_or(Answer::Stopping, Answer::Stopped);
-                Ok(record.plan.clone().map_or(stopped, Answer::Decided))
+                let stopped =
+                    record.survey.clone().map_or(OrderResponse::Stopping, OrderResponse::Stopped);
+                Ok(record.plan.clone().map_or(stopped, OrderResponse::Decided))
             }
             Some(record) if record.progress == Progress::Ordered => {
                 Err(format!("a recovery without nodes {:?} is in progress", record.order.lost))
             }
             Some(_) | None => {
                 self.order.send_replace(Some(order));
-                Ok(Answer::Stopping)
+                Ok(OrderResponse::Stopping)
             }
         }
     }

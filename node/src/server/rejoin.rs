@@ -30,16 +30,18 @@ use crate::exit::{Code, Exit, from_io};
 
 const FILE: &str = "rejoin.json";
 const DAMAGED: &str = "damaged";
-/// What belongs to the old id. Certificates, passwords and access rules stay.
+/// The files that belong to the old id. Certificates, passwords and access rules stay.
 const SET_ASIDE: [&str; 6] =
     ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
-/// How long a node that cannot run asks its peers, which may be electing a leader or starting too.
+/// How long a node that cannot run keeps asking its peers, which may be electing a leader or
+/// starting too.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A disk that keeps damaging files needs an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
-/// Peers that are running notice a new cluster well before this. A later claim is more likely to meet one that is wanted.
+/// Running peers notice a new cluster well within this time. An older cluster was more likely
+/// created on purpose.
 const CLAIM_WINDOW: Duration = Duration::from_secs(15);
 
 /// The contents of `rejoin.json`.
@@ -50,7 +52,7 @@ pub struct Rejoin {
     pub cluster_id: Uuid,
     pub peers: Vec<String>,
     reason: String,
-    /// Of the recent rejoins, in Unix seconds.
+    /// The times of the recent rejoins, in Unix seconds.
     times: Vec<u64>,
 }
 
@@ -66,15 +68,16 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
 }
 
 impl Rejoin {
-    /// The rejoin that a locked directory has begun and not finished, and whether it still has its old id. The old files are
-    /// set aside first.
+    /// Returns the unfinished rejoin of a locked directory, and whether the directory still has its
+    /// old id. Moves the old files to `damaged/` first.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
         let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
         let Some(identity) = data_directory::identity(directory) else { return Ok(None) };
         if identity.gone && identity.node_id == rejoin.node_id {
             set_aside(directory, rejoin.node_id)?;
             if identity.cluster_id != rejoin.cluster_id {
-                // The password of the cluster that was created by mistake. An insecure node has none.
+                // Removes the password of the cluster that was created by mistake. An insecure node
+                // has none.
                 let _ = std::fs::remove_file(directory.join(crate::sql::bootstrap::PASSWORD_FILE));
             }
             return Ok(Some((rejoin, true)));
@@ -84,7 +87,8 @@ impl Rejoin {
     }
 }
 
-/// Keeps only the files of the latest damage, so that they cannot fill the disk.
+/// Moves the node's files to `damaged/node-ID`, and deletes those of earlier rejoins so that they
+/// cannot fill the disk.
 fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
     let damaged = directory.join(DAMAGED);
     let target = damaged.join(format!("node-{node}"));
@@ -139,7 +143,7 @@ pub struct Candidate<'a> {
     pub options: &'a StartOptions,
     pub directory: &'a DataDirectory,
     pub network: &'a Network,
-    /// As the node last knew them, including itself.
+    /// The last known members, including this node.
     pub nodes: Vec<NodeRecord>,
 }
 
@@ -149,7 +153,7 @@ impl Candidate<'_> {
         self.nodes.iter().filter(move |one| one.node != own && one.state != NodeState::Gone)
     }
 
-    /// Asks all peers at once. Returns the restart, or why none has agreed.
+    /// Asks all peers concurrently for a release. Returns the restart, or the last refusal.
     async fn ask(&self, reason: &str) -> Result<Exit, String> {
         let mut asked = Vec::new();
         for peer in self.peers() {
@@ -163,7 +167,8 @@ impl Candidate<'_> {
         Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
     }
 
-    /// What a node that cannot run does: it restarts to join again if it may, and otherwise exits with `exit`.
+    /// For a node that cannot run: returns the restart that rejoins if a peer releases the node,
+    /// and otherwise `exit`.
     pub async fn replace(&self, exit: Exit, stops: &mut StopSignals) -> Exit {
         if self.peers().next().is_none() {
             return exit;
@@ -258,7 +263,7 @@ pub(super) async fn after_failure(server: &Server, exit: Exit, stops: &mut StopS
     {
         return exit;
     }
-    // Another corrupt node must not count on this one's log.
+    // Another corrupt node must not rely on this node's log.
     server.rpc.remove(RECOVERY_SERVICE);
     server.rpc.remove(RELEASE_SERVICE);
     // The others must elect new leaders before they can answer.
@@ -340,7 +345,8 @@ async fn until_claimed(server: &Server) -> Exit {
     std::future::pending().await
 }
 
-/// Tells a node of another cluster that has a peer's address whose address it is.
+/// Sends a [`Claim`] to any node of another cluster that answers at the address of an unreachable
+/// member.
 async fn claim_addresses(server: &Server) -> std::convert::Infallible {
     let membership = server.member.membership();
     loop {
@@ -367,10 +373,10 @@ async fn send_claim(config: &TransportConfig, claim: Claim) {
     if transport::is_foreign(config, &claim.address).await != Some(true) {
         return;
     }
-    let stranger = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
+    let anonymous = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
     let body = serde_json::to_vec(&claim).expect("plain data").into();
-    // It is repeated in the next round.
-    let _ = transport::knock_over(&stranger, None, &claim.address, body, CHECK_INTERVAL).await;
+    // A failure is retried in the next round.
+    let _ = transport::knock_over(&anonymous, None, &claim.address, body, CHECK_INTERVAL).await;
 }
 
 #[cfg(test)]
@@ -378,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_latest_damaged_files_are_kept_and_an_interrupted_move_is_finished() {
+    fn set_aside_keeps_latest_files_and_resumes_after_interruption() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| home.path().join(name);
         for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {

@@ -7,7 +7,8 @@ use rustix::process::{WaitOptions, wait};
 
 use crate::exit::Exit;
 
-/// The program that runs, even if its file has been replaced. A restart that nobody has planned must not be an upgrade.
+/// The running executable, even if its file has been replaced: an unplanned restart must not
+/// upgrade the node.
 const PROGRAM: &str = "/proc/self/exe";
 const PROCESS_NAME: &str = "/proc/self/comm";
 
@@ -22,13 +23,14 @@ pub fn exec(reason: &Exit) -> Exit {
     ))
 }
 
-/// After [`exec`] the kernel calls the process `exe`, under which `ps` and `pgrep` would not find it.
+/// After [`exec`] the kernel names the process `exe`. Restores the name, so that `ps` and `pgrep`
+/// find it.
 pub fn restore_process_name() {
     let first = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if let Some(name) = first.file_name()
         && std::fs::read(PROCESS_NAME).is_ok_and(|current| current == b"exe\n")
     {
-        // The node works under any name.
+        // Best effort: the name is only for operators.
         let _ = std::fs::write(PROCESS_NAME, name.as_encoded_bytes());
     }
 }

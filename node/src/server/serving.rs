@@ -21,9 +21,10 @@ use crate::http::{NodeStatus, Phase};
 
 /// How long a drain waits for open transactions.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// An endpoint has stopped sending clients when none has come for this long. It polls four times a second.
+/// Endpoints are assumed to have rerouted when no client has connected for this long. They poll
+/// four times a second.
 const REROUTED_AFTER: Duration = Duration::from_secs(1);
-/// Clients that connect directly may never stop coming.
+/// The limit on that wait, because clients that connect directly may keep arriving.
 const REROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
@@ -72,21 +73,21 @@ pub async fn bind(address: SocketAddr, flag: &str) -> Result<TcpListener, Exit> 
     })
 }
 
-/// How a node that served has ended.
+/// Why a node stopped serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// By a signal: drained, to be shut down in order.
+    /// A stop signal arrived. The sessions are drained, and the roles still need a clean shutdown.
     Stopped,
-    /// By a second signal, which does not wait for anything.
-    AtOnce,
-    /// It has left the cluster.
-    Gone,
+    /// A second signal arrived, so the process exits without waiting.
+    Forced,
+    /// The node has been decommissioned.
+    Decommissioned,
 }
 
-/// A place where SQL is served.
+/// A listen address for SQL clients.
 pub struct SqlAddress {
     pub address: SocketAddr,
-    /// The option that names it.
+    /// The command-line flag, for error messages.
     pub flag: &'static str,
     pub reads_only: bool,
 }
@@ -97,12 +98,12 @@ impl SqlAddress {
     }
 }
 
-/// Where SQL is served; a witness has no such place.
+/// The node's SQL listeners. Witnesses and storage nodes have none.
 pub struct SqlListener {
     pub addresses: Vec<SqlAddress>,
     /// The listeners that were bound at the start, in the same order.
     pub bound: Vec<TcpListener>,
-    /// Lets clients in.
+    /// Starts a gateway on the listeners.
     pub open: OpenGateway,
 }
 
@@ -124,7 +125,8 @@ impl SqlListener {
     }
 }
 
-/// Serves until the process is told to stop or the node has left. `ready` is called whenever clients are let in.
+/// Serves until a stop signal arrives or the node is decommissioned. Calls `ready` each time the
+/// node starts to accept clients.
 pub async fn serve(
     member: &Member,
     status: &NodeStatus,
@@ -162,13 +164,13 @@ pub async fn serve(
             if let Some(gateway) = gateway.take() {
                 tokio::select! {
                     () = gateway.drain(DRAIN_TIMEOUT) => {}
-                    () = stops.wait() => return Ok(Ended::AtOnce),
+                    () = stops.wait() => return Ok(Ended::Forced),
                 }
             }
         }
         before = Some(serves);
         if member.try_leave().await {
-            return Ok(Ended::Gone);
+            return Ok(Ended::Decommissioned);
         }
         tokio::select! {
             _ = changes.changed() => {}
@@ -184,13 +186,13 @@ pub async fn serve(
         };
         tokio::select! {
             () = drained => {}
-            () = stops.wait() => return Ok(Ended::AtOnce),
+            () = stops.wait() => return Ok(Ended::Forced),
         }
     }
     Ok(Ended::Stopped)
 }
 
-/// Serves the clients that an endpoint sends before it notices that the node is not ready.
+/// Keeps accepting clients until the endpoints have noticed that the node is not ready.
 async fn until_rerouted(gateway: &Gateway) {
     if crate::http::replication::is_polled() {
         let rerouted = gateway.until_no_arrivals(REROUTED_AFTER);

@@ -51,7 +51,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
 fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let spill_directory = directory.file("spill");
-    // What a crash left there belongs to statements that no longer exist.
+    // Spill files left by a crash belong to statements that no longer exist.
     let _ = std::fs::remove_dir_all(&spill_directory);
     std::fs::create_dir_all(&spill_directory)
         .map_err(|error| crate::exit::from_io(&spill_directory, "create", &error))?;

@@ -25,7 +25,7 @@ use crate::origin::Origin;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";
-/// The last `--standby-of` that was not refused.
+/// Stores the last `--standby-of` that passed the checks.
 const ACCEPTED_UPSTREAM: &str = "standby-of.json";
 
 fn seed_archive(
@@ -35,7 +35,7 @@ fn seed_archive(
     Ok(Some((url.parse()?, options.backup.change()?.key_file)))
 }
 
-/// Waits until one of the addresses answers, and fails if it can never be followed.
+/// Waits until one of the addresses answers. Fails if that cluster can never be this one's primary.
 async fn find_primary(addresses: &[String], config: &TransportConfig) -> Result<Description, Exit> {
     let mut last_logged = std::collections::HashMap::new();
     loop {
@@ -58,7 +58,8 @@ async fn find_primary(addresses: &[String], config: &TransportConfig) -> Result<
     }
 }
 
-/// The first node of a new standby cluster. Everything that can be refused is refused here, before it is stored.
+/// Creates the identity of a new standby cluster's first node. All checks run here, before anything
+/// is stored.
 pub async fn new_identity(
     options: &StartOptions,
     config: &ClusterConfig,
@@ -155,7 +156,8 @@ fn failed(error: replication::Error) -> Exit {
     Exit::failure(format!("could not start replication: {error}"))
 }
 
-/// Takes the cluster's role, and waits until its rows are consistent. Returns the argument for [`until_reseeded`].
+/// Initializes replication, and waits until a standby's rows are seeded. Returns the argument for
+/// [`until_reseeded`].
 pub(super) async fn prepare(server: &Server) -> Result<u64, Exit> {
     let Server { options, directory, member, status, .. } = server;
     let replication = &status.replication;
@@ -202,8 +204,9 @@ pub(super) async fn detect_wrong_primary(server: &Server) -> Exit {
     }
 }
 
-/// Another database at an address that was right before is no mistake in this node's options: the primary has lost its
-/// data or was replaced. This cluster may then have the only copy, so it keeps serving.
+/// Checks only addresses that are new in `--standby-of`. Another database at a previously accepted
+/// address means that the primary has lost its data or was replaced. This cluster may then have the
+/// only copy, so it keeps serving.
 async fn check_upstream(server: &Server) -> Result<(), Exit> {
     let (addresses, replication) =
         (upstream(&server.options, &server.directory), &server.status.replication);
@@ -222,7 +225,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
         if !new.is_empty() {
             let Ok(primary) = find_primary(&new, &server.transport).await else { return Ok(()) };
             let own = replication.status();
-            // The address of a cluster that was replaced may have a new owner.
+            // After a promotion this cluster keeps serving: another database may now have the old
+            // primary's address.
             if own.global_id != primary.global_id.to_string()
                 && own.role != topology::ClusterRole::Primary
             {
@@ -240,7 +244,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Sessions, caches and reserved sequence values do not survive a new copy of the rows, so the process starts again.
+/// Resolves with a restart when the standby is seeded again, because sessions, caches and reserved
+/// sequence values would be stale.
 pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     if !server.directory.identity.role.serves_sql() {
         return std::future::pending().await;

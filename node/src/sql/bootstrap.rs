@@ -18,7 +18,8 @@ pub const PASSWORD_FILE: &str = "admin-password";
 const ALPHABET: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const PASSWORD_LENGTH: usize = 24;
 
-/// Makes the catalog of a new database if there is none. Returns the password of `admin` if it was made now.
+/// Creates the catalog of a new database if there is none. Returns the password of `admin` if this
+/// call set it.
 pub async fn ensure(
     services: &Arc<Services>,
     directory: &DataDirectory,
@@ -34,7 +35,8 @@ pub async fn ensure(
     Ok(password)
 }
 
-/// Applies the options of `quorate restore` or `clone` at the first start. Returns the password if it was made now.
+/// Applies the options of `quorate restore` or `clone` at the first start. Returns the password if
+/// this call set it.
 async fn finish_restore(
     services: &Services,
     directory: &DataDirectory,
@@ -70,13 +72,15 @@ pub fn read_password(file: &Path) -> Result<String, Exit> {
     Ok(password.to_owned())
 }
 
-/// Keeps the password for [`ensure`] and for `quorate sql`. An existing file may be the only copy of another one, and stays.
+/// Stores the password for [`ensure`] and for `quorate sql`. Keeps an existing file, which may be
+/// the only copy of another password.
 pub fn store_password(directory: &DataDirectory, password: &str) -> Result<(), Exit> {
     let path = directory.file(PASSWORD_FILE);
     if path.exists() { Ok(()) } else { write_private(&path, format!("{password}\n").as_bytes()) }
 }
 
-/// The password in the data directory, made if there is none: a first start that failed half-way keeps it.
+/// Reads the password from the data directory, or generates and stores one. An interrupted first
+/// start therefore keeps it.
 fn password(directory: &DataDirectory) -> Result<String, Exit> {
     let path = directory.file(PASSWORD_FILE);
     if let Ok(text) = std::fs::read_to_string(&path)

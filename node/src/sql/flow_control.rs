@@ -1,8 +1,9 @@
 //! Keeps bulk loads and large transactions from running ahead of storage, on this node and on the others.
 //!
-//! A commit waits for a quorum of journals, but not for other nodes to apply it, nor for anybody's compaction. A node that falls
-//! behind with either can give its clients no snapshot. So a large internal commit first waits until the other members have reached
-//! the watermark that this node had half a second ago, and until no storage engine is congested.
+//! A commit waits for a journal quorum, but not for other nodes to apply it, nor for compaction. A
+//! node that falls behind with either cannot give its clients a snapshot. So a large internal
+//! commit first waits until the other members have reached the watermark that this node had half a
+//! second ago, and until no storage engine is congested.
 //!
 //! Each wait is short, because leases and the claims of jobs are renewed only by commits.
 
@@ -33,7 +34,8 @@ const CONGESTION_POLL: Duration = Duration::from_millis(20);
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
-/// Resolves when the other nodes have settled or given up, and tells whether one of them is congested.
+/// Resolves when the other nodes have caught up or timed out. True if one of them is still
+/// congested.
 type Probe = Shared<BoxFuture<'static, bool>>;
 
 pub struct FlowControl {
@@ -45,7 +47,7 @@ pub struct FlowControl {
 }
 
 impl FlowControl {
-    /// Also lets this node answer the probes of others.
+    /// Also registers the service that answers other nodes' probes.
     pub fn new(
         commits: Arc<dyn Commit>,
         member: &Member,
@@ -57,7 +59,8 @@ impl FlowControl {
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
 
-    /// The last probe if it is overdue. Otherwise sends the next one when that is due.
+    /// The probe that a commit must wait for: an overdue one, or a new one if the last found
+    /// congestion. Sends a probe when one is due.
     fn probe_to_await(&self) -> Option<Probe> {
         let mut last = self.last_probe.lock();
         let was_congested = match &*last {
@@ -99,7 +102,7 @@ impl FlowControl {
 /// Waits for `tau` and for compaction, up to [`WAIT_MAX`]. Returns whether storage is still congested.
 async fn settle(storage: &Storage, tau: Timestamp) -> bool {
     let settled = async {
-        // A node that is stopping is not waited for.
+        // Fails only if the node is stopping, which needs no wait.
         let _ = storage.wait_for(tau).await;
         while storage.is_congested() {
             tokio::time::sleep(CONGESTION_POLL).await;

@@ -1,4 +1,5 @@
-//! Starts this node's lock table, carries lock requests between nodes, and has row locks follow a planned leader transfer.
+//! Starts this node's lock table, sends lock requests between nodes, and hands row locks over in a
+//! planned leader transfer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

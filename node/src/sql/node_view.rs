@@ -17,9 +17,9 @@ use types::{Array, Datum, oid};
 
 use crate::security::access::Access;
 
-/// Rows looked at to estimate a table's size.
+/// The rows read per batch when a table's size is estimated.
 const SAMPLED_ROWS: usize = 1_000;
-/// Tables above the sample are counted in steps of so many rows, up to this many.
+/// The limit on rows read for that estimate.
 const COUNTED_ROWS: usize = 200_000;
 
 /// The node as its query processors see it.
@@ -36,12 +36,12 @@ pub struct View {
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub locks: Arc<dyn locks::Router>,
-    /// Drawn when the process started.
+    /// A random number that identifies this run of the process.
     pub start: u64,
 }
 
 impl View {
-    /// The rows of `sys.backups`: the restorable windows, then the pinned instants.
+    /// The rows of `sys.backups`: the restorable windows, then the snapshots and clones.
     fn backups(&self) -> Vec<Vec<Datum>> {
         self.backup.extend_window();
         let status = self.backup.status();
@@ -128,13 +128,13 @@ impl View {
         rows.collect()
     }
 
-    /// A shard and the members of its journal; these are unknown while it is being opened.
+    /// The `sys.shards` row of a shard. Its journal's members are unknown while that is opening.
     fn shard(&self, shard: ShardId) -> Vec<Datum> {
         let own = number(u64::from(shard.0));
         let Ok(status) = self.journals.status(JournalId(shard.0)) else { return vec![own] };
         let members = |votes: bool| {
-            let those = status.members.iter().filter(move |member| member.votes == votes);
-            numbers(those.map(|member| member.node))
+            let matching = status.members.iter().filter(move |member| member.votes == votes);
+            numbers(matching.map(|member| member.node))
         };
         let leader = status.leader.map_or(Datum::Null, number);
         let home = self.shards.home_of_shard(shard);
@@ -144,7 +144,7 @@ impl View {
     }
 }
 
-/// Nodes and shards are small numbers.
+/// Node ids, shard ids, epochs and sizes all fit a `bigint`.
 fn number(number: u64) -> Datum {
     Datum::Int8(number.cast_signed())
 }

@@ -1,4 +1,4 @@
-//! Carries the requests of [`query_processor::peers`] between the nodes that serve SQL.
+//! Sends the requests of [`query_processor::peers`] between the nodes that serve SQL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Servic
     rpc.register(SQL_PEER_SERVICE, Arc::new(Server(services.clone())));
 }
 
-/// Sends a CancelRequest on to the node that has the session.
+/// Forwards a CancelRequest to the node that has the session.
 pub fn forward_cancel(services: Arc<Services>) -> ForwardCancel {
     Arc::new(move |process_id, key| {
         let services = services.clone();
@@ -45,7 +45,7 @@ pub fn forward_cancel(services: Arc<Services>) -> ForwardCancel {
     })
 }
 
-/// Sends a CancelRequest on to the other clusters of the global database.
+/// Forwards a CancelRequest to the other clusters of the global database.
 pub fn cancel_in_other_clusters(replication: Arc<replication::Replication>) -> ForwardCancel {
     Arc::new(move |process_id, key| {
         Box::pin(replication.clone().cancel_in_other_clusters(process_id, key))

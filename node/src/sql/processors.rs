@@ -39,7 +39,7 @@ pub enum Isolation {
     Process,
 }
 
-/// All that the node knows of its query processors.
+/// The node's query processors.
 pub struct Processors {
     pub fleet: Arc<Fleet>,
     /// `None` if they run in the node's process.
@@ -58,7 +58,7 @@ pub struct ProcessorEntry {
 }
 
 impl Processors {
-    /// Returns when the first one is ready.
+    /// Returns when the first query processor is ready.
     pub async fn start(
         options: &StartOptions,
         services: &Arc<Services>,
@@ -89,7 +89,7 @@ impl Processors {
         };
         let (least, most) = (options.qp_min as usize, options.qp_max as usize);
         let size = match options.qp_isolation {
-            // Those of one process would share its fate.
+            // Query processors in one process would fail together, so a second one adds nothing.
             Isolation::Thread if most.max(least) > 1 => {
                 let message = "--qp-min and --qp-max require --qp-isolation process";
                 return Err(Exit::new(Code::Usage, message));
@@ -115,7 +115,8 @@ impl Processors {
         views.map(entry).collect()
     }
 
-    /// Has all query processors replaced by those of another program; what to say of it.
+    /// Replaces all query processors with ones that run another binary. Returns the message for the
+    /// operator.
     async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
         let Some(host) = &self.host else {
             return Err("the node must be started with --qp-isolation process".to_owned());
@@ -147,14 +148,14 @@ fn launch(options: &StartOptions) -> Launch {
     let arguments = ["query-processor", "--log-level", &options.log_level].map(str::to_owned);
     let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
     Launch {
-        // The program that runs, even if its file has been replaced.
+        // The running executable, even if its file has been replaced.
         program: PathBuf::from("/proc/self/exe"),
         arguments: arguments.into_iter().chain(tiny).collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }
 }
 
-/// Half of what the machine has; no limit if that is not known.
+/// Half of the machine's RAM; 0, which means no limit, if that is unknown.
 fn half_of_memory() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -168,7 +169,8 @@ enum ControlRequest {
     Upgrade { program: PathBuf },
 }
 
-/// A path to the socket that is short enough for Linux wherever the directory is; it holds as long as `directory` is open.
+/// A path to the socket that fits Linux's length limit for any directory. It is valid while
+/// `directory` is open.
 fn socket_path(directory: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()))
 }
@@ -183,7 +185,7 @@ pub fn serve_control_socket(
     };
     let directory = File::open(data_directory).map_err(failed)?;
     let path = socket_path(&directory);
-    // That of a node that was killed.
+    // Removes the socket that a killed node has left.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path).map_err(failed)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
@@ -213,7 +215,7 @@ async fn handle_request(processors: Arc<Processors>, mut stream: UnixStream) {
     };
     let mut answer = serde_json::to_string(&answer).expect("plain data");
     answer.push('\n');
-    // Whoever asked may have left.
+    // The client may have disconnected.
     let _ = stream.write_all(answer.as_bytes()).await;
 }
 

@@ -1,4 +1,5 @@
-//! Tells the nodes, with each poll, where this endpoint sends writers. `quorate blue-green switch` waits for that.
+//! Reports to the nodes, with each poll, the primary to which this endpoint routes writers.
+//! `quorate blue-green switch` waits for these reports.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What an endpoint is started with.
+//! The configuration of an endpoint.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,21 +16,21 @@ pub struct Config {
     pub preferences: Preferences,
     /// How long a new connection waits for a node before it fails with 57P03.
     pub hold: Duration,
-    /// Open and waiting connections of all listeners together.
+    /// The limit on open and waiting connections, across all listeners.
     pub max_connections: usize,
 }
 
-/// Which of the usable nodes get connections.
+/// Narrows the usable nodes that get connections.
 #[derive(Clone, Debug, Default)]
 pub struct Preferences {
-    /// Nodes of other regions are used only when this one has none.
+    /// The preferred region. Other regions are used only when it has no usable node.
     pub region: Option<String>,
     /// Standbys that are further behind get no new connections.
     pub max_lag: Option<Duration>,
 }
 
 impl Config {
-    /// A writer address on a free loopback port.
+    /// A configuration with only a writer listener, on a free loopback port.
     pub fn new(seeds: Vec<String>) -> Config {
         Config {
             seeds,

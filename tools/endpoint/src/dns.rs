@@ -35,12 +35,12 @@ use crate::error::Error;
 use crate::routes::{Routes, Service};
 
 const TTL_SECONDS: u32 = 5;
-/// So many addresses fit a 512-byte datagram. Larger sets are served in rotation.
+/// The number of addresses that fit a 512-byte datagram. Larger sets are served in rotation.
 const MAXIMUM_RECORDS: usize = 15;
 const NAME_SERVER: &str = "ns";
 /// The usual EDNS size, which avoids fragmentation.
 const DATAGRAM_BYTES: u16 = 1232;
-/// After a datagram could not be received, for lack of memory.
+/// The pause after a receive error, such as lack of memory.
 const RECEIVE_PAUSE: Duration = Duration::from_millis(50);
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_QUEUED_RESPONSES: usize = 32;
@@ -76,7 +76,7 @@ pub(crate) async fn serve(
 }
 
 async fn serve_datagrams(zone: &Zone, socket: ReplySocket) {
-    // The socket addresses the reply itself.
+    // A placeholder: `ReplySocket` sets the reply's addresses itself.
     let unused = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let mut buffer = [0; DATAGRAM_BYTES as usize];
     loop {
@@ -89,7 +89,7 @@ async fn serve_datagrams(zone: &Zone, socket: ReplySocket) {
             }
         };
         let request = Request::from_bytes(buffer[..length].to_vec(), unused, Protocol::Udp);
-        // Two servers could otherwise answer each other without end.
+        // Responses are dropped. Otherwise two servers could reply to each other forever.
         let Some(request) =
             request.ok().filter(|one| one.metadata.message_type == MessageType::Query)
         else {
@@ -222,12 +222,12 @@ impl Zone {
         records
     }
 
-    /// The zone itself, if its name is too long for another label.
+    /// The name server's name: `ns.ZONE`, or the zone itself if that would be too long.
     fn name_server(&self) -> Name {
         self.zone.prepend_label(NAME_SERVER).unwrap_or_else(|_| self.zone.clone())
     }
 
-    /// Its last field limits how long resolvers cache a negative answer.
+    /// The zone's SOA record. Its last field limits how long resolvers cache a negative answer.
     fn soa(&self) -> Record {
         let soa = SOA::new(self.name_server(), self.zone.clone(), 1, 60, 60, 60, TTL_SECONDS);
         Record::from_rdata(self.zone.clone(), TTL_SECONDS, RData::SOA(soa))

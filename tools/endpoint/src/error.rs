@@ -1,4 +1,4 @@
-//! Why an endpoint does not start.
+//! The errors that keep an endpoint from starting.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,7 @@
 //! The TCP proxy. It reads a client's unencrypted first packets, picks a node, and then only copies bytes.
 //!
-//! Until a node has answered, the client has seen nothing of it, so a node that fails to answer is replaced by another.
+//! The client receives nothing until a node has responded, so the proxy can retry on another node
+//! until then.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A GSSENCRequest, an SSLRequest and the startup message.
 const MAXIMUM_PACKETS: usize = 3;
-/// Connections beyond the limit that are told so, or that carry a cancel request. Further ones are closed.
+/// The limit on extra connections that are accepted only to get error 53300 or to forward a cancel
+/// request. Further ones are closed.
 const MAXIMUM_OVERFLOW: usize = 128;
 /// As on the nodes: a dead peer is noticed after about a minute.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -111,7 +113,7 @@ impl Proxy {
                 let _slot = slot;
                 let served = match is_admitted {
                     true => proxy.serve(client, peer.ip().to_canonical().is_loopback()).await,
-                    false => proxy.turn_away(client).await,
+                    false => proxy.reject_over_limit(client).await,
                 };
                 if let Err(error) = served {
                     tracing::debug!(%peer, %error, "a connection failed");
@@ -163,7 +165,7 @@ impl Proxy {
         Ok(())
     }
 
-    /// Sends the first packet to a node. `None` if no node took it within the hold time.
+    /// Sends the first packet to a node. `None` if no node accepted it within the hold time.
     async fn open(&self, packet: &Packet) -> Option<Upstream> {
         let mut routes = self.routes.clone();
         let mut expired = std::pin::pin!(sleep(self.hold));
@@ -176,7 +178,7 @@ impl Proxy {
                 let attempt = tokio::select! {
                     biased;
                     () = self.until(is_withdrawn) => continue,
-                    attempt = timeout(PACKET_TIMEOUT, greet(&backend.address, packet)) => attempt,
+                    attempt = timeout(PACKET_TIMEOUT, connect_and_send(&backend.address, packet)) => attempt,
                 };
                 match attempt.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     Ok(stream) => {
@@ -227,14 +229,15 @@ impl Proxy {
             timeout(CANCEL_TIMEOUT, async move {
                 let mut stream = TcpStream::connect(address).await?;
                 stream.write_all(&packet.bytes).await?;
-                // Clients take the end of the connection as proof that the request cannot hit their next statement.
+                // Waits for the node to close, because clients take the end of the connection as
+                // proof that the request cannot hit their next statement.
                 stream.read(&mut [0]).await
             })
         });
         futures::future::join_all(deliveries).await;
     }
 
-    async fn turn_away(&self, mut client: TcpStream) -> io::Result<()> {
+    async fn reject_over_limit(&self, mut client: TcpStream) -> io::Result<()> {
         let packet = read_packet(&mut client).await?;
         self.refuse(client, packet, Refusal::TooManyClients).await
     }
@@ -271,7 +274,7 @@ async fn read_packet(client: &mut TcpStream) -> io::Result<Packet> {
 }
 
 /// Connects and sends the packet. If the packet is complete, waits until the node's answer can be read.
-async fn greet(address: &str, packet: &Packet) -> io::Result<TcpStream> {
+async fn connect_and_send(address: &str, packet: &Packet) -> io::Result<TcpStream> {
     let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     configure(&stream);
     stream.write_all(&packet.bytes).await?;
@@ -281,14 +284,14 @@ async fn greet(address: &str, packet: &Packet) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Resolves when a waiting client gives up. Never resolves for one that has sent more.
+/// Resolves when a waiting client disconnects. Never resolves for one that has sent more data.
 async fn closed(client: &TcpStream) {
     if matches!(client.peek(&mut [0]).await, Ok(1..)) {
         std::future::pending::<()>().await;
     }
 }
 
-/// An option that the system rejects only delays the detection of a dead peer.
+/// Sets the TCP options. Errors are ignored, because they only delay the detection of a dead peer.
 fn configure(socket: &TcpStream) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);
@@ -302,7 +305,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_remote_client_without_tls_is_refused() {
+    async fn remote_client_without_tls_is_rejected() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"\0\0\0\x09\0\x03\0\0\0").await.unwrap();

@@ -42,7 +42,7 @@ pub(crate) enum Rejected {
     Incomplete,
 }
 
-/// What a node last said about itself.
+/// A node's own state, from its last topology document.
 struct Report {
     received: Instant,
     epoch: u64,
@@ -117,7 +117,7 @@ impl Router {
             self.clusters.insert(report.key.cluster.clone());
         }
         let clusters = topology.clusters.iter().map(|cluster| cluster.id.clone()).collect();
-        // A witness is ready before it has heard of the standbys.
+        // A witness reports ready before it knows the standbys, so its list does not count.
         let serves_sql = report.node.ready && report.node.sql_addr.is_some();
         let is_ready_primary = report.role == ClusterRole::Primary && serves_sql;
         self.members.observe(&report.key.cluster, report.epoch, is_ready_primary, &clusters);
@@ -132,9 +132,10 @@ impl Router {
         Ok(())
     }
 
-    /// Whether a restore of this database has taken an address of its primary, of which no other node answers. An empty
-    /// database at that address is not followed: its writes would hide that the data is missing. A database that a
-    /// restore replaced is followed again on the same terms, because the restore may have been a trial.
+    /// Whether a restore of this database has taken an address of its primary, and no other node of
+    /// the primary answers. An empty database at that address is not followed: its writes would
+    /// hide that the data is missing. The router returns to the replaced database on the same
+    /// conditions, because the restore may have been a trial.
     fn is_restored_in_place(&self, address: &str, topology: &Topology) -> bool {
         let is_primary = |report: &Report| {
             matches!(report.role, ClusterRole::Primary | ClusterRole::Switching)
@@ -174,7 +175,7 @@ impl Router {
         if target.is_seed || target.failing_for() < Some(FORGET_AFTER) {
             return;
         }
-        // While no node answers, every known address may be the one that returns.
+        // While no node answers, all addresses are kept, because any of them may come back.
         let mut reports = self.targets.values().filter_map(Target::current_report).peekable();
         if reports.peek().is_some() && !reports.any(|one| one.listed.iter().any(|a| a == address)) {
             self.targets.remove(address);
@@ -247,7 +248,8 @@ impl Router {
         routes
     }
 
-    /// The best report of each node. A node has several if a seed is not its advertised address.
+    /// The latest report of each node, preferring addresses that answer. A node has several if a
+    /// seed is not its advertised address.
     fn nodes(&self) -> impl Iterator<Item = (&Target, &Report)> {
         let rank = |target: &Target, report: &Report| (target.failing.is_none(), report.received);
         let mut nodes: BTreeMap<&NodeKey, (&Target, &Report)> = BTreeMap::new();

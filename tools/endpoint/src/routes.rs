@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// What a client asks for by its choice of address.
+/// The kind of node that a client selects by the address that it connects to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     Writer,
@@ -42,9 +42,11 @@ pub struct Routes {
     pub epoch: u64,
     /// The cluster of the writers. `None` during a switch.
     pub primary: Option<String>,
-    /// Has an entry, possibly empty, for every tag of a known node.
+    /// The usable nodes of each service. Has an entry, possibly empty, for every tag of a known
+    /// node.
     pub(crate) backends: BTreeMap<Service, Vec<Backend>>,
-    /// One answering node of each cluster. It passes a cancel request on to the node that has the session.
+    /// One reachable node of each cluster. It forwards a cancel request to the node that has the
+    /// session.
     pub(crate) cancel_addresses: Vec<String>,
     /// Nodes that are silent, fenced or removed.
     pub(crate) abandoned: BTreeSet<NodeKey>,

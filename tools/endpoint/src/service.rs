@@ -17,7 +17,7 @@ use crate::routes::{Routes, Service};
 
 /// After a switch, all clients reconnect at once.
 const BACKLOG: u32 = 4_096;
-/// A free TCP port may be taken for UDP.
+/// A port that is free for TCP may be in use for UDP, so binding port 0 is retried.
 const DNS_BIND_TRIES: usize = 16;
 
 /// A running endpoint. Dropping it closes its listeners and connections.

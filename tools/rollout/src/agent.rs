@@ -23,7 +23,7 @@ use crate::observation::{Binary, Identity, Observation, Process, Release, Status
 use crate::policy::Service;
 
 pub const SUBCOMMAND: &str = "rollout-agent";
-/// For a restart command, which has to stop the node too.
+/// The timeout of a restart command, which includes stopping the node.
 pub const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CRASH_METRICS: [&str; 2] =
@@ -55,7 +55,8 @@ pub enum Request {
     Inspect {
         binary: PathBuf,
     },
-    /// `known` saves hashing the node's binary again.
+    /// Observes a node. `known` is the binary from the last observation, which saves hashing it
+    /// again.
     Observe {
         data_dir: PathBuf,
         known: Option<Binary>,
@@ -65,7 +66,8 @@ pub enum Request {
         data_dir: PathBuf,
         service: Option<Service>,
     },
-    /// `keep` first keeps the running binary, for a rollback.
+    /// Restarts a node on `binary`. With `keep`, first saves a copy of the running binary for a
+    /// rollback.
     Restart {
         data_dir: PathBuf,
         service: Option<Service>,
@@ -139,7 +141,8 @@ impl<A: NodeApi> Agent<A> {
 
     fn process(&self, data_dir: &Path) -> Result<Option<Process>, String> {
         let holder = process::lock_holder(data_dir);
-        // The recorded binary counts, because it may be a script that has since executed another file.
+        // The recorded binary takes precedence, because it may be a script that has since executed
+        // another file.
         if let Some((spawned, binary)) = spawned(data_dir)?
             && process::is_alive(spawned.process)
             && holder.is_none_or(|holder| holder == spawned.process)
@@ -188,7 +191,8 @@ fn spawned(data_dir: &Path) -> Result<Option<(Spawned, Binary)>, String> {
     files::read(&data_dir.join(PROCESS_FILE))
 }
 
-/// How to start the node: as its process was started or, if the agent started or stopped it, as recorded.
+/// The command line that starts the node: that of its running process, or the recorded one if the
+/// agent started or stopped it.
 fn launch(data_dir: &Path) -> Result<Launch, String> {
     let holder = process::lock_holder(data_dir);
     let own = spawned(data_dir)?.map(|(spawned, _)| spawned.process);

@@ -58,7 +58,7 @@ pub async fn run(arguments: &[String], input: &[u8], timeout: Duration) -> Resul
     Ok(Output { status, stdout: bytes, summary })
 }
 
-/// Also fails if the command exits with an error. Returns its standard output.
+/// Like [`run`], but also fails on a nonzero exit status. Returns the standard output.
 pub async fn succeed(
     arguments: &[String],
     input: &[u8],
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_stays_one_argument_and_is_not_expanded() {
+    fn substituted_value_stays_one_argument_and_is_not_expanded() {
         let values = [("{a}", "x {b}; $(y)"), ("{b}", "é")];
         let result = substitute(&words(&["{a}", "ü={b}{b}", "{c}"]), &values);
         assert_eq!(result, ["x {b}; $(y)", "ü=éé", "{c}"]);

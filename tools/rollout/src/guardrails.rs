@@ -1,4 +1,4 @@
-//! When a blue/green switch, or its rollback, is refused.
+//! The guardrails: the conditions under which a blue/green switch, or its rollback, is refused.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct Limits {
 #[derive(Clone, Debug)]
 pub struct Side {
     pub cluster: topology::Cluster,
-    /// An error names a node that does not answer.
+    /// The status of each node, or an error that names an unreachable one.
     pub nodes: Vec<Result<Status, String>>,
     pub oldest_transaction: Option<Duration>,
 }
@@ -60,7 +60,7 @@ impl Side {
 
 /// Every guardrail that forbids making `standby` the primary.
 ///
-/// A rollback does not ask for a healthy primary: an unhealthy green is the usual reason for one.
+/// A rollback does not require a healthy primary: an unhealthy green is the usual reason for one.
 pub fn violations(
     direction: Direction,
     primary: &Side,
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_leaves_an_unhealthy_green_but_needs_a_healthy_blue() {
+    fn rollback_allows_unhealthy_green_but_requires_healthy_blue() {
         assert_eq!(
             after(Direction::Rollback, |green, _| green.nodes.push(Err("down".to_owned()))),
             ""

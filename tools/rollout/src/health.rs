@@ -1,4 +1,5 @@
-//! The health gates. Each function returns the first problem it finds, in words that do not change while it lasts.
+//! The health gates. Each function describes the first problem that it finds. The text stays the
+//! same while the problem lasts, so that it is printed once.
 
 use topology::ClusterRole;
 
@@ -6,7 +7,7 @@ use crate::observation::{ClusterView, Observation, Status};
 use crate::policy::Gates;
 use crate::time;
 
-/// A problem of the node itself. Being drained is none.
+/// A problem of the node itself. Being drained does not count as one.
 pub fn of_node(node: &Observation) -> Option<String> {
     let id = node.identity.node_id;
     match (&node.process, &node.exit, &node.status) {

@@ -32,7 +32,7 @@ pub enum Operation {
     Finalize,
     Drain,
     Undrain,
-    /// Restart on the new binary, keeping the one that runs.
+    /// Restart on the new binary, and save the running one for a rollback.
     Upgrade(Binary),
     /// Restart on the previous binary.
     Restore(Binary),
@@ -71,7 +71,7 @@ pub enum Outcome {
     Blocked(String),
 }
 
-/// By position in the policy.
+/// The view of each cluster, keyed by its position in the policy.
 pub type Views = BTreeMap<usize, ClusterView>;
 
 pub struct Rollout {
@@ -123,8 +123,8 @@ impl Rollout {
         (0..self.clusters.len()).filter(|at| wanted(&self.clusters[*at].progress)).collect()
     }
 
-    /// The first ring that is not done, and its clusters that are not. A node that is out of service comes before that:
-    /// an earlier ring may have been changed during an interruption.
+    /// The first unfinished ring and its unfinished clusters. A ring with a node out of service
+    /// takes precedence, because an earlier ring may have been changed during an interruption.
     fn current_ring(&self) -> Option<(usize, Vec<usize>)> {
         let mut clusters = self.clusters.iter().map(|cluster| &cluster.progress);
         let busy = clusters.find(|one| matches!(one.phase, Phase::Upgrading { .. }));

@@ -1,4 +1,4 @@
-//! What an agent reports about a node.
+//! The data that an agent reports about a node.
 //!
 //! [`Status`] is the part of a node's status document that is needed here. It must be readable from every release that can be
 //! upgraded, so fields that the first release lacks are optional.
@@ -22,7 +22,7 @@ impl std::fmt::Display for Binary {
     }
 }
 
-/// What a binary says about itself.
+/// The version of a binary, and the cluster versions and data formats that it supports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub version: String,
@@ -32,7 +32,7 @@ pub struct Release {
 }
 
 impl Release {
-    /// Why the binary cannot run the node of this data directory.
+    /// The reason why the binary cannot run the node of this data directory, if any.
     pub fn incompatibility(&self, identity: &Identity) -> Option<String> {
         let (oldest, latest) = (self.oldest_cluster_version, self.latest_cluster_version);
         let (active, format) = (identity.cluster_version, identity.format);
@@ -50,7 +50,7 @@ impl Release {
     }
 }
 
-/// From `quorate.json`, so it is known while the node is down.
+/// A node's identity. It comes from `quorate.json`, so it is known while the node is down.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Identity {
     pub cluster_id: String,
@@ -101,7 +101,7 @@ pub struct Status {
     pub fault_tolerance: FaultTolerance,
     pub nodes: Vec<Member>,
     pub journals: Vec<Journal>,
-    /// The first release has none, and no hold.
+    /// `None` for the first release, which has no cluster version to hold.
     pub cluster_version: Option<ClusterVersion>,
     pub replication: Option<Replication>,
 }
@@ -160,12 +160,12 @@ impl Status {
         self.nodes.iter().any(|one| one.node_id != self.node_id && serves(one))
     }
 
-    /// Has no sessions and leads no journal.
+    /// Whether the node has no sessions and leads no journal.
     pub fn is_idle(&self) -> bool {
         self.sessions == 0 && self.journals.iter().all(|one| one.leader != Some(self.node_id))
     }
 
-    /// Takes part in the cluster, whether or not it accepts clients.
+    /// Whether the node takes part in the cluster, even if it is drained.
     pub fn is_up(&self) -> bool {
         self.state == "ready" || self.state == "drained"
     }
@@ -185,10 +185,10 @@ impl Observation {
     }
 }
 
-/// One look at a cluster.
+/// One round of observations of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// In the order of the policy. An error says why the agent has no answer.
+    /// In the order of the policy. An error means that the node's agent failed.
     pub nodes: Vec<Result<Observation, String>>,
     /// Why the policy's check command failed.
     pub check_failure: Option<String>,

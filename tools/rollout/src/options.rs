@@ -1,11 +1,12 @@
-//! Which options of `quorate start` green takes from blue, and which differences refuse a switch.
+//! Classifies the options of `quorate start`: those that green copies from blue, and the
+//! differences that block a switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What a blue/green deployment does with an option.
+/// How a blue/green deployment treats an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// Green has its own, or `create` derives it from blue by other means.
@@ -59,7 +60,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("row-cache", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("transaction-memory", Class::Tuning),
-    // Where a node is, and how it became a member.
+    // A node's location, and how it became a member.
     ("advertise-host", Class::Own),
     ("data-dir", Class::Own),
     ("ephemeral", Class::Own),
@@ -100,11 +101,11 @@ pub const CLASSES: &[(&str, Class)] = &[
 pub struct Value {
     /// `None` if the node computes the default.
     pub value: Option<String>,
-    /// By a flag, a variable or the configuration file.
+    /// Whether a flag, a variable or the configuration file set it.
     pub is_set: bool,
 }
 
-/// The carried options of a node by name. Those that its binary does not have are missing.
+/// The carried options of a node by name. Options that its binary does not have are missing.
 pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
@@ -143,7 +144,7 @@ pub fn default_statement_memory(query_memory: u64) -> u64 {
     query_memory.saturating_mul(SPILL_FACTOR).max(LEAST_BYTES)
 }
 
-/// Whether a node of green can take the clients of a node of blue, as far as this option goes.
+/// Whether this option allows a node of green to take over the clients of a node of blue.
 fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn another_mode_and_a_lower_or_forgotten_limit_refuse_a_switch() {
+    fn different_mode_or_lower_or_unset_limit_blocks_switch() {
         for (name, blue, green, is_refused) in [
             ("concurrency", "locking", "[optimistic]", true),
             ("concurrency", "[optimistic]", "locking", true),
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_that_differs_refuses_a_switch() {
+    fn one_differing_node_blocks_switch() {
         let both = ["locking", "optimistic"].map(|mode| node("concurrency", mode));
         assert_eq!(violations(&both, &both, &[]), [""; 0]);
         assert_eq!(violations(&both, &both[..1], &[]).len(), 1);

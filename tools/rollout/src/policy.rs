@@ -47,7 +47,7 @@ pub struct Ring {
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     pub name: String,
-    /// `None`: the `--tags` of its nodes decide.
+    /// The tag of the cluster's ring. If `None`, the `--tags` of its nodes decide.
     pub tag: Option<String>,
     pub id: Option<String>,
     pub nodes: Vec<NodeSpec>,
@@ -73,10 +73,11 @@ pub struct Service {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Gates {
-    /// For a restarted node to serve, and again for its cluster to be healthy.
+    /// The time that a restarted node has to become ready, and its cluster then has to become
+    /// healthy.
     #[serde(deserialize_with = "file::duration")]
     pub timeout: Duration,
-    /// For sessions and leaderships to leave a node. It is then restarted anyway.
+    /// The time that sessions and leaderships have to leave a node. It is then restarted anyway.
     #[serde(deserialize_with = "file::duration")]
     pub drain: Duration,
     /// How long the cluster must be healthy after each node.
@@ -85,14 +86,15 @@ pub struct Gates {
     /// How long the cluster may be unhealthy while no node is being restarted.
     #[serde(deserialize_with = "file::duration")]
     pub grace: Duration,
-    /// Between observations while waiting for a window or the end of the bake time.
+    /// The interval between observations while waiting for a window or the end of the bake time.
     #[serde(deserialize_with = "file::duration")]
     pub interval: Duration,
     #[serde(deserialize_with = "file::duration")]
     pub max_standby_lag: Duration,
-    /// In entries.
+    /// The largest allowed lag of a journal member, in entries.
     pub max_journal_lag: u64,
-    /// Process exits, query processor crashes and session panics on the upgraded nodes of a cluster.
+    /// The allowed number of process exits, query processor crashes and session panics on the
+    /// upgraded nodes of a cluster.
     pub max_crashes: u64,
     #[serde(deserialize_with = "file::command")]
     pub check: Option<Vec<String>>,
@@ -259,7 +261,7 @@ nodes = [
     }
 
     #[test]
-    fn a_byte_order_mark_and_crlf_are_accepted() {
+    fn policy_accepts_byte_order_mark_and_crlf() {
         let policy = parse(&format!("\u{feff}{}", POLICY.replace('\n', "\r\n"))).expect("valid");
         assert_eq!(policy.binary, Some("/base/new/quorate".into()));
         assert_eq!((policy.rings[0].bake.as_secs(), policy.gates.settle.as_secs()), (5_400, 7));
@@ -272,7 +274,7 @@ nodes = [
     }
 
     #[test]
-    fn mistakes_name_their_line() {
+    fn policy_errors_name_their_line() {
         for (right, wrong, expected) in [
             ("binary =", "program =", "line 1: unknown field `program`"),
             ("settle", "setle", "line 3: unknown field `setle`"),

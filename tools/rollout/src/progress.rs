@@ -10,7 +10,7 @@ use crate::time::Time;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
     pub binary: Binary,
-    /// By name.
+    /// Keyed by cluster name.
     pub clusters: BTreeMap<String, ClusterProgress>,
 }
 
@@ -20,7 +20,7 @@ pub struct ClusterProgress {
     pub tag: String,
     pub phase: Phase,
     pub hold: Hold,
-    /// What each restarted node ran before.
+    /// The binary that each restarted node ran before.
     pub previous: BTreeMap<u32, Binary>,
     /// Nodes that this rollout may have drained.
     pub drained: BTreeSet<u32>,
@@ -64,7 +64,7 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
-    /// The binary has no newer cluster version, or that was finalized.
+    /// The binary has no newer cluster version, or that version has been finalized.
     #[default]
     Unneeded,
     Needed,

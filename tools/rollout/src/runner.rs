@@ -22,9 +22,9 @@ use crate::progress::{Phase, Progress};
 use crate::time::Time;
 use crate::{files, preflight};
 
-/// Between observations while a node is being worked on.
+/// The interval between observations while a node is being upgraded.
 const POLL: Duration = Duration::from_millis(100);
-/// Messages remembered so that they are not repeated.
+/// The limit on messages that are remembered to suppress repeats.
 const MAXIMUM_SHOWN: usize = 1_000;
 
 pub struct Options {
@@ -41,15 +41,16 @@ struct Runner<'a, A> {
     policy: Policy,
     state: PathBuf,
     hosts: Hosts<'a, A>,
-    say: &'a dyn Fn(&str),
+    print: &'a dyn Fn(&str),
     shown: HashSet<String>,
 }
 
-/// Passes progress to `say`. When `interrupt` resolves, the current action is finished first.
+/// Runs the rollout and passes progress lines to `print`. When `interrupt` resolves, the current
+/// action is finished first.
 pub async fn run<A: NodeApi>(
     options: &Options,
     agent: &Agent<A>,
-    say: &dyn Fn(&str),
+    print: &dyn Fn(&str),
     interrupt: Pin<&mut dyn Future<Output = ()>>,
 ) -> Report {
     let path = options.policy.display();
@@ -66,7 +67,7 @@ pub async fn run<A: NodeApi>(
     let state =
         options.state.clone().unwrap_or_else(|| options.policy.with_added_extension("state"));
     let (state, hosts) = (absolute(state), Hosts::new(agent));
-    let mut runner = Runner { policy, state, hosts, say, shown: HashSet::new() };
+    let mut runner = Runner { policy, state, hosts, print, shown: HashSet::new() };
     let result = runner.start(options, interrupt).await;
     result.unwrap_or_else(|reason| Report::new(Conclusion::Refused, reason))
 }
@@ -106,7 +107,7 @@ impl<A: NodeApi> Runner<'_, A> {
             return Ok(report.with(&self.policy, &progress));
         }
         files::write(&self.state, &progress)?;
-        (self.say)(&format!("binary {}", progress.binary));
+        (self.print)(&format!("binary {}", progress.binary));
         let (conclusion, message) = match self.drive(&mut rollout, interrupt.fuse()).await {
             Some(Outcome::Done) => {
                 (Conclusion::Done, format!("all clusters run {}", progress.binary))
@@ -174,7 +175,7 @@ impl<A: NodeApi> Runner<'_, A> {
         join_all(rollout.watched().into_iter().map(observe)).await.into_iter().collect()
     }
 
-    /// `None` if interrupted.
+    /// Runs the observe, decide, save and act loop. Returns `None` if interrupted.
     async fn drive(
         &mut self,
         rollout: &mut Rollout,
@@ -209,7 +210,8 @@ impl<A: NodeApi> Runner<'_, A> {
                 }
                 Step::Act(action) => {
                     let result = self.act(&action, &views).await;
-                    // Ctrl-C also ends the commands that this one started, which is not the binary's fault.
+                    // Ctrl-C also kills the child commands. Such a failure must not count against
+                    // the binary.
                     if result.is_err() && tokio::time::timeout(POLL, &mut interrupt).await.is_ok() {
                         return None;
                     }
@@ -252,7 +254,7 @@ impl<A: NodeApi> Runner<'_, A> {
         result.inspect_err(|error| self.show(format!("{name}: node {node}: {error}")))
     }
 
-    /// Removes the recorded command lines of the clusters that no rollback can concern any more.
+    /// Deletes the recorded command lines of the clusters that can no longer be rolled back.
     async fn clean(&self, progress: &Progress) {
         for spec in &self.policy.clusters {
             let cluster = &progress.clusters[&spec.name];
@@ -260,7 +262,7 @@ impl<A: NodeApi> Runner<'_, A> {
             for node in spec.nodes.iter().filter(|_| has_ended && !cluster.previous.is_empty()) {
                 let request = Request::Clean { data_dir: node.data_dir.clone() };
                 if let Err(error) = self.hosts.call(node, request).await {
-                    (self.say)(&format!("{}: warning: {error}", spec.name));
+                    (self.print)(&format!("{}: warning: {error}", spec.name));
                 }
             }
         }
@@ -271,7 +273,7 @@ impl<A: NodeApi> Runner<'_, A> {
             self.shown.clear();
         }
         if !self.shown.contains(&message) {
-            (self.say)(&message);
+            (self.print)(&message);
             self.shown.insert(message);
         }
     }

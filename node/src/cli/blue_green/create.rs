@@ -62,7 +62,8 @@ pub struct CreateOptions {
     start_options: Vec<OsString>,
 }
 
-/// `GREEN_DIR.json`. A repeated command must use the same addresses, and must not start a directory that it did not create.
+/// The contents of `GREEN_DIR.json`. A repeated command must use the same addresses, and must not
+/// start a directory that it did not create.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     blue: String,
@@ -124,7 +125,8 @@ pub async fn run(options: &CreateOptions) -> Result<Report, Exit> {
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
         }
-        // The others can only join a seeded first node. Once they have, none is ready without them.
+        // The other nodes can join only after the first is seeded. Once they have joined, no node
+        // is ready without a quorum.
         let has_formed =
             nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
         while !has_formed && !node.is_ready().await {
@@ -193,7 +195,7 @@ fn record(
     let is_local = |node: &topology::Node| {
         node.node_addr.parse().is_ok_and(|own: SocketAddr| own.ip().is_loopback())
     };
-    // The listeners are held together, so that the ports differ.
+    // The listeners stay open until all ports are chosen, so that the ports differ.
     let (mut addresses, mut held) = (Vec::new(), Vec::new());
     for index in 0..count {
         let mut address = |kind: usize| {
@@ -340,7 +342,8 @@ impl GreenNode {
         )
     }
 
-    /// For `quorate sql --data-dir`. A node would not start on a new directory that has the file already.
+    /// Copies blue's admin password, for `quorate sql --data-dir`. This must follow the first
+    /// start, which rejects a new directory that has the file.
     fn copy_password(&self, blue_dir: &Path) -> Result<(), Exit> {
         let (from, to) = (blue_dir.join(PASSWORD_FILE), self.data_dir.join(PASSWORD_FILE));
         if !from.exists() || to.exists() {
@@ -376,7 +379,7 @@ impl Waiter {
                 format!("{reason}; green keeps running, so repeat the command to keep waiting");
             return Err(Exit::new(Code::NotReady, message));
         }
-        // A reason that holds a lag changes with every attempt.
+        // Rate-limited, because a reason that includes the lag changes with every attempt.
         if self.shown.as_ref().is_none_or(|(last, at)| *last != reason && at.elapsed() > POLL * 10)
         {
             progress(&format!("waiting: {reason}"));

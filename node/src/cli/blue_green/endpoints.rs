@@ -1,6 +1,7 @@
 //! Waits after a switch until the endpoints send writers to the new primary.
 //!
-//! The command does not know the endpoints. They poll the nodes and say where they send writers, so it asks the nodes.
+//! The command does not know the endpoints' addresses. Each endpoint reports its current primary
+//! when it polls a node, so the command reads these reports from the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +14,12 @@ use super::survey::fetch;
 use crate::http::endpoints::{self, EndpointReport};
 
 const POLL: Duration = Duration::from_millis(50);
-/// Two polls of an endpoint. One of release 0.2.0 reports nothing, and a node of that release keeps no reports.
+/// Two poll intervals of an endpoint. Covers release 0.2.0, whose endpoints send no reports and
+/// whose nodes keep none.
 const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
-/// The epoch in which `primary` is the primary, once all of its nodes that answer say so.
+/// The epoch in which `primary` is the primary. Fails until all of its reachable SQL nodes report
+/// that role.
 async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     let asked = primary.nodes.iter().map(|node| fetch::<Topology>(&node.http_addr, topology::PATH));
     let mut epoch = None;
@@ -31,7 +34,8 @@ async fn agreed_epoch(primary: &Cluster) -> Result<u64, String> {
     epoch.ok_or_else(|| "none of its nodes confirms that".to_owned())
 }
 
-/// An endpoint none of whose reports names the primary. A node may have an older report than another.
+/// Finds an endpoint that no node has seen routing to the new primary. Nodes may hold reports of
+/// different ages.
 fn lagging(reports: Vec<EndpointReport>, primary: &str, epoch: u64) -> Option<String> {
     let mut follows: BTreeMap<String, bool> = BTreeMap::new();
     for report in reports {
@@ -63,7 +67,8 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(
     }
 }
 
-/// The error says what is still missing after `timeout`.
+/// Waits for the primary's nodes and then for the endpoints. After `timeout`, the error names the
+/// one that lags.
 pub async fn wait(primary: &Cluster, standby: &Cluster, timeout: Duration) -> Result<(), String> {
     let limit = (Instant::now(), timeout);
     let epoch = retry(limit, || agreed_epoch(primary)).await?;
@@ -76,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_follows_once_any_node_has_its_report_of_the_new_epoch() {
+    fn endpoint_is_current_once_any_node_has_its_new_epoch_report() {
         let report = |id: &str, epoch, primary: &str| EndpointReport {
             id: id.to_owned(),
             epoch,

@@ -1,4 +1,5 @@
-//! Learns the start options of a cluster's nodes, to carry them to green and to compare them before a switch.
+//! Reads the start options of a cluster's nodes, to copy them to green and to compare them before a
+//! switch.
 
 use std::path::PathBuf;
 
@@ -21,7 +22,8 @@ struct Location {
     version: String,
 }
 
-/// An error means that the node does not answer. `Ok(None)`: it cannot tell, and its process is not visible from here.
+/// Fails if the node is unreachable. Returns `None` if it does not report its options and its
+/// process is not visible from here.
 async fn of_node(cluster: &Cluster, node: &Node) -> Result<Option<Options>, String> {
     let address = &node.http_addr;
     if let Some(options) =
@@ -48,16 +50,16 @@ async fn of_node(cluster: &Cluster, node: &Node) -> Result<Option<Options>, Stri
         .ok())
 }
 
-/// The options of the nodes that serve SQL, as far as they can be known.
+/// The options of the nodes that serve SQL, skipping nodes whose options cannot be determined.
 pub async fn of_cluster(cluster: &Cluster) -> Result<Vec<Options>, String> {
     let nodes = cluster.nodes.iter().filter(|node| node.sql_addr.is_some());
     let answers = join_all(nodes.map(|node| of_node(cluster, node))).await;
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// The guardrail for options.
+/// The option differences between blue and green that block a switch.
 pub async fn violations(survey: &Survey, allowed: &[String]) -> Vec<String> {
-    // The guardrail for health names a node that does not answer.
+    // The health guardrail already reports an unreachable node.
     if survey.blue.nodes.iter().chain(&survey.green.nodes).any(Result::is_err) {
         return Vec::new();
     }

@@ -89,7 +89,8 @@ fn is_writer(cluster: &Cluster) -> bool {
     matches!(cluster.role, ClusterRole::Primary | ClusterRole::Switching)
 }
 
-/// The cluster of a data directory. One that was not named and is not on this host is the other end of the stream.
+/// Finds the cluster of a data directory. If the default directory does not exist on this host,
+/// takes the replication peer of the node that served `topology`.
 fn find<'a>(
     topology: &'a Topology,
     color: &str,
@@ -135,7 +136,7 @@ async fn side(cluster: &Cluster) -> Side {
 }
 
 impl Survey {
-    /// As `node` sees the deployment.
+    /// Collects the state of both clusters, starting from the topology that `node` serves.
     pub async fn take(deployment: &Deployment, node: &Running) -> Result<Survey, Exit> {
         let topology: Topology = fetch(&node.http_addr, topology::PATH).await?;
         let blue =

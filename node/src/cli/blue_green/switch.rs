@@ -29,7 +29,7 @@ pub async fn status(deployment: &Deployment, guardrails: &Guardrails) -> Result<
     Ok(Report { guardrails, ..Report::new(Outcome::Done, message) }.with(&survey))
 }
 
-/// Holds green's cluster version if its binary has a newer one: blue could not follow that.
+/// Prevents green from finalizing a newer cluster version, which blue could not replicate.
 pub async fn hold(survey: &Survey, green: &Running) -> Result<(), Exit> {
     if survey.green.versions().is_some_and(|(active, supported)| active < supported) {
         progress("holding green's cluster version");

@@ -1,4 +1,5 @@
-//! Certificates as the transport reads them, their modes, renewal and mistakes.
+//! Tests of `quorate cert`: creation, file permissions, rotation, renewal, revocation and invalid
+//! input.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -23,18 +24,18 @@ fn rotate_with(authority: bool, forget_old: bool) -> CertCommand {
 }
 
 #[test]
-fn certificates_are_made_listed_and_renewed() {
+fn certificates_are_created_listed_and_rotated() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = &home.path().join("certs");
     let none = certs(directory, node(3, &[])).expect_err("no authority");
     assert!(none.message.contains("create-ca"), "{}", none.message);
-    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
     assert!(certs(directory, CertCommand::CreateCa { days: 100 }).is_err(), "never overwritten");
     certs(directory, node(3, &["db.example.com", "10.0.0.7", "writer.quorate.internal"]))
-        .expect("made");
+        .expect("created");
     assert!(certs(directory, node(3, &[])).is_err(), "never overwritten");
     let client = |user: &str| CertCommand::CreateClient { user: user.to_owned(), days: 7 };
-    certs(directory, client("app")).expect("made");
+    certs(directory, client("app")).expect("created");
     for wrong in ["", "a/b", "a.b"] {
         assert!(certs(directory, client(wrong)).is_err(), "{wrong}");
     }
@@ -50,11 +51,13 @@ fn certificates_are_made_listed_and_renewed() {
         "client-app/client.key",
     ];
     for file in files {
-        let mode = std::fs::metadata(directory.join(file)).expect("there").permissions().mode();
+        let mode =
+            std::fs::metadata(directory.join(file)).expect("the file exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{file}");
     }
     let found = files::all(directory).expect("readable");
-    // A day that has begun counts or not, by the second in which the test runs.
+    // The number of whole days left depends on whether a second has passed since the certificate
+    // was issued.
     let is_about = |days_left: i64, days: i64| days_left == days || days_left == days - 1;
     let kinds: Vec<_> = found.iter().map(|found| (found.kind, found.subject.as_str())).collect();
     let expected =
@@ -68,11 +71,11 @@ fn certificates_are_made_listed_and_renewed() {
         assert!(names.contains(&name.to_owned()), "{names:?}");
     }
     let store = CertificateStore::open(CertificateFiles::of_directory(&directory.join("node-3")));
-    let store = store.expect("the transport takes it");
+    let store = store.expect("the transport loads it");
 
-    let key = || std::fs::read(directory.join("node-3/node.key")).expect("there");
+    let key = || std::fs::read(directory.join("node-3/node.key")).expect("the file exists");
     let trusted = |file: &str| {
-        let text = std::fs::read_to_string(directory.join(file)).expect("there");
+        let text = std::fs::read_to_string(directory.join(file)).expect("the file exists");
         text.matches("BEGIN").count()
     };
     let before = key();
@@ -100,24 +103,24 @@ fn certificates_are_made_listed_and_renewed() {
 }
 
 #[test]
-fn what_is_damaged_is_named() {
+fn rotate_names_damaged_file_and_writes_nothing() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path();
-    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
-    certs(directory, node(1, &[])).expect("made");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
+    certs(directory, node(1, &[])).expect("created");
     std::fs::write(directory.join("node-1/node.crt"), "nonsense").expect("written");
     let damaged = certs(directory, rotate_with(true, false)).expect_err("damaged");
     assert!(damaged.message.contains("node-1/node.crt"), "{}", damaged.message);
-    let authorities = std::fs::read_to_string(directory.join("ca.crt")).expect("there");
+    let authorities = std::fs::read_to_string(directory.join("ca.crt")).expect("the file exists");
     assert_eq!(authorities.matches("BEGIN").count(), 1, "nothing was written");
 }
 
 #[test]
-fn a_node_takes_the_new_authority_only_when_its_peers_trust_it() {
+fn renewal_switches_to_new_ca_only_after_peers_trust_it() {
     for skips_second_step in [false, true] {
         let home = tempfile::tempdir().expect("a directory");
         let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
-        certs(directory, CertCommand::CreateCa { days: 5 }).expect("made");
+        certs(directory, CertCommand::CreateCa { days: 5 }).expect("created");
         let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY * 8 };
         let names = [transport::node_name(1)];
         let chain = || Chain::read(&renewal.folder).expect("readable");
@@ -132,7 +135,7 @@ fn a_node_takes_the_new_authority_only_when_its_peers_trust_it() {
         certs(directory, rotate_with(true, false)).expect("a new authority");
         assert_eq!((follow().signer, chain().own.der), (Some(1), first.own.der.clone()));
         renewal.issue_at_start(&names).expect("kept");
-        assert_eq!(chain().own.der, first.own.der, "nor does a restart come early");
+        assert_eq!(chain().own.der, first.own.der, "a restart keeps the old CA's certificate");
         assert_eq!(chain().warnings(Some(renewal.lifetime)), warnings);
         if !skips_second_step {
             certs(directory, rotate_with(false, false)).expect("requested");
@@ -146,15 +149,15 @@ fn a_node_takes_the_new_authority_only_when_its_peers_trust_it() {
 }
 
 #[test]
-fn a_revoked_node_certificate_is_listed_everywhere_and_can_be_replaced() {
+fn revoked_node_certificate_is_in_every_crl_and_can_be_reissued() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path();
-    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
     let revoke = |id| certs(directory, CertCommand::RevokeNode { node_id: Some(id), file: None });
     let own =
         |id: u64| Chain::read(&directory.join(format!("node-{id}"))).expect("readable").own.der;
     for id in [1, 2] {
-        certs(directory, node(id, &[])).expect("made");
+        certs(directory, node(id, &[])).expect("created");
     }
     let old = own(2);
     revoke(2).expect("revoked");
@@ -165,10 +168,10 @@ fn a_revoked_node_certificate_is_listed_everywhere_and_can_be_replaced() {
 }
 
 #[test]
-fn a_self_issued_certificate_is_revoked_with_all_its_renewals() {
+fn revocation_covers_all_renewals_of_self_issued_certificate() {
     let home = tempfile::tempdir().expect("a directory");
     let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
-    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
     let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY };
     let names = [transport::node_name(1)];
     let own = || Chain::read(&renewal.folder).expect("readable").own.der;
@@ -186,15 +189,16 @@ fn a_self_issued_certificate_is_revoked_with_all_its_renewals() {
 }
 
 #[test]
-fn a_certificate_is_renewed_although_no_file_can_be_created() {
+fn renewal_overwrites_in_place_when_files_cannot_be_created() {
     let home = tempfile::tempdir().expect("a directory");
     let (directory, folder) = (&home.path().join("ca"), home.path().join("own"));
-    certs(directory, CertCommand::CreateCa { days: 100 }).expect("made");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
     let renewal = Renewal { ca_directory: directory.clone(), folder, lifetime: DAY };
     let names = [transport::node_name(1), "a-name-that-makes-the-old-file-longer".to_owned()];
     renewal.issue_at_start(&names).expect("issued");
     for file in Kind::Node.files(&renewal.folder) {
-        std::fs::create_dir_all(crate::data_directory::temporary_path(&file)).expect("in the way");
+        std::fs::create_dir_all(crate::data_directory::temporary_path(&file))
+            .expect("the temporary path is blocked");
     }
     let renewal = Renewal { lifetime: DAY * 4, ..renewal };
     renewal.follow(&names[..1]).expect("renewed");

@@ -10,15 +10,15 @@ use serde::Serialize;
 use super::CheckOptions;
 use crate::exit::{Code, Exit};
 
-/// Between two progress lines when standard error is not a terminal.
+/// The interval between progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What `--json` prints.
+/// The output of `--json`.
 #[derive(Default, Serialize)]
 struct Document {
-    /// The check ran to its end and found nothing.
+    /// The check completed and found no problem.
     ok: bool,
-    /// Why it did not run to its end.
+    /// The error that ended an incomplete check.
     error: Option<String>,
     checked: Totals,
     problems: Vec<Problem>,
@@ -92,7 +92,7 @@ impl Output {
         } else if !self.quiet && self.last_logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL)
         {
             self.last_logged = Some(Instant::now());
-            // Progress that cannot be shown is no reason to stop.
+            // A failure to print progress does not stop the check.
             let _ = writeln!(std::io::stderr(), "{text}");
         }
     }
@@ -129,11 +129,12 @@ impl Output {
 }
 
 fn print(line: &str) {
-    // If the reader has gone, as `head` does, the exit code still gives the result.
+    // If the reader has closed the pipe, as `head` does, the exit code still gives the result.
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// Names and values come from users, and must not control the terminal.
+/// Replaces control characters, because names and values come from users and are printed to a
+/// terminal.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

@@ -1,4 +1,5 @@
-//! The values of the options that a blue/green deployment carries: of this process, or of another one from how it was started.
+//! Reads the options that a blue/green deployment copies to green, from this process's arguments or
+//! from another process's command line, environment and configuration file.
 
 use std::ffi::OsString;
 
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_launch_gives_its_flags_then_its_variables_then_its_file() {
+    fn launch_options_prefer_flags_then_variables_then_file() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let file = "cache = \"1GiB\"\nrow_cache = \"1GiB\"\nconcurrency = \"locking\"\n";
         std::fs::write(folder.path().join("node.toml"), file).expect("writable");

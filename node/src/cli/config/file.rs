@@ -253,7 +253,8 @@ fn validate(name: &str, option: &Arg, flag: &OsString) -> Result<(), String> {
         .value_parser(option.get_value_parser().clone())
         .value_delimiter(option.get_value_delimiter());
     let parsed = Command::new("").no_binary_name(true).arg(alone).try_get_matches_from([flag]);
-    // The file is not at fault. The second pass reports it, with an exit code that lets a service manager try again.
+    // A DNS failure is not an error in the file. The second pass reports it, with an exit code that
+    // lets a service manager retry.
     if parsed.as_ref().is_err_and(|error| crate::cli::address::failed_lookup(error).is_some()) {
         return Ok(());
     }

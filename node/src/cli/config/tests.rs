@@ -1,4 +1,5 @@
-//! Configuration files as people write them. Variables are tested on the binary, in `tests/server/tests/operations`.
+//! Tests of configuration files. Environment variables are tested on the binary, in
+//! `tests/server/tests/operations`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,12 +32,12 @@ fn start(contents: &[u8], flags: &[&str]) -> StartOptions {
 }
 
 #[test]
-fn the_extended_command_line_is_consistent() {
+fn command_line_with_config_passes_clap_assertions() {
     command().debug_assert();
 }
 
 #[test]
-fn values_take_their_natural_toml_types_and_flags_override_them() {
+fn config_accepts_toml_types_and_flags_override_it() {
     let file = br#"
         data_dir = "/srv/quorate"
         sql-addr = "localhost:6000"
@@ -75,7 +76,7 @@ fn byte_order_marks_and_line_endings_do_not_matter() {
 }
 
 #[test]
-fn an_error_names_its_line_and_the_fix() {
+fn config_error_names_line_and_fix() {
     for (contents, expected) in [
         ("sql-adr = 'a'", "unknown key \"sql-adr\"; the nearest valid key is \"sql-addr\""),
         ("QUORATE_CACHE = 1", "the nearest valid key is \"cache\""),
@@ -101,7 +102,7 @@ fn an_error_names_its_line_and_the_fix() {
 }
 
 #[test]
-fn other_commands_take_only_the_keys_that_mean_the_same_to_them() {
+fn other_commands_take_only_keys_shared_with_start() {
     let file = b"data-dir = 'data'\ninsecure = true\nhttp-addr = '0.0.0.0'\n[sql]\nuser = 'ann'";
     let described = |arguments: &[&str]| run(file, arguments).expect("valid").1;
     let data_dir = "data-dir = \"DIR/data\"  # file, line 1";
@@ -116,7 +117,7 @@ fn other_commands_take_only_the_keys_that_mean_the_same_to_them() {
 }
 
 #[test]
-fn the_printed_configuration_is_a_valid_file() {
+fn print_config_output_is_a_valid_config_file() {
     let flags = ["start", "--join", "a,b", "--insecure", "--data-dir", "/a \"b\""];
     let printed = run(b"", &flags).expect("valid").1;
     let options = start(printed.as_bytes(), &[]);

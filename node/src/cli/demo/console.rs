@@ -25,19 +25,19 @@ use crate::http::console::REPORT_PATH;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What does not change about a node.
+/// A node's SQL address and data directory, which stay the same across restarts.
 struct Endpoint {
     sql: SocketAddr,
     data_folder: PathBuf,
 }
 
 struct DemoHost {
-    /// Weak, because the demo takes the nodes back to stop them.
+    /// Weak, because the demo needs sole ownership to stop the nodes.
     nodes: Weak<Mutex<Nodes>>,
     endpoints: BTreeMap<u32, Endpoint>,
     connector: TlsConnector,
     workload: Workload,
-    /// The last state seen, for while a command holds the nodes.
+    /// A cached copy, returned while a command has locked `nodes`.
     state: parking_lot::Mutex<DemoState>,
     /// The nodes that were not ready in their last report.
     not_ready: parking_lot::Mutex<Vec<u32>>,
@@ -202,7 +202,7 @@ impl Demo for DemoHost {
 }
 
 impl DemoHost {
-    /// Runs what follows `\demo` in the shell.
+    /// Runs a `\demo` command, given without that prefix.
     async fn run(&self, command: String) -> Result<String, String> {
         let nodes = self.nodes.upgrade().ok_or("the demo is stopping")?;
         let answer = Commands(nodes).demo(&command).await.map_err(|error| error.to_string())?;

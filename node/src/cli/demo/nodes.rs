@@ -16,16 +16,17 @@ use crate::cli::status;
 use crate::exit::{Exit, from_io};
 use crate::security::issue::{Authority, DAY, Kind, Request};
 
-/// Days that the demo's certificates hold; long enough that the status does not warn of their expiry.
-const DAYS: u32 = 365;
-const READY_LIMIT: Duration = Duration::from_secs(60);
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+/// The validity of the demo's certificates; long enough that the status does not warn of their
+/// expiry.
+const CERTIFICATE_DAYS: u32 = 365;
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Regions by name; more of them are numbered.
+/// The names of the first regions. Further regions are numbered.
 const REGIONS: [&str; 5] = ["eu-west", "us-east", "ap-south", "sa-east", "af-south"];
 
-/// The first primary's nodes, and the number of its standbys.
+/// The size of the initial primary cluster, and the number of its standbys.
 #[derive(Clone, Copy)]
 pub struct Shape {
     pub regions: u32,
@@ -36,15 +37,15 @@ pub struct Shape {
 pub struct Node {
     /// Unique in the demo. In its own cluster a standby is node 1.
     pub number: u32,
-    /// Whether it began as a standby.
+    /// Whether the node was started as a standby.
     pub is_standby: bool,
     pub region: String,
     pub zone: String,
     pub sql: SocketAddr,
     pub http: SocketAddr,
     peer: SocketAddr,
-    /// Where this node finds the others, as `TOLD=ACTUAL`.
-    ways: Vec<String>,
+    /// The node's `--reach` values, which send its traffic to each peer through a relay.
+    reach_overrides: Vec<String>,
     child: Option<Child>,
 }
 
@@ -56,10 +57,10 @@ pub struct Nodes {
     /// Whether the shell's node was killed, or another has become the primary.
     pub shell_must_move: bool,
     links: HashMap<(u32, u32), Link>,
-    usual: Duration,
+    region_delay: Duration,
 }
 
-/// A port that nobody has now; the listeners are dropped together, so that all of them differ.
+/// Finds free ports. The listeners stay open until all are chosen, so that the ports differ.
 async fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     let mut held = Vec::with_capacity(count);
     for _ in 0..count {
@@ -69,7 +70,8 @@ async fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
 }
 
 impl Nodes {
-    /// Makes certificates and the network; starts nothing yet. `latency` is a round trip between regions.
+    /// Creates the certificates and relays, but starts no node. `latency` is the round-trip time
+    /// between regions.
     pub async fn prepare(
         folder: PathBuf,
         Shape { regions, per_region, standbys }: Shape,
@@ -80,8 +82,8 @@ impl Nodes {
         };
         let (first_standby, count) = (regions * per_region, regions * per_region + standbys);
         let addresses = free_addresses(count as usize * 3).await.map_err(failed)?;
-        let authority = Authority::create(DAYS)?;
-        make_folder(&folder)?;
+        let authority = Authority::create(CERTIFICATE_DAYS)?;
+        create_folder(&folder)?;
         authority.write_trusted(&folder, "")?;
         let mut all = Vec::new();
         for (index, ports) in (0..count).zip(addresses.chunks_exact(3)) {
@@ -92,7 +94,7 @@ impl Nodes {
                 false => (number, REGIONS.get(region as usize).map(|name| (*name).to_owned())),
             };
             let certificates = folder.join(format!("certs-{number}"));
-            make_folder(&certificates)?;
+            create_folder(&certificates)?;
             let names = vec![
                 transport::node_name(u64::from(id)),
                 "127.0.0.1".to_owned(),
@@ -101,7 +103,7 @@ impl Nodes {
             let subject = format!("node {id}");
             authority.issue(
                 &certificates,
-                &Request { kind: Kind::Node, subject, names, lifetime: DAY * DAYS },
+                &Request { kind: Kind::Node, subject, names, lifetime: DAY * CERTIFICATE_DAYS },
             )?;
             all.push(Node {
                 number,
@@ -111,7 +113,7 @@ impl Nodes {
                 sql: ports[0],
                 http: ports[1],
                 peer: ports[2],
-                ways: Vec::new(),
+                reach_overrides: Vec::new(),
                 child: None,
             });
         }
@@ -121,7 +123,7 @@ impl Nodes {
             shell_node: 1,
             shell_must_move: false,
             links: HashMap::new(),
-            usual: latency / 2,
+            region_delay: latency / 2,
         };
         nodes.connect().await.map_err(failed)?;
         Ok(nodes)
@@ -134,20 +136,20 @@ impl Nodes {
                     continue;
                 }
                 let key = pair(self.all[from].number, self.all[to].number);
-                let state = LinkState { delay: self.usual_delay(from, to), is_cut: false };
+                let state = LinkState { delay: self.initial_delay(from, to), is_cut: false };
                 let link = self.links.entry(key);
                 let link = link.or_insert_with(|| Arc::new(watch::Sender::new(state)));
-                let told = self.all[to].peer;
-                let actual = relay::open(told, Arc::clone(link)).await?;
-                self.all[from].ways.push(format!("{told}={actual}"));
+                let advertised = self.all[to].peer;
+                let actual = relay::open(advertised, Arc::clone(link)).await?;
+                self.all[from].reach_overrides.push(format!("{advertised}={actual}"));
             }
         }
         Ok(())
     }
 
-    fn usual_delay(&self, from: usize, to: usize) -> Duration {
+    fn initial_delay(&self, from: usize, to: usize) -> Duration {
         let same = self.all[from].region == self.all[to].region;
-        if same { Duration::ZERO } else { self.usual }
+        if same { Duration::ZERO } else { self.region_delay }
     }
 
     pub fn data_folder(&self, number: u32) -> PathBuf {
@@ -162,15 +164,15 @@ impl Nodes {
         self.folder.join("ca.crt")
     }
 
-    /// Each region, if there are several, may be the home of tables.
-    fn homes(&self) -> String {
+    /// The value of `--home-regions`: all regions of the primary, or empty if it has only one.
+    fn home_regions(&self) -> String {
         let primary = self.all.iter().filter(|node| !node.is_standby);
         let mut regions: Vec<&str> = primary.map(|node| node.region.as_str()).collect();
         regions.dedup();
         if regions.len() > 1 { regions.join(",") } else { String::new() }
     }
 
-    /// Starts a node that does not run.
+    /// Starts a stopped node.
     pub fn start(&mut self, number: u32) -> Result<(), Exit> {
         let first = self.all[0].peer;
         let data = self.data_folder(number);
@@ -181,7 +183,7 @@ impl Nodes {
         })?;
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(|error| from_io(&log, "create", &error))?;
-        let (homes, archive) = (self.homes(), self.archive());
+        let (home_regions, archive) = (self.home_regions(), self.archive());
         let node = self.node_mut(number)?;
         let mut command = Command::new(program);
         command.arg("start").arg("--data-dir").arg(data).arg("--certs-dir").arg(certificates);
@@ -189,22 +191,22 @@ impl Nodes {
         command.args(["--sql-addr", &node.sql.to_string()]);
         command.args(["--http-addr", &node.http.to_string()]);
         command.args(["--node-addr", &node.peer.to_string()]);
-        // Caches for a demonstration: several nodes share a machine.
+        // Small caches, because the nodes share a machine.
         command.args(["--cache", "32MiB", "--row-cache", "32MiB", "--json", "--end-with-parent"]);
         command.env_clear().envs(crate::cli::rollout::environment_for_new_nodes());
         if number == 1 {
             command.arg("--archive").arg(archive);
         }
         match number {
-            1 if !homes.is_empty() => drop(command.args(["--home-regions", &homes])),
+            1 if !home_regions.is_empty() => drop(command.args(["--home-regions", &home_regions])),
             1 => {}
             _ if node.is_standby => drop(command.args(["--standby-of", &first.to_string()])),
             _ => drop(command.args(["--join", &first.to_string()])),
         }
-        if !node.ways.is_empty() {
-            command.args(["--reach", &node.ways.join(",")]);
+        if !node.reach_overrides.is_empty() {
+            command.args(["--reach", &node.reach_overrides.join(",")]);
         }
-        // A process group of its own: an interrupt at the terminal is the demo's to handle.
+        // A separate process group, so that Ctrl-C reaches only the demo.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::null());
         let errors = file.try_clone().map_err(|error| from_io(&log, "open", &error))?;
         command.stdout(file).stderr(errors);
@@ -218,7 +220,7 @@ impl Nodes {
         found.ok_or_else(|| Exit::failure(format!("there is no node {number}")))
     }
 
-    /// Waits until all started nodes serve and all journals have their voters.
+    /// Waits until all started nodes are ready and all journals have a leader and their voters.
     pub async fn become_ready(&mut self) -> Result<(), Exit> {
         let voters = self.all.iter().filter(|node| !node.is_standby).count().min(3);
         let begun = Instant::now();
@@ -249,14 +251,14 @@ impl Nodes {
                 }
             }
             let Some(number) = waiting else { return Ok(()) };
-            if begun.elapsed() > READY_LIMIT {
+            if begun.elapsed() > READY_TIMEOUT {
                 return Err(Exit::failure(format!("node {number} is not ready after 60 s")));
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
-    /// Ends a node at once, as when a machine fails.
+    /// Kills a node with SIGKILL, to simulate a machine failure.
     pub async fn kill(&mut self, number: u32) -> Result<(), Exit> {
         let node = self.node_mut(number)?;
         let Some(mut child) = node.child.take() else {
@@ -266,7 +268,7 @@ impl Nodes {
         child.kill().await.map_err(|error| Exit::failure(format!("node {number}: {error}")))
     }
 
-    /// Starts a node again on its data.
+    /// Restarts a node on its data directory, killing it first if it is running.
     pub async fn restart(&mut self, number: u32) -> Result<(), Exit> {
         if self.node_mut(number)?.child.is_some() {
             self.kill(number).await?;
@@ -274,10 +276,11 @@ impl Nodes {
         self.start(number)
     }
 
-    /// The nodes that a name means: a number, or a region.
+    /// Resolves a node number or a region name to node numbers.
     pub fn named(&self, name: &str) -> Result<Vec<u32>, Exit> {
-        let is_meant = |node: &&Node| node.region == name || node.number.to_string() == name;
-        let found: Vec<u32> = self.all.iter().filter(is_meant).map(|node| node.number).collect();
+        let matches_name = |node: &&Node| node.region == name || node.number.to_string() == name;
+        let found: Vec<u32> =
+            self.all.iter().filter(matches_name).map(|node| node.number).collect();
         if found.is_empty() {
             let known: Vec<String> =
                 self.all.iter().map(|node| format!("{} ({})", node.number, node.region)).collect();
@@ -288,7 +291,7 @@ impl Nodes {
         Ok(found)
     }
 
-    /// Changes the network between two sides; how many pairs of nodes that are.
+    /// Applies `change` to every link between two nodes or regions. Returns the number of links.
     pub fn change(
         &self,
         left: &str,
@@ -306,11 +309,11 @@ impl Nodes {
         Ok(pairs.len())
     }
 
-    /// The network as it was at the beginning.
+    /// Restores every link to its initial state.
     pub fn heal(&self) {
         for from in 0..self.all.len() {
             for to in from + 1..self.all.len() {
-                let state = LinkState { delay: self.usual_delay(from, to), is_cut: false };
+                let state = LinkState { delay: self.initial_delay(from, to), is_cut: false };
                 let key = pair(self.all[from].number, self.all[to].number);
                 if let Some(link) = self.links.get(&key) {
                     link.send_replace(state);
@@ -329,18 +332,18 @@ impl Nodes {
         cut.map(|(pair, _)| *pair).collect()
     }
 
-    /// A line for each node.
+    /// The table that `\demo ls` prints.
     pub fn list(&mut self) -> String {
         let mut lines =
             format!("{:>4}  {:<10}  {:<8}  {:<21}  network\n", "node", "region", "process", "sql");
         for at in 0..self.all.len() {
             let number = self.all[at].number;
-            let mut ways = Vec::new();
+            let mut links = Vec::new();
             for other in &self.all {
                 let Some(link) = self.links.get(&pair(number, other.number)) else { continue };
                 let state = *link.borrow();
                 let trip = state.delay.as_secs_f64() * 2_000.0;
-                ways.push(match state.is_cut {
+                links.push(match state.is_cut {
                     true => format!("{}: cut", other.number),
                     false => format!("{}: {trip:.0} ms", other.number),
                 });
@@ -354,23 +357,23 @@ impl Nodes {
             let (region, sql) = (&node.region, node.sql.to_string());
             lines += &format!(
                 "{number:>4}  {region:<10}  {process:<8}  {sql:<21}  {}\n",
-                ways.join(", ")
+                links.join(", ")
             );
         }
         lines
     }
 
-    /// Ends all nodes, asked first.
+    /// Sends SIGTERM to all nodes, and SIGKILL to those that outlast the timeout.
     pub async fn stop(mut self) {
         for node in &self.all {
             let process = node.child.as_ref().and_then(Child::id);
             let process = process.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
             if let Some(process) = process {
-                // Whoever has ended already needs no signal.
+                // Fails only if the process has already exited.
                 let _ = rustix::process::kill_process(process, rustix::process::Signal::TERM);
             }
         }
-        let deadline = Instant::now() + STOP_LIMIT;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for node in &mut self.all {
             if let Some(child) = &mut node.child
                 && tokio::time::timeout_at(deadline, child.wait()).await.is_err()
@@ -385,6 +388,6 @@ fn pair(one: u32, other: u32) -> (u32, u32) {
     (one.min(other), one.max(other))
 }
 
-fn make_folder(path: &Path) -> Result<(), Exit> {
+fn create_folder(path: &Path) -> Result<(), Exit> {
     std::fs::create_dir_all(path).map_err(|error| from_io(path, "create", &error))
 }

@@ -9,91 +9,97 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Bytes taken from a socket at a time, and how many such parts may be under way.
-const PART_BYTES: usize = 64 << 10;
-const PARTS_MAX: usize = 256;
+/// The size of one read from a socket, and the limit on chunks in flight in one direction.
+const CHUNK_BYTES: usize = 64 << 10;
+const CHUNKS_MAX: usize = 256;
 
-/// What the network does between two nodes, the same in both directions.
+/// The simulated network between two nodes, the same in both directions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LinkState {
-    /// From one node to the other.
+    /// The one-way delay.
     pub delay: Duration,
-    /// Nothing arrives; what was sent arrives when this is over, as with TCP's retransmission.
+    /// The link is partitioned. Data is delivered after it heals, as with TCP retransmission.
     pub is_cut: bool,
 }
 
 /// The shared state of one link.
 pub type Link = Arc<watch::Sender<LinkState>>;
 
-/// Carries connections that arrive here to the node, until the runtime ends.
+/// Starts a relay to `to` and returns the relay's address. It runs until the runtime shuts down.
 pub async fn open(to: SocketAddr, link: Link) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     runtime::spawn(async move {
         loop {
-            let Ok((near, _)) = listener.accept().await else {
-                // No file descriptors are left: others may close some.
+            let Ok((client, _)) = listener.accept().await else {
+                // Out of file descriptors; retry after other connections have closed.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
             let state = link.subscribe();
-            runtime::spawn(carry(near, to, state));
+            runtime::spawn(relay_connection(client, to, state));
         }
     });
     Ok(address)
 }
 
-async fn carry(near: TcpStream, to: SocketAddr, mut state: watch::Receiver<LinkState>) {
-    if pass(&mut state).await.is_err() {
+async fn relay_connection(
+    client: TcpStream,
+    to: SocketAddr,
+    mut state: watch::Receiver<LinkState>,
+) {
+    if wait_until_open(&mut state).await.is_err() {
         return;
     }
-    let Ok(far) = TcpStream::connect(to).await else { return };
-    for stream in [&near, &far] {
-        // Only makes it slower.
+    let Ok(server) = TcpStream::connect(to).await else { return };
+    for stream in [&client, &server] {
+        // A failure only adds latency.
         let _ = stream.set_nodelay(true);
     }
-    let (near_read, near_write) = near.into_split();
-    let (far_read, far_write) = far.into_split();
-    let there = one_way(near_read, far_write, state.clone());
-    let back = one_way(far_read, near_write, state);
-    // One side that closes ends both: none of the nodes' connections goes on by half.
+    let (client_read, client_write) = client.into_split();
+    let (server_read, server_write) = server.into_split();
+    let requests = forward(client_read, server_write, state.clone());
+    let responses = forward(server_read, client_write, state);
+    // Nodes never half-close a connection, so the end of either direction ends both.
     tokio::select! {
-        () = there => {}
-        () = back => {}
+        () = requests => {}
+        () = responses => {}
     }
 }
 
-/// Waits while nothing may pass.
-async fn pass(state: &mut watch::Receiver<LinkState>) -> Result<Duration, watch::error::RecvError> {
+/// Waits until the link is not partitioned, and returns its delay.
+async fn wait_until_open(
+    state: &mut watch::Receiver<LinkState>,
+) -> Result<Duration, watch::error::RecvError> {
     state.wait_for(|state| !state.is_cut).await.map(|state| state.delay)
 }
 
-async fn one_way(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut state: watch::Receiver<LinkState>,
 ) {
-    let (sender, mut parts) = mpsc::channel::<(Instant, Vec<u8>)>(PARTS_MAX);
+    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     let reading = {
         let state = state.clone();
         async move {
             loop {
-                let mut part = Vec::with_capacity(PART_BYTES);
-                match from.read_buf(&mut part).await {
+                let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+                match from.read_buf(&mut chunk).await {
                     Ok(0) | Err(_) => return,
                     Ok(_) => {}
                 }
                 let due = Instant::now() + state.borrow().delay;
-                if sender.send((due, part)).await.is_err() {
+                if sender.send((due, chunk)).await.is_err() {
                     return;
                 }
             }
         }
     };
     let writing = async {
-        while let Some((due, part)) = parts.recv().await {
+        while let Some((due, chunk)) = chunks.recv().await {
             tokio::time::sleep_until(due).await;
-            if pass(&mut state).await.is_err() || to.write_all(&part).await.is_err() {
+            if wait_until_open(&mut state).await.is_err() || to.write_all(&chunk).await.is_err() {
                 return;
             }
         }
@@ -106,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_sent_arrives_late_or_when_the_way_is_free() {
+    async fn relay_delays_data_and_holds_it_during_a_partition() {
         let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let link: Link = Arc::new(watch::Sender::new(LinkState {
             delay: Duration::from_millis(40),

@@ -1,4 +1,5 @@
-//! Chooses the node that the shell moves to when its own has died or is no longer the primary.
+//! Chooses the node that the shell reconnects to when its node has died or is no longer the
+//! primary.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::nodes::Nodes;
 use crate::cli::status;
 use crate::http::StatusDocument;
 
-/// How long the shell waits for a node that can serve. Then it takes one that merely runs.
+/// How long the shell waits for a ready node before it takes any running one.
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
@@ -19,7 +20,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub async fn take_move(nodes: &Mutex<Nodes>) -> Option<shell::Move> {
     let begun = Instant::now();
     loop {
-        // Not held while waiting, so that the console can restart a node.
+        // The lock is released while waiting, so that the console can restart a node.
         let running = candidates(&mut *nodes.lock().await)?;
         let mut answers = Vec::new();
         for (number, http_addr) in &running {
@@ -58,7 +59,8 @@ fn candidates(nodes: &mut Nodes) -> Option<Vec<(u32, String)>> {
     Some(all).filter(|running| !running.is_empty())
 }
 
-/// A node is ready for a while after its leaders have died, but its statements would wait for the elections, or fail.
+/// Also requires live leaders. A node reports ready for a while after they have died, but its
+/// statements would wait for the elections, or fail.
 fn can_serve(status: &StatusDocument, answers: &[(u32, StatusDocument)]) -> bool {
     let is_running = |node: u64| {
         answers.iter().any(|(_, other)| {

@@ -8,12 +8,12 @@ use shell::connection::{self, ConnectOptions};
 use tokio::task::JoinSet;
 
 const CLIENTS_PER_NODE: usize = 2;
-/// Between the transfers of one client.
+/// The pause between two transfers of one client.
 const THINK_TIME: Duration = Duration::from_millis(100);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// The rows of the sample's `accounts`.
+/// The number of rows in the sample's `accounts`.
 const ACCOUNTS: u32 = 999;
-/// One transfer in so many pays into account 1, which causes conflicts.
+/// One in this many transfers pays into account 1, which causes conflicts.
 const HOT_ACCOUNT_ODDS: u32 = 5;
 
 pub struct Workload {

@@ -1,7 +1,8 @@
 //! `quorate restore --table`: copies the past rows of one table into a new table of a running cluster.
 //!
-//! A [temporary clone](temporary_clone) serves the past, so only the system tables and this table are read from the
-//! archive. [`definition`] decides what the new table looks like, and [`load`] streams the rows into it.
+//! A [temporary clone](temporary_clone) serves the database as of the target time, so only the
+//! system tables and this table are read from the archive. [`definition`] derives the new table's
+//! columns, and [`load`] streams the rows into it.
 
 mod connection;
 mod definition;
@@ -82,12 +83,12 @@ impl Interrupts {
     }
 }
 
-/// An open archive, and how the clone's node opens it again.
+/// An open archive, with the location and key that the clone's node needs to open it too.
 struct Source {
     archive: Archive,
     location: Location,
     key_file: Option<PathBuf>,
-    /// Whether it holds the history of the running cluster, so that both have the same object ids.
+    /// Whether this is the running cluster's own archive, so that both have the same object ids.
     is_own: bool,
 }
 
@@ -114,7 +115,7 @@ impl Source {
         }
         let archive = Archive::connect(&location, key_file.as_deref())?;
         let is_own = archive.cluster_id().to_string() == status.cluster_id;
-        // Saves the wait for the next edit of an idle database.
+        // A flush avoids waiting for the next edit of an idle database.
         if is_own
             && archive.idle_interval().is_some()
             && ask::<serde_json::Value>(&running, &Request::Flush).await.is_ok()

@@ -65,7 +65,7 @@ pub struct TransactionOptions {
     pub advisory_lock_lease: Duration,
 }
 
-/// What has not spilled must fit one journal entry.
+/// At most 64 MiB, because the writes that have not spilled must fit one journal entry.
 fn parse_memory(text: &str) -> Result<u64, String> {
     let size = parse_size(text).map_err(|error| error.to_string())?;
     (1 << 10..=64 << 20)

@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_can_be_lost_if_the_rest_has_a_majority() {
+    fn zone_or_region_loss_is_survived_if_a_majority_remains() {
         assert_eq!(survived(&[("a", "x"), ("b", "x"), ("c", "x")]), [true, true, true]);
         assert_eq!(survived(&[("a", "x"), ("a", "y"), ("b", "x")]), [true, true, false]);
         assert_eq!(survived(&[("a", "x"), ("a", "x"), ("b", "x")]), [true, false, false]);

@@ -1,4 +1,4 @@
-//! The disk as the status routes show it. They answer from samples, because a stalled disk blocks whoever asks it.
+//! Samples disk usage in the background, so that a stalled disk cannot block the status routes.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl DiskSamples {
         self.latest.lock().storage_bytes
     }
 
-    /// With the health that the node reports to its peers.
+    /// The latest sample, combined with the disk health that the node reports to its peers.
     pub fn status(&self, health: DiskHealth) -> DiskStatus {
         let disk = self.latest.lock().disk;
         match health == DiskHealth::Healthy && disk.is_low() {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_is_low_by_percentage_unless_it_is_ample() {
+    fn space_is_low_below_both_percentage_and_absolute_limit() {
         let is_low = |free: u64, size: u64| {
             DiskStatus { free_bytes: free << 30, size_bytes: size << 30, ..DiskStatus::default() }
                 .is_low()

@@ -1,4 +1,4 @@
-//! Compares the voters and the copies of rows that work with those that the cluster should have.
+//! Compares the available voters and row replicas with the numbers that the cluster should have.
 
 use membership::NodeRecord;
 use membership::fault_tolerance::minimum_replicas;
@@ -6,16 +6,17 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redundancy {
-    /// Of the journal that has the fewest.
+    /// The minimum over all journals.
     pub voters_available: usize,
     pub voters_wanted: usize,
-    /// Of the rows that have the fewest.
+    /// The minimum over all storage shards.
     pub copies_available: usize,
     pub copies_wanted: usize,
 }
 
 impl Redundancy {
-    /// `working` are those of `nodes` that answer and can write to their disks. `replicas` is the cluster's setting.
+    /// `working` is the subset of `nodes` that answer and can write to their disks. `replicas` is
+    /// the cluster's setting.
     pub fn of(
         nodes: &[NodeRecord],
         working: &[NodeRecord],

@@ -1,4 +1,5 @@
-//! The recovery that lets the copy of one member continue without any other node, for `quorate cluster detach`.
+//! The recovery that lets the copy of one member run as a single-node cluster, for `quorate cluster
+//! detach`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,16 +12,16 @@ use storage::Storage;
 use super::{Order, Progress, Record, log_failed, open_log, survey};
 use crate::exit::Exit;
 
-/// What the next start of a stopped node is to do.
-pub struct Departure {
+/// The recovery that the next start of a detached copy will run.
+pub struct DetachRecovery {
     record: Record,
     /// The directory has every commit up to here.
     pub complete_until: Timestamp,
-    /// Commits in its journals that may depend on ones that it lacks.
+    /// The number of commits in the copy's journals that may depend on ones that it lacks.
     pub later_commits: u64,
 }
 
-impl Departure {
+impl DetachRecovery {
     /// `None` if this recovery has begun already.
     pub fn prepare(
         directory: &Path,
@@ -28,7 +29,7 @@ impl Departure {
         storage: &Storage,
         peers: BTreeSet<u32>,
         keep_later_commits: bool,
-    ) -> Result<Option<Departure>, Exit> {
+    ) -> Result<Option<DetachRecovery>, Exit> {
         match Record::read(directory)? {
             Some(record) if record.order.lost == peers && record.plan.is_some() => return Ok(None),
             Some(record) if record.progress == Progress::Ordered && record.plan.is_some() => {
@@ -60,10 +61,11 @@ impl Departure {
             plan: None,
             waiting_for: Vec::new(),
         };
-        Ok(Some(Departure { record, complete_until: cut, later_commits }))
+        Ok(Some(DetachRecovery { record, complete_until: cut, later_commits }))
     }
 
-    /// The directory must have a cluster id of its own by now, or the node would dismiss the original's members.
+    /// The directory must already have its own cluster id. Otherwise the node would tell the
+    /// original's members that they were removed.
     pub fn store(&self, directory: &Path) -> Result<(), Exit> {
         self.record.write(directory)
     }

@@ -1,4 +1,5 @@
-//! What `quorate cluster recover` would do and lose, from what the running survivors hold. Changes nothing.
+//! Computes the plan of `quorate cluster recover` and its data loss from the running survivors'
+//! state. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,17 +47,17 @@ pub struct JournalSource {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Question {
+struct PreviewRequest {
     lost: BTreeSet<u32>,
-    /// Commits above this are counted.
+    /// Commits after this timestamp are counted.
     above: Timestamp,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Holdings {
+struct SurvivorState {
     survey: Survey,
     rows: Share,
-    /// These two are by journal.
+    /// This and `has_majority` are indexed by journal.
     positions: Vec<Position>,
     has_majority: Vec<bool>,
     nodes: BTreeSet<u32>,
@@ -77,17 +78,20 @@ fn check_unreachable(member: &Member, lost: &BTreeSet<u32>) -> Result<(), String
     }
 }
 
-async fn holdings(member: Arc<Member>, question: Question) -> Result<Holdings, String> {
-    check_unreachable(&member, &question.lost)?;
-    let read = move || -> Result<Holdings, String> {
+async fn survivor_state(
+    member: Arc<Member>,
+    request: PreviewRequest,
+) -> Result<SurvivorState, String> {
+    check_unreachable(&member, &request.lost)?;
+    let read = move || -> Result<SurvivorState, String> {
         let (membership, applied) = (member.membership(), member.storage().applied());
         let journals = || (0..member.shards().shard_count()).map(JournalId);
-        let logs = journals().map(|journal| member.journals().summary(journal, question.above));
+        let logs = journals().map(|journal| member.journals().summary(journal, request.above));
         let logs = logs.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let role = membership.get(membership.node_id()).unwrap_or_default().role;
         let position = |journal| applied.positions.get(&journal).copied().unwrap_or_default();
-        let remainders = remainders(&member, &question.lost);
-        Ok(Holdings {
+        let remainders = remainders(&member, &request.lost);
+        Ok(SurvivorState {
             survey: Survey { role, watermark: applied.watermark, logs },
             rows: member.storage().options().share,
             positions: journals().map(position).collect(),
@@ -104,8 +108,8 @@ impl Service for PreviewService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let member = self.0.clone();
         Box::pin(async move {
-            let question = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-            Ok(to_json(&holdings(member, question).await?))
+            let request = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            Ok(to_json(&survivor_state(member, request).await?))
         })
     }
 }
@@ -117,20 +121,20 @@ pub fn register(member: &Arc<Member>, rpc: &transport::Services) {
 async fn ask_all(
     member: &Arc<Member>,
     survivors: &BTreeSet<u32>,
-    question: Question,
-) -> Result<BTreeMap<u32, Holdings>, String> {
+    request: PreviewRequest,
+) -> Result<BTreeMap<u32, SurvivorState>, String> {
     let own = member.membership().node_id();
     let others: Vec<u32> = survivors.iter().copied().filter(|node| *node != own).collect();
     let mut asked = Vec::new();
     for node in &others {
-        asked.push(call::<Holdings>(member.network(), (*node, PREVIEW_SERVICE), &question));
+        asked.push(call::<SurvivorState>(member.network(), (*node, PREVIEW_SERVICE), &request));
     }
     let mut all = BTreeMap::new();
     for (node, answer) in others.iter().zip(join_all(asked).await) {
         let refused = |reason| format!("all surviving nodes must be running and agree; {reason}");
         all.insert(*node, answer.map_err(refused)?);
     }
-    all.insert(own, holdings(member.clone(), question).await?);
+    all.insert(own, survivor_state(member.clone(), request).await?);
     Ok(all)
 }
 
@@ -166,10 +170,10 @@ async fn data_loss(
     lost: &BTreeSet<u32>,
     survivors: &BTreeSet<u32>,
 ) -> Result<DataLoss, String> {
-    let question = |above| Question { lost: lost.clone(), above };
-    let all = ask_all(member, survivors, question(Timestamp::MAX)).await?;
+    let request = |above| PreviewRequest { lost: lost.clone(), above };
+    let all = ask_all(member, survivors, request(Timestamp::MAX)).await?;
     let plan = check(&all, lost, |node| member.membership().get(node).is_some())?;
-    let counted = ask_all(member, survivors, question(plan.cut)).await?;
+    let counted = ask_all(member, survivors, request(plan.cut)).await?;
     let mut journals = Vec::new();
     for (journal, node) in (0..).zip(plan.sources) {
         let later_commits = counted[&node].survey.logs[journal as usize].later_commits;
@@ -183,9 +187,10 @@ async fn data_loss(
     })
 }
 
-/// The plan, unless the survivors do not need one or cannot carry it out.
+/// Computes the plan. Fails if the survivors still have a quorum, disagree on the members, or lack
+/// some rows.
 fn check(
-    all: &BTreeMap<u32, Holdings>,
+    all: &BTreeMap<u32, SurvivorState>,
     lost: &BTreeSet<u32>,
     is_known: impl Fn(u32) -> bool,
 ) -> Result<Plan, String> {
@@ -206,7 +211,8 @@ fn check(
     if plan.sources.iter().enumerate().all(|(journal, node)| all[node].has_majority[journal]) {
         return Err(has_quorum());
     }
-    let replica = |one: &Holdings| Replica { rows: one.rows, positions: one.positions.clone() };
+    let replica =
+        |one: &SurvivorState| Replica { rows: one.rows, positions: one.positions.clone() };
     let replicas: Vec<Replica> = all.values().map(replica).collect();
     match plan.missing_slots(&surveys, &replicas) {
         0 => Ok(plan),

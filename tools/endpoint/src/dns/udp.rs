@@ -1,8 +1,9 @@
-//! A UDP socket that replies from the address that was asked.
+//! A UDP socket that replies from the address at which the query arrived.
 //!
-//! On a wildcard address the kernel would choose the source of a reply by its routes, and a client that asked at a second
-//! address, such as a floating one, would drop that reply. Linux tells the destination of each datagram in a control message,
-//! and takes the same message as the source of a reply. Neither tokio nor rustix offers it.
+//! On a wildcard address the kernel would choose the source of a reply by its routes, and a client
+//! that queried a second address, such as a floating one, would drop that reply. With `IP_PKTINFO`,
+//! Linux reports the destination of each datagram in a control message, and accepts the same
+//! message as the source of a reply. Neither tokio nor rustix offers it.
 #![expect(unsafe_code, reason = "no dependency has a safe form of IP_PKTINFO")]
 
 use std::io;
@@ -19,7 +20,7 @@ struct Control {
     data: [u8; 24],
 }
 
-/// Who sent a datagram, and to which address.
+/// The source and destination of a datagram.
 pub(super) struct Origin {
     peer: libc::sockaddr_storage,
     peer_length: libc::socklen_t,
@@ -28,7 +29,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The address of this machine that was asked.
+    /// The local address at which the datagram arrived.
     pub(super) fn local(&self) -> Option<IpAddr> {
         let data = &self.control.data;
         match (self.control.header.cmsg_level, self.control.header.cmsg_type) {

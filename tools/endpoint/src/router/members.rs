@@ -1,15 +1,15 @@
-//! Which clusters belong to the global database, and the highest epoch among them.
+//! Tracks the clusters of the global database, and the highest epoch among them.
 //!
-//! A cluster that the primary has listed and lists no more was removed. It may not know that, so nothing that it says
-//! counts, not even a higher epoch.
+//! A cluster that the primary no longer lists has been removed. It may not know that, so its
+//! reports are ignored, even with a higher epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct Members {
-    /// The highest that each cluster has reported.
+    /// The highest epoch that each cluster has reported.
     epochs: BTreeMap<String, u64>,
-    /// What each cluster last listed as the primary.
+    /// The clusters that each cluster listed in its last report as the primary.
     listed: BTreeMap<String, BTreeSet<String>>,
     removed: BTreeSet<String>,
 }
@@ -23,7 +23,8 @@ impl Members {
         self.removed.contains(cluster)
     }
 
-    /// Takes the report of a node of `cluster`. A node that is not ready may have an old list.
+    /// Applies the report of a node of `cluster`. Only a ready primary can remove clusters, because
+    /// other nodes may have an old list.
     pub(crate) fn observe(
         &mut self,
         cluster: &str,
@@ -50,7 +51,8 @@ impl Members {
         }
     }
 
-    /// The cluster has answered with another global id, so its epoch was never one of this database.
+    /// Forgets the epoch of a cluster that reports another global id, because it never belonged to
+    /// this database.
     pub(crate) fn note_independent(&mut self, cluster: &str, global_id: &str) {
         // A node that has not learned the global id yet gives its cluster's id instead.
         if global_id != cluster {

@@ -35,11 +35,11 @@ impl Fixture {
         Fixture { router: Router::new("g".to_owned(), &seeds, preferences), now: Instant::now() }
     }
 
-    fn hear(&mut self, cluster: &str, id: u32, role: ClusterRole, epoch: u64) {
-        self.hear_node(cluster, node(cluster, id), role, epoch);
+    fn report(&mut self, cluster: &str, id: u32, role: ClusterRole, epoch: u64) {
+        self.report_node(cluster, node(cluster, id), role, epoch);
     }
 
-    fn hear_node(&mut self, cluster: &str, node: Node, role: ClusterRole, epoch: u64) {
+    fn report_node(&mut self, cluster: &str, node: Node, role: ClusterRole, epoch: u64) {
         let address = node.http_addr.clone();
         self.answer(&address, &topology(cluster, role, epoch, &[node])).unwrap();
     }
@@ -67,31 +67,31 @@ impl Fixture {
 
 fn primary_and_standby() -> Fixture {
     let mut fixture = Fixture::new(Preferences::default());
-    fixture.hear("a", 1, Primary, 1);
-    fixture.hear("a", 2, Primary, 1);
-    fixture.hear("b", 1, Standby, 1);
+    fixture.report("a", 1, Primary, 1);
+    fixture.report("a", 2, Primary, 1);
+    fixture.report("b", 1, Standby, 1);
     fixture
 }
 
 #[test]
-fn a_switchover_has_no_writer_until_the_new_primary_answers() {
+fn switchover_has_no_writer_until_new_primary_reports() {
     let mut fixture = primary_and_standby();
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
     assert_eq!(fixture.addresses(Service::Reader), "b1:1");
     let open = fixture.first(Service::Writer);
-    fixture.hear("a", 2, Switching, 1);
+    fixture.report("a", 2, Switching, 1);
     assert_eq!(fixture.addresses(Service::Writer), "");
     assert!(fixture.router.routes().keeps(&Service::Writer, &open, 1));
-    fixture.hear("b", 1, Primary, 2);
+    fixture.report("b", 1, Primary, 2);
     assert_eq!(fixture.addresses(Service::Writer), "b1:1");
     assert!(!fixture.router.routes().keeps(&Service::Writer, &open, 1));
     assert!(fixture.router.routes().keeps(&Service::Reader, &open, 1));
-    fixture.hear("a", 1, Standby, 2);
+    fixture.report("a", 1, Standby, 2);
     assert_eq!(fixture.addresses(Service::Reader), "a1:1");
 }
 
 #[test]
-fn a_standby_that_has_diverged_gets_no_reads() {
+fn diverged_standby_gets_no_reads() {
     let mut fixture = primary_and_standby();
     let mut diverged = topology("b", Standby, 1, &[node("b", 1)]);
     diverged.clusters[0].lag_seconds = None;
@@ -100,19 +100,19 @@ fn a_standby_that_has_diverged_gets_no_reads() {
 }
 
 #[test]
-fn an_abandoned_switchover_returns_to_the_same_primary() {
+fn cancelled_switchover_returns_to_same_primary() {
     let mut fixture = primary_and_standby();
-    fixture.hear("a", 1, Switching, 1);
-    fixture.hear("a", 1, Primary, 1);
+    fixture.report("a", 1, Switching, 1);
+    fixture.report("a", 1, Primary, 1);
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
 }
 
 #[test]
-fn a_former_primary_is_not_used_when_the_new_one_is_down() {
+fn former_primary_is_not_used_when_new_one_is_down() {
     let mut fixture = primary_and_standby();
-    fixture.hear("b", 1, Primary, 2);
+    fixture.report("b", 1, Primary, 2);
     fixture.fail(Duration::ZERO, "b1:3");
-    fixture.hear("a", 1, Primary, 1);
+    fixture.report("a", 1, Primary, 1);
     assert_eq!(fixture.addresses(Service::Writer), "");
     assert_eq!(fixture.addresses(Service::Reader), "");
 }
@@ -120,8 +120,8 @@ fn a_former_primary_is_not_used_when_the_new_one_is_down() {
 #[test]
 fn two_primaries_of_one_epoch_get_no_writes() {
     let mut fixture = primary_and_standby();
-    fixture.hear("b", 1, Primary, 2);
-    fixture.hear("c", 1, Primary, 2);
+    fixture.report("b", 1, Primary, 2);
+    fixture.report("c", 1, Primary, 2);
     assert_eq!(fixture.addresses(Service::Writer), "");
 }
 
@@ -129,10 +129,10 @@ fn two_primaries_of_one_epoch_get_no_writes() {
 fn unready_seeding_and_fenced_nodes_get_no_connections() {
     let mut fixture = primary_and_standby();
     let (writer, reader) = (fixture.first(Service::Writer), fixture.first(Service::Reader));
-    fixture.hear_node("a", Node { ready: false, ..node("a", 1) }, Primary, 1);
-    fixture.hear_node("a", Node { sql_addr: None, ..node("a", 3) }, Primary, 1);
-    fixture.hear("b", 1, Fenced, 1);
-    fixture.hear("c", 1, Seeding, 1);
+    fixture.report_node("a", Node { ready: false, ..node("a", 1) }, Primary, 1);
+    fixture.report_node("a", Node { sql_addr: None, ..node("a", 3) }, Primary, 1);
+    fixture.report("b", 1, Fenced, 1);
+    fixture.report("c", 1, Seeding, 1);
     assert_eq!(fixture.addresses(Service::Writer), "a2:1");
     assert_eq!(fixture.addresses(Service::Reader), "a2:1");
     assert!(fixture.router.routes().keeps(&Service::Writer, &writer, 1));
@@ -140,7 +140,7 @@ fn unready_seeding_and_fenced_nodes_get_no_connections() {
 }
 
 #[test]
-fn a_silent_node_is_skipped_at_once_and_disconnected_later() {
+fn unreachable_node_is_skipped_at_once_and_disconnected_later() {
     let mut fixture = primary_and_standby();
     let open = fixture.first(Service::Writer);
     fixture.fail(Duration::from_secs(3_600), "a1:3");
@@ -149,18 +149,18 @@ fn a_silent_node_is_skipped_at_once_and_disconnected_later() {
     assert!(fixture.router.routes().keeps(&Service::Writer, &open, 1));
     fixture.fail(ABANDON_AFTER, "a1:3");
     assert!(!fixture.router.routes().keeps(&Service::Writer, &open, 1));
-    fixture.hear("a", 1, Primary, 1);
+    fixture.report("a", 1, Primary, 1);
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
 }
 
 #[test]
-fn the_region_and_the_lag_limit_narrow_the_readers() {
+fn readers_are_filtered_by_region_and_lag() {
     let with = |region: &str, max_lag_seconds| {
         let max_lag = Some(Duration::from_secs(max_lag_seconds));
         let mut fixture = Fixture::new(Preferences { region: Some(region.to_owned()), max_lag });
         let reader = Node { reader_addr: Some("a1:2".to_owned()), ..node("a", 1) };
-        fixture.hear_node("a", reader, Primary, 1);
-        fixture.hear("b", 1, Standby, 1);
+        fixture.report_node("a", reader, Primary, 1);
+        fixture.report("b", 1, Standby, 1);
         assert_eq!(fixture.addresses(Service::Writer), "a1:1");
         fixture.addresses(Service::Reader)
     };
@@ -170,17 +170,17 @@ fn the_region_and_the_lag_limit_narrow_the_readers() {
 }
 
 #[test]
-fn a_tag_never_falls_back_to_other_nodes() {
+fn tag_never_falls_back_to_untagged_nodes() {
     let mut fixture = primary_and_standby();
     let tag = || Service::Tag("batch".to_owned());
-    fixture.hear_node("a", Node { tags: vec!["batch".to_owned()], ..node("a", 2) }, Primary, 1);
+    fixture.report_node("a", Node { tags: vec!["batch".to_owned()], ..node("a", 2) }, Primary, 1);
     assert_eq!(fixture.addresses(tag()), "a2:1");
     fixture.fail(Duration::ZERO, "a2:3");
     assert_eq!(fixture.addresses(tag()), "");
 }
 
 #[test]
-fn a_node_of_another_database_changes_neither_epoch_nor_addresses() {
+fn foreign_node_changes_neither_epoch_nor_addresses() {
     let mut fixture = primary_and_standby();
     let mut foreign = topology("x", Primary, 9, &[node("x", 1)]);
     foreign.global_id = "other".to_owned();
@@ -190,7 +190,7 @@ fn a_node_of_another_database_changes_neither_epoch_nor_addresses() {
 }
 
 #[test]
-fn a_node_with_two_addresses_counts_once() {
+fn node_with_two_addresses_counts_once() {
     let mut fixture = primary_and_standby();
     fixture.answer("seed:3", &topology("a", Primary, 1, &[node("a", 1)])).unwrap();
     assert_eq!(fixture.addresses(Service::Writer), "a1:1 a2:1");
@@ -199,7 +199,7 @@ fn a_node_with_two_addresses_counts_once() {
 }
 
 #[test]
-fn a_wildcard_listener_is_reached_at_the_polled_host() {
+fn wildcard_listener_is_reached_at_polled_host() {
     let mut fixture = Fixture::new(Preferences::default());
     let (sql_addr, http_addr) = (Some("0.0.0.0:1".to_owned()), "[::]:3".to_owned());
     let own = Node { sql_addr, http_addr, ..node("a", 1) };
@@ -209,7 +209,7 @@ fn a_wildcard_listener_is_reached_at_the_polled_host() {
 }
 
 #[test]
-fn a_removed_node_is_forgotten_only_while_another_answers() {
+fn unlisted_address_is_dropped_only_while_another_node_answers() {
     let mut fixture = Fixture::new(Preferences::default());
     let is_polled = |fixture: &Fixture| fixture.router.addresses().any(|one| one == "a2:3");
     fixture.answer("a1:3", &topology("a", Primary, 1, &[node("a", 1), node("a", 2)])).unwrap();
@@ -219,7 +219,7 @@ fn a_removed_node_is_forgotten_only_while_another_answers() {
     fixture.fail(Duration::ZERO, "a1:3");
     fixture.fail(Duration::ZERO, "a2:3");
     assert!(is_polled(&fixture), "no node answers");
-    fixture.hear("a", 1, Primary, 1);
+    fixture.report("a", 1, Primary, 1);
     fixture.fail(Duration::ZERO, "a2:3");
     assert!(!is_polled(&fixture));
 }
@@ -233,26 +233,26 @@ fn primary_listing(standbys: &[&str]) -> Topology {
 }
 
 #[test]
-fn a_removed_standby_gets_neither_reads_nor_writes_although_it_does_not_know() {
+fn removed_standby_gets_no_connections_even_if_promoted() {
     let mut fixture = Fixture::new(Preferences::default());
     fixture.answer("a1:3", &primary_listing(&["b"])).unwrap();
-    fixture.hear("b", 1, Standby, 1);
+    fixture.report("b", 1, Standby, 1);
     let open = fixture.first(Service::Reader);
     assert_eq!(open.address, "b1:1");
     fixture.answer("a1:3", &primary_listing(&[])).unwrap();
     assert_eq!(fixture.addresses(Service::Reader), "a1:1");
     assert!(!fixture.router.routes().keeps(&Service::Reader, &open, 1));
     fixture.fail(Duration::ZERO, "a1:3");
-    fixture.hear("b", 1, Primary, 2);
+    fixture.report("b", 1, Primary, 2);
     assert_eq!(fixture.addresses(Service::Writer), "");
     fixture.answer("a1:3", &primary_listing(&[])).unwrap();
     assert_eq!(fixture.addresses(Service::Writer), "a1:1");
 }
 
 #[test]
-fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
+fn epoch_of_independent_cluster_is_discarded() {
     let mut fixture = primary_and_standby();
-    fixture.hear("b", 1, Primary, 2);
+    fixture.report("b", 1, Primary, 2);
     let mut independent = topology("b", Primary, 2, &[node("b", 1)]);
     independent.global_id = "b".to_owned();
     assert!(fixture.answer("b1:3", &independent).is_err());
@@ -263,7 +263,7 @@ fn the_epoch_of_a_cluster_that_turns_out_to_be_independent_is_forgotten() {
 }
 
 #[test]
-fn a_restore_in_the_place_of_the_primary_is_followed_but_no_other_database() {
+fn router_follows_only_a_restore_at_the_primary_address() {
     let mut fixture = primary_and_standby();
     let standby = fixture.first(Service::Reader);
     let replacement = |source: Option<&str>| Topology {

@@ -9,7 +9,7 @@ use hickory_server::proto::rr::{Name, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-use crate::mock::{config, primary_and_standbys, soon};
+use crate::mock::{config, primary_and_standbys, with_timeout};
 
 fn question(name: &str, kind: RecordType) -> Vec<u8> {
     let mut message = Message::query();
@@ -22,7 +22,7 @@ async fn ask(endpoint: &Endpoint, name: &str, kind: RecordType) -> Message {
     let server = endpoint.dns_addr().expect("it serves DNS");
     socket.send_to(&question(name, kind), server).await.expect("sent");
     let mut buffer = [0; 512];
-    let length = soon(socket.recv(&mut buffer)).await.expect("an answer");
+    let length = with_timeout(socket.recv(&mut buffer)).await.expect("an answer");
     Message::from_vec(&buffer[..length]).expect("a message")
 }
 
@@ -32,7 +32,7 @@ fn addresses(message: &Message) -> Vec<String> {
 }
 
 async fn wait_for_writer(endpoint: &Endpoint, expected: &[&str]) -> Message {
-    soon(async {
+    with_timeout(async {
         loop {
             let answer = ask(endpoint, "writer.quorate.internal.", RecordType::A).await;
             if addresses(&answer) == expected {
@@ -45,7 +45,7 @@ async fn wait_for_writer(endpoint: &Endpoint, expected: &[&str]) -> Message {
 }
 
 #[tokio::test]
-async fn the_writer_name_follows_a_switchover_over_udp_and_tcp() {
+async fn dns_writer_name_follows_switchover_over_udp_and_tcp() {
     let nodes = primary_and_standbys(1).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     assert!(wait_for_writer(&endpoint, &["127.0.1.1"]).await.metadata.authoritative);
@@ -59,13 +59,13 @@ async fn the_writer_name_follows_a_switchover_over_udp_and_tcp() {
     let question = question("WRITER.Quorate.internal.", RecordType::A);
     stream.write_u16(u16::try_from(question.len()).unwrap()).await.unwrap();
     stream.write_all(&question).await.unwrap();
-    let mut answer = vec![0; soon(stream.read_u16()).await.unwrap().into()];
+    let mut answer = vec![0; with_timeout(stream.read_u16()).await.unwrap().into()];
     stream.read_exact(&mut answer).await.unwrap();
     assert_eq!(addresses(&Message::from_vec(&answer).unwrap()), ["127.0.1.2"]);
 }
 
 #[tokio::test]
-async fn every_reader_comes_first_sometimes() {
+async fn dns_rotates_through_all_readers() {
     let nodes = primary_and_standbys(16).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     wait_for_writer(&endpoint, &["127.0.1.1"]).await;
@@ -79,7 +79,7 @@ async fn every_reader_comes_first_sometimes() {
 }
 
 #[tokio::test]
-async fn other_names_and_types_get_the_standard_answers() {
+async fn dns_gives_standard_answers_for_other_names_and_types() {
     let nodes = primary_and_standbys(1).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     wait_for_writer(&endpoint, &["127.0.1.1"]).await;
@@ -99,7 +99,7 @@ async fn other_names_and_types_get_the_standard_answers() {
 }
 
 #[tokio::test]
-async fn a_wildcard_listener_replies_from_the_address_that_was_asked() {
+async fn dns_wildcard_listener_replies_from_queried_address() {
     let nodes = primary_and_standbys(1).await;
     let mut config = config(&nodes);
     config.dns_addr = Some(([0, 0, 0, 0], 0).into());
@@ -112,7 +112,7 @@ async fn a_wildcard_listener_replies_from_the_address_that_was_asked() {
         socket.send_to(b"not DNS", (host, port)).await.unwrap();
         socket.send_to(&message.to_vec().unwrap(), (host, port)).await.unwrap();
         let mut buffer = [0; 512];
-        let (length, source) = soon(socket.recv_from(&mut buffer)).await.unwrap();
+        let (length, source) = with_timeout(socket.recv_from(&mut buffer)).await.unwrap();
         let answer = Message::from_vec(&buffer[..length]).unwrap();
         assert_eq!(source.ip().to_string(), host);
         assert_eq!(addresses(&answer), [host]);

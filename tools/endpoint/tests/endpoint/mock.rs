@@ -112,10 +112,10 @@ pub fn config(nodes: &[Node]) -> Config {
     config
 }
 
-pub async fn soon<T>(work: impl Future<Output = T>) -> T {
+pub async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), work).await.expect("it happens within a minute")
 }
 
-pub async fn routed(endpoint: &Endpoint, condition: impl Fn(&Routes) -> bool) {
-    soon(endpoint.routes().wait_for(|routes| condition(routes))).await.expect("it runs");
+pub async fn wait_for_routes(endpoint: &Endpoint, condition: impl Fn(&Routes) -> bool) {
+    with_timeout(endpoint.routes().wait_for(|routes| condition(routes))).await.expect("it runs");
 }

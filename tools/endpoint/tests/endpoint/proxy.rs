@@ -7,7 +7,9 @@ use endpoint::{Config, Endpoint, Error, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::mock::{CANCEL, SSL_REQUEST, STARTUP, config, primary_and_standbys, routed, soon};
+use crate::mock::{
+    CANCEL, SSL_REQUEST, STARTUP, config, primary_and_standbys, wait_for_routes, with_timeout,
+};
 
 async fn send(endpoint: &Endpoint, service: &Service, packet: &[u8]) -> TcpStream {
     let address = endpoint.address(service).expect("it listens");
@@ -17,12 +19,12 @@ async fn send(endpoint: &Endpoint, service: &Service, packet: &[u8]) -> TcpStrea
 }
 
 async fn byte(stream: &mut TcpStream) -> u8 {
-    soon(stream.read_u8()).await.expect("an answer")
+    with_timeout(stream.read_u8()).await.expect("an answer")
 }
 
 async fn rest(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
-    soon(stream.read_to_end(&mut bytes)).await.expect("an orderly end");
+    with_timeout(stream.read_to_end(&mut bytes)).await.expect("an orderly end");
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -35,10 +37,10 @@ async fn connects(endpoint: &Endpoint, service: &Service, count: usize) -> BTree
 }
 
 #[tokio::test]
-async fn a_thousand_connections_are_balanced_over_fifteen_readers() {
+async fn proxy_balances_connections_over_readers() {
     let nodes = primary_and_standbys(15).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
-    routed(&endpoint, |routes| routes.backends(&Service::Reader).len() == 15).await;
+    wait_for_routes(&endpoint, |routes| routes.backends(&Service::Reader).len() == 15).await;
     let used = connects(&endpoint, &Service::Reader, 1_000).await;
     assert!(used.keys().copied().eq(2..=16), "{used:?}");
     assert!(used.values().all(|count| (60..=73).contains(count)), "{used:?}");
@@ -47,13 +49,13 @@ async fn a_thousand_connections_are_balanced_over_fifteen_readers() {
 }
 
 #[tokio::test]
-async fn a_switchover_holds_new_connections_and_closes_old_ones() {
+async fn switchover_holds_new_connections_and_closes_old_ones() {
     let nodes = primary_and_standbys(1).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     let mut old = send(&endpoint, &Service::Writer, STARTUP).await;
     assert_eq!(byte(&mut old).await, 1);
     nodes[0].set_role("switching", 1);
-    routed(&endpoint, |routes| routes.primary.is_none()).await;
+    wait_for_routes(&endpoint, |routes| routes.primary.is_none()).await;
     let mut held = send(&endpoint, &Service::Writer, STARTUP).await;
     old.write_u8(b'x').await.unwrap();
     assert_eq!(byte(&mut old).await, b'x', "the switchover may still be abandoned");
@@ -63,7 +65,7 @@ async fn a_switchover_holds_new_connections_and_closes_old_ones() {
 }
 
 #[tokio::test]
-async fn a_connection_that_was_held_too_long_gets_57p03() {
+async fn held_connection_times_out_with_57p03() {
     let nodes = primary_and_standbys(0).await;
     nodes[0].set_role("switching", 1);
     let config = Config { hold: Duration::from_millis(50), ..config(&nodes) };
@@ -76,7 +78,7 @@ async fn a_connection_that_was_held_too_long_gets_57p03() {
 }
 
 #[tokio::test]
-async fn a_node_that_accepts_but_does_not_answer_is_replaced() {
+async fn proxy_retries_when_node_accepts_but_does_not_respond() {
     let nodes = primary_and_standbys(2).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     nodes[1].state.send_modify(|state| state.answers_sql = false);
@@ -91,7 +93,7 @@ async fn a_node_that_accepts_but_does_not_answer_is_replaced() {
 }
 
 #[tokio::test]
-async fn at_the_limit_clients_get_53300_and_cancel_requests_reach_every_cluster() {
+async fn connection_limit_gives_53300_but_forwards_cancel_requests() {
     let nodes = primary_and_standbys(2).await;
     let endpoint = Endpoint::start(Config { max_connections: 1, ..config(&nodes) }).await.unwrap();
     let mut first = send(&endpoint, &Service::Writer, STARTUP).await;
@@ -106,7 +108,7 @@ async fn at_the_limit_clients_get_53300_and_cancel_requests_reach_every_cluster(
 }
 
 #[tokio::test]
-async fn a_cancel_request_after_declined_tls_reaches_every_cluster() {
+async fn cancel_request_after_declined_tls_reaches_every_cluster() {
     let nodes = primary_and_standbys(2).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     let mut client = send(&endpoint, &Service::Reader, SSL_REQUEST).await;
@@ -117,7 +119,7 @@ async fn a_cancel_request_after_declined_tls_reaches_every_cluster() {
 }
 
 #[tokio::test]
-async fn an_oversized_startup_packet_closes_the_connection() {
+async fn oversized_startup_packet_closes_connection() {
     let nodes = primary_and_standbys(0).await;
     let endpoint = Endpoint::start(config(&nodes)).await.unwrap();
     assert_eq!(rest(send(&endpoint, &Service::Writer, b"GET ").await).await, "");

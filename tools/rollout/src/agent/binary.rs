@@ -14,10 +14,10 @@ use crate::{command, files};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const COPY_PREFIX: &str = "binary-";
-/// What clap exits with for an unknown subcommand.
+/// clap's exit code for an unknown subcommand.
 const EXIT_USAGE: i32 = 2;
 
-/// Hashes by fingerprint.
+/// A cache of SHA-256 hashes, keyed by file fingerprint.
 #[derive(Default)]
 pub struct Hashes(std::cell::RefCell<HashMap<String, String>>);
 
@@ -48,7 +48,7 @@ impl Hashes {
         Ok(binary)
     }
 
-    /// A file with the binary's hash: at its path, or else the copy in `folder`.
+    /// Finds a file with the binary's hash: at its path, or else the copy in `folder`.
     pub fn locate(&self, binary: &Binary, folder: &Path) -> Result<Binary, String> {
         [binary.path.clone(), copy_path(folder, binary)]
             .iter()
@@ -74,7 +74,7 @@ fn copy_path(folder: &Path, binary: &Binary) -> PathBuf {
     folder.join(format!("{COPY_PREFIX}{:.16}", binary.sha256))
 }
 
-/// Keeps the binary that process `pid` runs in `folder`, in place of earlier ones.
+/// Saves a copy of the binary of process `pid` in `folder`, and deletes earlier copies.
 pub fn keep(binary: &Binary, pid: u32, folder: &Path) -> Result<(), String> {
     let copy = copy_path(folder, binary);
     let is_in_place =
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kept_binary_is_found_after_its_file_was_replaced() {
+    fn saved_binary_is_found_after_its_file_is_replaced() {
         let folder = tempfile::tempdir().expect("a directory");
         let (path, copies) = (folder.path().join("quorate"), folder.path().join("copies"));
         let hashes = Hashes::default();

@@ -38,7 +38,7 @@ fn stat(pid: u32) -> Option<(String, u32, ProcessId)> {
     Some((fields[0].to_owned(), fields[17].parse().ok()?, id))
 }
 
-/// A zombie's other threads may still hold its files and ports.
+/// A zombie with other threads counts as alive, because they may still hold its files and ports.
 pub fn is_alive(process: ProcessId) -> bool {
     stat(process.pid)
         .is_some_and(|(state, threads, id)| id == process && (state != "Z" || threads > 1))
@@ -79,7 +79,7 @@ pub async fn stop(process: ProcessId) -> Result<(), String> {
     if is_alive(process) { Err(format!("process {} does not stop", process.pid)) } else { Ok(()) }
 }
 
-/// How a node is started, apart from its binary.
+/// A node's command line, environment and working directory, without its binary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Launch {
     pub arguments: Vec<OsString>,
@@ -98,7 +98,7 @@ pub struct Spawned {
 }
 
 impl Spawned {
-    /// The end of its log, once it has exited.
+    /// The end of the process's log if it has exited; otherwise `None`.
     pub fn exit(&self) -> Option<String> {
         let tail = || File::open(&self.log).map(|log| command::tail(&log, self.log_offset));
         (!is_alive(self.process)).then(|| tail().unwrap_or_default())
@@ -106,7 +106,8 @@ impl Spawned {
 }
 
 impl Launch {
-    /// Reads it from a running process. Output that did not go to a file will go to `default_log`.
+    /// Reads the launch of a running process. Output that did not go to a file will go to
+    /// `default_log`.
     pub fn of(process: ProcessId, default_log: PathBuf) -> Result<Launch, String> {
         let list = |name| {
             let path = proc(process.pid, name);
@@ -133,7 +134,7 @@ impl Launch {
         self.environment.iter().find(|(own, _)| own == name).map(|(_, value)| value)
     }
 
-    /// Why a process started from here could not take the place of this one.
+    /// The reason why the agent cannot replace this process with one that it starts itself.
     pub fn obstacle(&self, process: ProcessId) -> Option<&'static str> {
         let pid = process.pid;
         let owner = proc(pid, "").metadata().map(|folder| folder.uid()).ok();

@@ -12,11 +12,12 @@ use crate::health;
 use crate::observation::{Binary, Observation};
 use crate::progress::Phase;
 
-/// A short timeout is meant to find a broken binary soon, not to give up on the way back.
+/// A short `timeout` in the policy is meant to detect a broken binary soon. It must not cut a
+/// rollback short.
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Upgrade {
-    /// The binary to restart the node on, if that is still to do.
+    /// The binary to restart the node on; `None` if it needs no restart.
     fn restore_target(&self, node: &Observation) -> Option<&Binary> {
         let id = node.identity.node_id;
         let previous = self.progress.previous.get(&id);
@@ -58,7 +59,8 @@ impl Upgrade {
         if is_late { self.blocked(context, &problem) } else { context.wait(&problem) }
     }
 
-    /// Why `next` may not be stopped now or, without a next node, why the rollback is not complete.
+    /// The reason why `next` must not be stopped now or, without a next node, why the rollback is
+    /// not complete.
     fn obstacle(&self, context: &Context<'_>, next: Option<&Observation>) -> Option<String> {
         let view = context.view;
         let unobserved = || view.nodes.iter().find_map(|node| node.as_ref().err().cloned());
@@ -88,8 +90,8 @@ impl Upgrade {
 
     fn drain_and_restore(&mut self, context: &Context<'_>, node: &Observation) -> Step {
         let id = node.identity.node_id;
-        let is_patient = self.attempt.drain.elapsed(context.now) < context.gates.drain;
-        match node.status.as_ref().filter(|_| is_patient) {
+        let is_within_drain_timeout = self.attempt.drain.elapsed(context.now) < context.gates.drain;
+        match node.status.as_ref().filter(|_| is_within_drain_timeout) {
             Some(status) if status.is_drained() && !status.is_idle() => {
                 context.wait(&format!("node {id} has sessions or leads journals"))
             }

@@ -49,14 +49,16 @@ fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
     assert_eq!(fleet.versions, [1; 4]);
 }
 
-/// Kills the first run at its `point`th chance, and repeats it. `None` if it ended before that.
+/// Kills the first run at its `point`th kill point, and runs the rollout again. `None` if the first
+/// run ended earlier.
 fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
     let (mut fleet, mut chances) = (Fleet::new(defect), 0..);
     let rollout = fleet.prepare(NEW).expect("accepted");
     if fleet.drive(rollout, |_| chances.next() == Some(point)).is_some() {
         return None;
     }
-    // A rollout that has ended is tried again from its start, which the first run covers.
+    // After a completed rollback the second run would start from the beginning, which other tests
+    // cover.
     let clusters = &fleet.saved.as_ref()?.clusters;
     (clusters["dev-a"].state() != "rolled_back").then_some(())?;
     let outcome = fleet.run();
@@ -64,7 +66,7 @@ fn killed_at(defect: Defect, point: usize) -> Option<(Fleet, Outcome)> {
 }
 
 #[test]
-fn rings_are_upgraded_in_order_after_their_bake_time_and_in_their_window() {
+fn rings_upgrade_in_order_respecting_bake_time_and_windows() {
     let mut fleet = Fleet::new(Defect::None);
     assert_eq!(fleet.run(), Outcome::Done);
     assert_upgraded(&fleet);
@@ -77,7 +79,7 @@ fn rings_are_upgraded_in_order_after_their_bake_time_and_in_their_window() {
 }
 
 #[test]
-fn a_broken_binary_is_rolled_back_and_never_leaves_the_first_ring() {
+fn broken_binary_is_rolled_back_within_first_ring() {
     for (defect, cause) in DEFECTS {
         let mut fleet = Fleet::new(defect);
         let outcome = fleet.run();
@@ -86,7 +88,7 @@ fn a_broken_binary_is_rolled_back_and_never_leaves_the_first_ring() {
 }
 
 #[test]
-fn a_rollout_that_is_killed_at_any_step_ends_the_same() {
+fn rollout_resumes_after_kill_at_any_step() {
     let runs = (0..).map_while(|point| killed_at(Defect::None, point));
     let runs = runs.inspect(|(fleet, outcome)| {
         assert_eq!(*outcome, Outcome::Done);
@@ -101,7 +103,7 @@ fn a_rollout_that_is_killed_at_any_step_ends_the_same() {
 }
 
 #[test]
-fn a_window_that_closes_pauses_the_cluster_between_nodes() {
+fn closing_window_pauses_rollout_between_nodes() {
     let mut fleet = Fleet::new(Defect::None);
     fleet.policy.rings[2].schedule.windows = vec!["Tue 02:00-02:01".parse().expect("a window")];
     fleet.policy.gates.settle = Duration::from_secs(40);
@@ -112,7 +114,7 @@ fn a_window_that_closes_pauses_the_cluster_between_nodes() {
 }
 
 #[test]
-fn a_rollback_waits_for_a_node_without_which_it_would_lose_the_quorum() {
+fn rollback_blocks_rather_than_lose_quorum() {
     let mut fleet = Fleet::new(Defect::None);
     let outcome = fleet.drive(fleet.prepare(NEW).expect("accepted"), |fleet| {
         fleet.nodes[DEV_A][2].is_running &= !fleet.nodes[DEV_A][1].is_drained;
@@ -127,7 +129,7 @@ fn a_rollback_waits_for_a_node_without_which_it_would_lose_the_quorum() {
 }
 
 #[test]
-fn an_abort_at_any_step_restores_the_first_ring() {
+fn abort_at_any_step_restores_first_ring() {
     for point in 0.. {
         let (mut fleet, mut chances) = (Fleet::new(Defect::None), 0..);
         fleet.drive(fleet.prepare(NEW).expect("accepted"), |_| chances.next() == Some(point));

@@ -29,7 +29,7 @@ impl Context<'_> {
     }
 }
 
-/// Measures from its first reading.
+/// A timer that starts at its first reading.
 #[derive(Default)]
 pub struct Timer(Option<Time>);
 
@@ -39,7 +39,7 @@ impl Timer {
     }
 }
 
-/// What is forgotten with each change of phase or stage, and by an interruption.
+/// In-memory state that is reset by each change of phase or stage, and lost in an interruption.
 #[derive(Default)]
 pub struct Attempt {
     pub stage: Timer,
@@ -102,13 +102,13 @@ impl Upgrade {
                 self.restored.insert(node);
                 self.restore_error = self.restore_error.take().or(result.err());
             }
-            // These are repeated until they show or the stage times out.
+            // These are retried until an observation shows their effect or the stage times out.
             (Operation::Hold | Operation::Finalize, Err(_))
             | (Operation::Drain | Operation::Undrain, _) => {}
         }
     }
 
-    /// Counts the exits of upgraded nodes, and says if there were too many crashes.
+    /// Counts the exits of upgraded nodes. Returns the cause if the crashes exceed the limit.
     fn crashes(&mut self, context: &Context<'_>) -> Option<String> {
         let (mut crashes, mut cause) = (0, None);
         for node in context.view.observed() {
@@ -133,7 +133,7 @@ impl Upgrade {
             .then(|| cause.unwrap_or_else(|| "too many nodes exited".to_owned()))
     }
 
-    /// The gates while no node is being restarted; `None` if they pass.
+    /// Checks the gates while no node is being restarted; `None` if they pass.
     pub fn watch(&mut self, context: &Context<'_>) -> Option<Step> {
         if let Some(reason) = self.crashes(context) {
             return Some(self.failed(context, reason));
@@ -209,7 +209,8 @@ impl Upgrade {
             .then(|| self.act(node.identity.node_id, Operation::Hold))
     }
 
-    /// In the stages, an error is a problem that may pass before the timeout.
+    /// In this and the other stages, an error is a transient problem: the stage is retried until
+    /// its timeout.
     fn drain(&mut self, context: &Context<'_>, node: &Observation) -> Result<Step, String> {
         let id = node.identity.node_id;
         if let Some(problem) = health::of_cluster(context.view, context.gates, Some(id)) {
@@ -222,8 +223,8 @@ impl Upgrade {
         if status.can_drain() && !status.is_drained() {
             return Ok(self.act(id, Operation::Drain));
         }
-        let is_patient = self.attempt.drain.elapsed(context.now) < context.gates.drain;
-        if status.is_drained() && !status.is_idle() && is_patient {
+        let is_within_drain_timeout = self.attempt.drain.elapsed(context.now) < context.gates.drain;
+        if status.is_drained() && !status.is_idle() && is_within_drain_timeout {
             return Ok(context.wait(&format!("node {id} has sessions or leads journals")));
         }
         self.progress.previous.entry(id).or_insert_with(|| process.binary.clone());
@@ -246,7 +247,7 @@ impl Upgrade {
             return Err(format!("node {id} runs {}", other.binary));
         }
         match health::of_node(node) {
-            // No service manager will start it again.
+            // The agent started this process, so no service manager will restart it.
             Some(problem) if node.exit.is_some() => return Ok(self.failed(context, problem)),
             Some(problem) => return Err(problem),
             None => {}

@@ -49,7 +49,7 @@ pub struct Cluster {
     pub link: Option<PathBuf>,
 }
 
-/// A data directory, or a table.
+/// A node in the policy: either the path of its data directory, or a TOML table.
 pub struct NodeEntry(pub Node);
 
 #[derive(Default, Deserialize)]

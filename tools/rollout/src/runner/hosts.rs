@@ -100,7 +100,8 @@ impl<'a, A: NodeApi> Hosts<'a, A> {
     }
 }
 
-/// Runs the policy's check command for each node that accepts clients; the first failure.
+/// Runs the policy's check command for each node that accepts clients, and returns the first
+/// failure.
 pub async fn check(cluster: &ClusterSpec, view: &ClusterView, gates: &Gates) -> Option<String> {
     let check = gates.check.as_ref()?;
     let mut commands = BTreeSet::new();

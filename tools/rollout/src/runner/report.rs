@@ -1,4 +1,4 @@
-//! What `quorate rollout` prints: the plan, and the result as text or JSON.
+//! The output of `quorate rollout`: the plan, and the result as text or JSON.
 
 use serde::Serialize;
 
@@ -78,7 +78,7 @@ impl Report {
     }
 }
 
-/// What would be done, in order. Window times assume that restarts take no time.
+/// The steps of a dry run, in order. Window times assume that restarts take no time.
 pub fn plan(
     policy: &Policy,
     progress: &Progress,

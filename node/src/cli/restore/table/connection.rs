@@ -6,8 +6,8 @@ pub use sql_text::quote_always as quote;
 use crate::cli::local_node::SqlTarget;
 use crate::exit::{Code, Exit};
 
-/// Overrides the defaults of roles and databases that would change values on their way through text, hide rows, or end
-/// the copy.
+/// Overrides role and database defaults that would change values in their text form, hide rows, or
+/// abort the copy.
 const SETTINGS: &str = "\
     SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0;
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
@@ -15,10 +15,11 @@ const SETTINGS: &str = "\
     SET quorate.max_staleness = 0; SET row_security = off; SET quote_all_identifiers = off;
     SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
     SET lc_monetary = 'C'; SET array_nulls = on";
-/// Makes the server print every name with its schema, and keeps users' functions out of this command's queries.
+/// Makes the server print every name with its schema, and keeps user-defined functions out of this
+/// command's queries.
 pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog";
 
-/// A database, and how to log in to it.
+/// The connection options for one database.
 pub struct Database(ConnectOptions);
 
 impl Database {
@@ -35,7 +36,7 @@ impl Database {
         })
     }
 
-    /// The session has its role's search path until [`QUALIFY_NAMES`].
+    /// The session uses its role's search path until it runs [`QUALIFY_NAMES`].
     pub async fn connect(&self) -> Result<Session, Exit> {
         let session = shell::connection::open(&self.0, 0, |_| {}).await.map_err(|error| {
             let is_down = matches!(error, ConnectError::Unreachable { .. });

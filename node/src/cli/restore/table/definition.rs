@@ -1,7 +1,7 @@
 //! Finds the past table, and derives the name and the columns of its copy.
 //!
-//! The copy holds values and does nothing else: it has the columns, NOT NULL and the primary key, but no defaults, generated
-//! columns, other constraints, triggers or partitions, any of which could change or refuse the past rows.
+//! The copy has the columns, NOT NULL and the primary key, but no defaults, generated columns,
+//! other constraints, triggers or partitions, any of which could change or reject the past rows.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,8 @@ const COLUMNS: &str = "\
             WHERE k.conrelid = a.attrelid AND k.contype = 'p')
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
     WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
-/// What decides which values a type accepts and how it reads them, and the types that it is made of.
+/// Selects the properties that determine which input a user-defined type accepts, its enum labels,
+/// and its component types.
 const TYPE_FACTS: &str = "\
     SELECT concat_ws(' ', format_type(t.oid, NULL), t.typtype, t.typnotnull, t.typtypmod,
              format_type(t.typbasetype, NULL),
@@ -42,7 +43,8 @@ const TYPE_FACTS: &str = "\
              || ARRAY(SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid)
              || ARRAY(SELECT rngtypid FROM pg_range WHERE rngmultitypid = t.oid)
     FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.oid = $1 AND n.nspname <> 'pg_catalog'";
-/// Values of the `reg` types and of `aclitem` name objects that may be gone.
+/// Selects a type's name, base type and element type, and whether its values are self-contained.
+/// Those of the `reg` types and of `aclitem` name objects that may have been dropped.
 const TYPE_LAYER: &str = "\
     SELECT format_type(t.oid, $2), t.typbasetype, t.typtypmod, t.typelem,
            n.nspname = 'pg_catalog' AND t.typname NOT LIKE 'reg%' AND t.typname <> 'aclitem'
@@ -148,7 +150,8 @@ impl Definition {
         elements.join(", ")
     }
 
-    /// Gives up the types whose input depends on the present database. Returns whether there were any.
+    /// Switches all columns to built-in types, whose input does not depend on the present catalog.
+    /// Returns whether any type changed.
     pub fn use_plain_types(&mut self) -> bool {
         let mut has_changed = false;
         for column in &mut self.columns {
@@ -158,7 +161,7 @@ impl Definition {
         has_changed
     }
 
-    /// How the copy differs from what the user may expect.
+    /// Notes for the user on how the copy differs from the past table.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for column in &self.columns {
@@ -213,7 +216,7 @@ async fn choose_name(
     let (name, schema) = (parts.pop(), parts.pop().or(default_schema));
     let schema =
         schema.ok_or_else(|| usage("the table's schema is gone; pass --as SCHEMA.NAME"))?;
-    // That also refuses `pg_temp`, whose tables would end with this command.
+    // This also rejects `pg_temp`, whose tables would be dropped when this command ends.
     if schema.starts_with("pg_") || !has_schema(present, &schema).await? {
         return Err(usage(format!("there is no user schema \"{schema}\"; pass --as SCHEMA.NAME")));
     }
@@ -241,7 +244,8 @@ fn default_name(table: &str, number: u32) -> String {
     name + &suffix
 }
 
-/// The rows of inheritance children need not obey the constraints of their parent.
+/// With `has_children`, drops NOT NULL and the primary key, which the rows of inheritance children
+/// need not obey.
 async fn read_columns(
     past: &Client,
     present: &Client,
@@ -272,8 +276,8 @@ async fn read_columns(
     Ok(columns)
 }
 
-/// One line for each user-defined type that `root` is made of, and one for each enum label, so that a type that has only
-/// gained labels has a superset.
+/// Describes `root` as a set with one line for each user-defined component type and each enum
+/// label. A type that has only gained labels therefore gives a superset.
 async fn type_facts(client: &Client, root: u32) -> Result<BTreeSet<String>, Exit> {
     let (mut facts, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([0]), vec![root]);
     while let Some(oid) = pending.pop() {
@@ -313,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_default_name_is_shortened_before_its_suffix() {
+    fn default_name_truncates_table_name_to_fit_suffix() {
         assert_eq!(default_name("orders", 1), "orders_restored");
         assert_eq!(default_name(&"é".repeat(31), 12), "é".repeat(25) + "_restored_12");
     }

@@ -1,4 +1,4 @@
-//! Streams the past rows into the new table, which appears whole or not at all.
+//! Streams the past rows into the new table, which becomes visible atomically.
 //!
 //! The first attempt is one transaction, which leaves nothing behind whatever happens to this process. If that exceeds the
 //! cluster's limits, the next one fills a staging table in smaller transactions, and the last of them renames it.
@@ -20,9 +20,10 @@ use crate::exit::Exit;
 
 /// The driver reports an error only at the end of a COPY, so each is kept short.
 const STATEMENT_BYTES: u64 = 16 << 20;
-/// What a transaction is charged for a row besides its values.
+/// The bytes that each row adds to a transaction's size besides its values.
 const ROW_OVERHEAD_BYTES: u64 = 64;
-/// A transaction that was too large is divided by this.
+/// After a transaction exceeds the size limit, the next attempt uses transactions this many times
+/// smaller.
 const SHRINK_FACTOR: u64 = 4;
 const MAX_CONFLICTS: u32 = 5;
 const CANCEL_INTERVAL: Duration = Duration::from_millis(500);
@@ -95,7 +96,8 @@ pub async fn run(
     }
 }
 
-/// Whether a type may have refused a value: a domain's check failed, or the value names an object that is gone.
+/// Whether the SQLSTATE may come from a type's input: a domain's check failed, or the value names a
+/// dropped object.
 fn is_refused_value(state: &str) -> bool {
     ["22", "23", "3F", "P0", "42P01", "42704", "42883"].iter().any(|start| state.starts_with(start))
 }
@@ -147,7 +149,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// The outer error says that the outcome is unknown, which rules out another attempt.
+    /// The outer error means that the commit's outcome is unknown, so the load must not be retried.
     async fn commit(&self) -> Result<Result<(), Error>, Exit> {
         let is_unknown = |error: &Error| {
             let state = error.code().map_or("08", SqlState::code);
@@ -185,7 +187,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Also waits for a COMMIT that is under way, which may create the staging table.
+/// Rolls back the open transaction. Also waits for a COMMIT in progress, which may create the
+/// staging table.
 async fn roll_back(session: &Session) {
     loop {
         // A cancel request misses a statement that has been sent but has not begun, so it is repeated.

@@ -88,13 +88,14 @@ impl<'a> TemporaryClone<'a> {
         let failed = |error| Exit::failure(format!("could not run the temporary clone: {error}"));
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg("start").args(NODE_OPTIONS).arg("--data-dir").arg(&path);
-        // These describe the real node: its archive, the cluster to join, whether it asks for passwords.
+        // The `QUORATE_*` variables configure the real node: its archive, its cluster and its
+        // authentication.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"QUORATE_") {
                 command.env_remove(name);
             }
         }
-        // In a group of its own it does not get the terminal's Ctrl-C.
+        // In a separate process group, the node does not receive the terminal's Ctrl-C.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
         let node = self.node.insert(command.spawn().map_err(failed)?);
         let (local, begun) = (LocalNode::at(&path), Instant::now());
@@ -118,7 +119,7 @@ impl<'a> TemporaryClone<'a> {
 impl Drop for TemporaryClone<'_> {
     fn drop(&mut self) {
         if let Some(node) = &mut self.node {
-            // Nothing that it has written is needed again.
+            // The node's data is discarded, so it needs no clean shutdown.
             let _ = node.kill();
             let _ = node.wait();
         }

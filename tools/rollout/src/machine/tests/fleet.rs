@@ -37,7 +37,7 @@ cluster = [
 ]
 "#;
 
-/// What is wrong with the new binary.
+/// The simulated defect of the new binary.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Defect {
     None,
@@ -45,7 +45,7 @@ pub enum Defect {
     NeverReady,
     DiskFull,
     FailsCheck,
-    /// These begin half an hour after the start, on all nodes at once.
+    /// This and the following defects begin half an hour after the start, on all nodes at once.
     DiesLater,
     PanicsLater,
     CannotCommitLater,
@@ -203,7 +203,8 @@ impl Fleet {
         self.saved = Some(rollout.progress());
     }
 
-    /// Runs as the runner does, until `is_killed` says so: before an action, after it, or between steps.
+    /// Drives the rollout like the real runner, until it ends or `is_killed` returns true. That is
+    /// checked before and after each action, and between steps.
     pub fn drive(
         &mut self,
         mut rollout: Rollout,
