@@ -1,44 +1,29 @@
 //! The command line: subcommands, their options, and dispatch.
 
 pub mod address;
-mod admin;
-mod backup;
-mod blue_green;
-mod cert;
-mod check;
 #[cfg(test)]
 mod compatibility_tests;
 pub mod config;
-mod copies;
-mod demo;
 mod endpoint;
-mod http_client;
-mod local_node;
 mod manual;
-mod recover;
-pub mod replication;
-mod restore;
-mod rollout;
-mod safe_to_stop;
 mod start_options;
-mod status;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use admin::cluster::{ClusterChange, NodeChange};
+use admin::local_node::LocalNode;
+use admin::{backup, cert, check, restore, safe_to_stop, status};
 use clap::{Args, Parser, Subcommand};
+use data_directory::origin::Method;
+use exit::{Code, Exit};
 use membership::identity::ClusterConfig;
 use units::parse_duration;
 
-use self::admin::{ClusterChange, NodeChange};
-use self::local_node::LocalNode;
 use self::start_options::region;
 pub use self::start_options::{StartOptions, validate_home_regions};
-use crate::exit::{Code, Exit};
-use crate::origin::Method;
-use crate::sql::processors;
-use crate::{data_directory, logging, server};
+use crate::{logging, server};
 
 /// An active-active, distributed SQL database that speaks the PostgreSQL wire protocol.
 #[derive(Debug, Parser)]
@@ -93,7 +78,7 @@ enum Command {
     #[command(subcommand)]
     BlueGreen(blue_green::BlueGreenCommand),
     /// Upgrade clusters ring by ring and node by node, with health gates and rollback.
-    Rollout(rollout::RolloutOptions),
+    Rollout(admin::rollout::RolloutOptions),
     /// Answer one request of a rollout that runs on another host.
     #[command(hide = true)]
     RolloutAgent,
@@ -243,10 +228,14 @@ enum NodeCommand {
 
 /// Runs the command and returns the process's exit code.
 pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
+    if let Command::Backup(_) | Command::Restore(_) | Command::Clone(_) = command_line.command {
+        logging::start("warn");
+    }
     match command_line.command {
         Command::Start(options) => {
             let data_dir = options.data_dir.clone();
-            server::run(*options).await.map_err(|exit| exit.or_corruption(&data_dir))?;
+            let ended = server::run(*options).await;
+            ended.map_err(|exit| data_directory::attribute_to_corruption(exit, &data_dir))?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Sql(options) => run_shell(*options).await,
@@ -257,14 +246,16 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Clone(options) => {
             restore::run(Method::Clone, options).await.map(|()| ExitCode::SUCCESS)
         }
-        Command::BlueGreen(command) => command.run().await.map(|()| ExitCode::SUCCESS),
-        Command::Rollout(options) => rollout::run(options).await.map(|()| ExitCode::SUCCESS),
-        Command::RolloutAgent => rollout::serve_request().await.map(|()| ExitCode::SUCCESS),
+        Command::BlueGreen(command) => {
+            command.run(config::carried::of_launch).await.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Rollout(options) => admin::rollout::run(options).await.map(|()| ExitCode::SUCCESS),
+        Command::RolloutAgent => admin::rollout::serve_request().await.map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => demo::run(options).await,
         Command::Endpoint(options) => endpoint::run(*options).await.map(|()| ExitCode::SUCCESS),
         Command::Status(options) => show(options, status::Part::Node).await,
         Command::Upgrade(options) => {
-            processors::upgrade(&options.data_dir, &options.binary)?;
+            admin::upgrade::run(&options.data_dir, &options.binary)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::QueryProcessor(options) => {

@@ -6,13 +6,12 @@
 //! Example with a crash: node 1 commits that node 3 is drained, and dies before it learns the outcome. Node 2 is elected and
 //! reads the state. It records its own election, and the drain only if that commit was lost.
 
-mod state;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use membership::events::{JournalState, NodeObservation, Observation, State};
 use membership::{Member, NodeRecord, Role};
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
@@ -25,8 +24,6 @@ use query_processor::services::micros_of;
 use query_processor::{new_commit_id, request_at};
 use replication::{Gate, Replication};
 use tokio::time::Instant;
-
-use self::state::{JournalState, NodeObservation, Observation, State};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer for a single node, which has little to observe and should not wake often while idle.

@@ -1,17 +1,15 @@
 //! The node's HTTP routes: health, status, metrics, cluster commands, backup, data checks and the web console.
 
-pub mod admin;
 pub mod backup;
 pub mod check;
+pub mod cluster;
 pub mod console;
 pub mod endpoints;
 pub mod options;
 pub mod recovery;
 pub mod replication;
 mod status;
+pub mod token;
 pub mod transactions;
 
-pub use self::status::{
-    CORRUPT, DiskSamples, NodeEntry, NodeStatus, Phase, StatusDocument, install_metrics,
-    resync_router, router,
-};
+pub use self::status::{DiskSamples, NodeStatus, Phase, install_metrics, resync_router, router};

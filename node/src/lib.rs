@@ -2,25 +2,20 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`cli`] | options, and the commands that talk to a running node |
+//! | [`cli`] | options, the configuration file, and dispatch to the crates that implement the commands |
 //! | [`server`] | `quorate start`: startup, serving and shutdown |
 //! | [`http`] | health, status, metrics and admin routes |
-//! | [`sql`] | the connection between query processors and the node |
-//! | [`security`] | certificates and `pg_hba.conf` |
-
-use std::process::ExitCode;
+//! | [`sql`] | the adapters between query processors and the other roles |
+//! | [`events`] | commits the cluster's events to `sys.events` |
 
 mod cli;
-mod copies;
-mod data_directory;
 mod events;
-mod exit;
 mod http;
 mod logging;
-mod origin;
-mod security;
 mod server;
 mod sql;
+
+use std::process::ExitCode;
 
 /// The limit on threads for long-running statements, across all sessions.
 const BLOCKING_THREADS: usize = 512;

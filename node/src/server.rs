@@ -1,54 +1,43 @@
 //! `quorate start`: opens the data directory, runs a cluster [`Member`], serves HTTP and SQL, and shuts down.
 
+pub mod access;
 mod announcement;
 mod backup;
 mod client_writes;
-pub mod disk_space;
 mod ephemeral;
 mod identity;
-mod initialization;
 mod listeners;
 mod lost_commits;
 mod memory;
 mod open_files;
-mod platform;
-pub mod recovery;
-mod rejoin;
 pub mod restart;
 mod serving;
 mod sql;
 mod standby;
+mod startup;
 mod thresholds;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU8;
-use std::time::Instant;
 
-use archive::stream::Retention;
+use data_directory::copies::Provenance;
+use data_directory::recovery::{self, Recovery};
+use data_directory::rejoin::{Monitor, RejoinOptions};
+use data_directory::{DataDirectory, Running};
+use exit::{Code, Exit};
 use membership::join::{self, JoinRequest};
-use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::{Member, NodeError, NodeState};
-use storage::{DiskOptions, RowCacheOptions, StorageOptions};
 use tokio::net::TcpListener;
 use tokio::signal::unix::SignalKind;
-use transport::{Network, TransportConfig};
+use transport::TransportConfig;
 
 use self::announcement::announce;
-use self::disk_space::SpaceGuard;
-pub use self::identity::certificate_folder;
-use self::listeners::{Listeners, address_of};
+use self::identity::certificate_folder;
 use self::open_files::{FileBudget, LimitedListener};
-use self::platform::SystemPlatform;
-use self::recovery::Recovery;
 use self::serving::{Ended, SqlAddress, SqlListener, StopSignals, signals};
 use crate::cli::StartOptions;
-use crate::copies::Provenance;
-use crate::data_directory::{self, DataDirectory, Running};
-use crate::exit::{Code, Exit};
 use crate::http::check::CheckService;
-use crate::http::{self, NodeStatus, Phase, admin};
+use crate::http::{self, NodeStatus, Phase};
 use crate::logging;
-use crate::security::access::{self, Access};
 
 /// A node whose roles are open.
 struct Server {
@@ -89,155 +78,40 @@ pub async fn run(options: StartOptions) -> Result<(), Exit> {
     }
     let mut stops = StopSignals::listen()?;
     let Some((server, sql)) = Server::open(options, &mut stops).await? else { return Ok(()) };
+    let monitor = server.rejoin_monitor();
     let ended = tokio::select! {
         biased;
         error = server.member.failed() => Err(error.into()),
         error = server.detect_wrong_join() => Err(error.into()),
         exit = standby::detect_wrong_primary(&server) => Err(exit),
         order = server.recovery.ordered() => Err(recovery::stop(&server.directory, &server.member, order).await),
-        restart = rejoin::watch(&server) => Err(restart),
+        restart = monitor.watch() => Err(restart),
         ended = server.serve(sql, &mut stops) => ended,
     };
     let ended = match ended {
-        Err(exit) => Err(rejoin::after_failure(&server, exit, &mut stops).await),
+        Err(exit) => Err(monitor.after_failure(exit, stops.wait()).await),
         Ok(ended) => Ok(ended),
     };
+    drop(monitor);
     server.finish(ended).await
 }
 
+fn rejoin_options<'a>(options: &StartOptions, description: &'a JoinRequest) -> RejoinOptions<'a> {
+    let has_fixed_certificate = !options.insecure && options.ca_dir.is_none();
+    RejoinOptions { node_addr: &description.node_addr, has_fixed_certificate }
+}
+
 impl Server {
-    /// Returns `None` if the node is stopped while it joins or resyncs.
-    async fn open(
-        options: StartOptions,
-        stops: &mut StopSignals,
-    ) -> Result<Option<(Server, SqlListeners)>, Exit> {
-        let started = Instant::now();
-        let (role, share) = identity::role(&options)?;
-        backup::check_options(&options, role)?;
-        let listeners = Listeners::bind(&options, role).await?;
-        let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
-        let description = listeners.describe(&options, role, share)?;
-        let reader_addr = listeners.advertised_reader(&options)?;
-        let opened = stops
-            .interrupt(identity::open_directory(&options, &description, &listeners.nodes))
-            .await;
-        let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
-        let prometheus = http::install_metrics()?;
-        let (transport, access) = configure_security(&options, &directory)?;
-        let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
-        let rpc = transport::Services::default();
-        let network = Network::start(transport.clone(), listeners.nodes, rpc.clone())
-            .map_err(|error| Exit::failure(error.to_string()))?;
-        let platform = system_platform(&options, &directory, files, space.clone());
-        if let Some(admission) = admission {
-            let fetched = stops.interrupt(admission.fetch_snapshot(&network, &platform)).await;
-            let Some(identity) = fetched else { return Ok(None) };
-            directory.identity = identity?;
+    fn rejoin_monitor(&self) -> Monitor<'_> {
+        Monitor {
+            options: rejoin_options(&self.options, &self.description),
+            directory: &self.directory,
+            member: &self.member,
+            rpc: &self.rpc,
+            transport: &self.transport,
+            is_standby: Box::new(|| self.status.replication.is_read_only()),
+            forbid_client_writes: Box::new(|| self.client_writes.forbid()),
         }
-        let resumed = stops.interrupt(Recovery::resume(&mut directory, &network, &rpc)).await;
-        let Some(recovery) = resumed.transpose()? else { return Ok(None) };
-        let nodes = rejoin::cached_nodes(&platform);
-        let peers = network.clone();
-        let config = MemberConfig {
-            identity: directory.identity.clone(),
-            platform,
-            network,
-            services: rpc.clone(),
-            node_addr: description.node_addr.clone(),
-            clock: ClockSource::System { max_offset: options.max_clock_offset },
-            storage: storage_options(&options),
-            min_election_timeout: options.min_election_timeout,
-            repair_after: options.repair_after,
-            is_ephemeral: options.ephemeral,
-            finalize_after: options.finalize_after,
-            max_journal_retention: options.max_journal_retention,
-            attempt_ids: |id| query_processor::attempt_ids(id).collect(),
-            hooks: Arc::new(thresholds::ThresholdHooks),
-        };
-        let http_addr = address_of(&listeners.http)?.to_string();
-        let http_listener = LimitedListener::new(listeners.http, files.http_connections);
-        let opened = match rejoin::check_log_exists(&directory, &nodes) {
-            Ok(()) => Member::open(config).await,
-            Err(error) => Err(error),
-        };
-        let opened = match opened.map_err(|error| Exit::from(error).or_corruption(&directory.path))
-        {
-            Err(exit) if rejoin::is_damage(&directory, &exit) => {
-                let node = rejoin::Candidate {
-                    options: &options,
-                    directory: &directory,
-                    network: &peers,
-                    nodes,
-                };
-                return Err(node.replace(exit, stops).await);
-            }
-            opened => opened?,
-        };
-        let member = match opened {
-            Opened::Running(member) => member,
-            Opened::Behind(resync) => {
-                runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
-                return match stops.interrupt(resync.run()).await {
-                    None => Ok(None),
-                    Some(NodeError::Removed) => Err(removed(&mut directory, &options)),
-                    Some(error) => Err(error.into()),
-                };
-            }
-        };
-        recovery::preview::register(&member, &rpc);
-        let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
-        let retention = Retention::new(member.journals().clone());
-        let replication = standby::start(
-            &options,
-            &directory,
-            &member,
-            &transport,
-            retention.clone(),
-            space.clone(),
-            reader_addr,
-            &rpc,
-        )?;
-        let status = Arc::new(NodeStatus {
-            phase: AtomicU8::new(Phase::Starting as u8),
-            started,
-            cluster_id: directory.identity.cluster_id.to_string(),
-            node_id: directory.identity.node_id,
-            adjudicators: member.shards().shard_count(),
-            secure: directory.identity.secure,
-            sql_addr: sql_addresses.next().unwrap_or_default(),
-            reader_addr: sql_addresses.next(),
-            http_addr,
-            data_dir: directory.path.display().to_string(),
-            member: member.clone(),
-            backup: backup::start(&options, &directory, &member, space.clone(), retention, &rpc)?,
-            replication,
-            access,
-            disk: http::DiskSamples::start(space.clone(), member.storage())?,
-            space,
-            sessions: Arc::default(),
-            processors: std::sync::OnceLock::new(),
-            prometheus,
-            process: metrics_process::Collector::default(),
-        });
-        let token = admin::new_token();
-        let checks = CheckService::new(status.clone(), role, token.clone());
-        let server = Server {
-            locks: crate::sql::lock_network::start(&member, &rpc, options.transactions.lock_lease),
-            options,
-            description,
-            directory,
-            files,
-            transport,
-            rpc,
-            member,
-            status,
-            checks,
-            recovery,
-            client_writes: Arc::default(),
-            sql_services: Arc::default(),
-        };
-        server.serve_http(http_listener, token)?;
-        Ok(Some((server, listeners.sql)))
     }
 
     /// Resolves if `--join` names a node of another cluster. A member that is already serving with
@@ -271,7 +145,7 @@ impl Server {
                 self.recovery.clone(),
                 command_token.clone(),
             ))
-            .merge(admin::router(self.member.clone(), command_token.clone()));
+            .merge(http::cluster::router(self.member.clone(), command_token.clone()));
         let router = http::endpoints::track(router);
         let (status, token) = (self.status.clone(), command_token.clone());
         http::console::serve(listener, router, status, &self.rpc, &self.options, token);
@@ -377,50 +251,4 @@ fn removed(directory: &mut DataDirectory, options: &StartOptions) -> Exit {
         let message = data_directory::removed_message(&directory.path, directory.identity.node_id);
         Exit::new(Code::DataDirectory, message)
     })
-}
-
-fn configure_security(
-    options: &StartOptions,
-    directory: &DataDirectory,
-) -> Result<(TransportConfig, Arc<Access>), Exit> {
-    let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
-    if !options.insecure {
-        identity::ensure_certificate(options, node.into())?;
-    }
-    let security = identity::security(options)?;
-    let access = Arc::new(Access::open(options, &security)?);
-    runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
-    let transport = TransportConfig {
-        detours: options.reach.iter().cloned().collect(),
-        ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
-    };
-    // Set before the first connection, so that a lost voter that returns is rejected before it can
-    // become leader.
-    directory.identity.lost_nodes.iter().for_each(|lost| transport.dismissals.add((*lost).into()));
-    Ok((transport, access))
-}
-
-fn system_platform(
-    options: &StartOptions,
-    directory: &DataDirectory,
-    files: FileBudget,
-    space: Arc<SpaceGuard>,
-) -> Arc<dyn membership::Platform> {
-    let disk = DiskOptions {
-        cache_bytes: options.cache,
-        // Three memtables are in memory under steady writes, and more during a long compaction.
-        memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
-        reserve_bytes: options.disk_reserve / 2,
-        open_files: files.storage_files,
-        ..DiskOptions::default()
-    };
-    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), space))
-}
-
-fn storage_options(options: &StartOptions) -> StorageOptions {
-    let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
-    let row_cache = thresholds::row_cache(RowCacheOptions { bytes, ..RowCacheOptions::default() });
-    let retention = options.transactions.version_retention.as_nanos();
-    let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
-    StorageOptions { row_cache, retention_nanos, ..StorageOptions::default() }
 }

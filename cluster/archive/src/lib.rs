@@ -35,6 +35,7 @@ mod clone;
 mod compaction;
 mod envelope;
 mod error;
+mod exit_code;
 mod expiry;
 pub mod history;
 mod idle;

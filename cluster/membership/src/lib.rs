@@ -36,6 +36,8 @@ pub mod commands;
 pub mod commit;
 pub mod disk;
 mod error;
+pub mod events;
+mod exit_code;
 pub mod fault_tolerance;
 #[cfg(test)]
 mod golden_tests;

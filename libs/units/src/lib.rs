@@ -51,6 +51,27 @@ pub fn parse_size(text: &str) -> Result<u64, ParseError> {
     }
 }
 
+/// A parser of durations within inclusive bounds.
+pub fn time_between(
+    shortest: &'static str,
+    longest: &'static str,
+) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
+    move |text: &str| {
+        let parse = |text: &str| parse_duration(text).map_err(|error| error.to_string());
+        let time = parse(text)?;
+        (parse(shortest)?..=parse(longest)?)
+            .contains(&time)
+            .then_some(time)
+            .ok_or_else(|| format!("expected {shortest} to {longest}"))
+    }
+}
+
+/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare `off` as `false`.
+pub fn is_off(text: &str) -> bool {
+    let words = ["off", "none", "no", "false", "disabled"];
+    words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,6 +120,16 @@ mod tests {
         }
         for text in ["", "MiB", "-1", "1.5", "1x", "1bb", "17179869184GiB"] {
             assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn time_bounds_are_inclusive_and_named_in_the_error() {
+        let parse = time_between("300ms", "1min");
+        assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
+        assert_eq!(parse("60"), Ok(Duration::from_secs(60)));
+        for outside in ["299ms", "61s"] {
+            assert_eq!(parse(outside), Err("expected 300ms to 1min".to_owned()));
         }
     }
 }

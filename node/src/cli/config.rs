@@ -17,10 +17,10 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
+use exit::{Code, Exit};
 
 use self::file::{ConfigFile, Setting};
 use super::CommandLine;
-use crate::exit::{Code, Exit};
 
 const CONFIG: &str = "config";
 const PRINT_CONFIG: &str = "print-config";
@@ -65,12 +65,6 @@ fn parse_boolean(text: &str) -> Result<bool, &'static str> {
         "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
         _ => Err("expected true, false, 1, 0, yes, no, on or off"),
     }
-}
-
-/// Whether the value of an option such as `--archive` turns it off. YAML templates render a bare `off` as `false`.
-pub fn is_off(text: &str) -> bool {
-    let words = ["off", "none", "no", "false", "disabled"];
-    words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
 }
 
 /// Templates for service managers and containers often leave a variable empty to mean that it is not set.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use endpoint::{Config, Endpoint, Error, Preferences, Routes, Service};
+use exit::{Code, Exit};
 use rustix::process::{Resource, Signal, getrlimit, set_parent_process_death_signal};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -14,7 +15,6 @@ use units::parse_duration;
 
 use super::address::{self, ListenAddress};
 use super::start_options::region;
-use crate::exit::{Code, Exit};
 use crate::logging;
 
 /// File descriptors kept for listeners, topology polls, DNS over TCP, and clients that are being

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::path::Path;
 
 use clap_complete::Shell;
+use exit::Exit;
 
 use super::config;
-use crate::exit::Exit;
 
 pub fn print_completions(shell: Shell) -> Result<(), Exit> {
     // clap_complete panics if its output is closed.

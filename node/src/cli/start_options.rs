@@ -1,5 +1,6 @@
 //! The options of `quorate start`.
 
+mod standby;
 mod transactions;
 
 use std::num::NonZeroU64;
@@ -8,11 +9,11 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use exit::{Code, Exit};
 use membership::{Locality, Role};
-use units::{parse_duration, parse_size};
+use units::{parse_duration, parse_size, time_between};
 
 use super::address::{self, ListenAddress};
-use crate::exit::{Code, Exit};
 use crate::sql::processors::Isolation;
 
 /// Options of `quorate start`.
@@ -214,11 +215,11 @@ pub struct StartOptions {
     #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]
     pub tiny_thresholds: Option<NonZeroU64>,
     #[command(flatten)]
-    pub standby: super::replication::StandbyOptions,
+    pub standby: standby::StandbyOptions,
     #[command(flatten)]
     pub transactions: transactions::TransactionOptions,
     #[command(flatten)]
-    pub backup: super::backup::BackupOptions,
+    pub backup: admin::backup::BackupOptions,
     /// Log level: error, warn, info, debug or trace.
     #[arg(long, env = "QUORATE_LOG_LEVEL", default_value = "warn", value_name = "LEVEL")]
     pub log_level: String,
@@ -263,21 +264,6 @@ fn repair_delay(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected at least 3s, or never".to_owned())
 }
 
-/// A parser of durations within inclusive bounds.
-pub(super) fn time_between(
-    shortest: &'static str,
-    longest: &'static str,
-) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
-    move |text: &str| {
-        let parse = |text: &str| parse_duration(text).map_err(|error| error.to_string());
-        let time = parse(text)?;
-        (parse(shortest)?..=parse(longest)?)
-            .contains(&time)
-            .then_some(time)
-            .ok_or_else(|| format!("expected {shortest} to {longest}"))
-    }
-}
-
 /// Parses a region name or a tag.
 pub fn region(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -315,16 +301,6 @@ fn address_override(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn time_bounds_are_inclusive_and_named_in_the_error() {
-        let parse = time_between("300ms", "1min");
-        assert_eq!(parse("300ms"), Ok(Duration::from_millis(300)));
-        assert_eq!(parse("60"), Ok(Duration::from_secs(60)));
-        for outside in ["299ms", "61s"] {
-            assert_eq!(parse(outside), Err("expected 300ms to 1min".to_owned()));
-        }
-    }
 
     #[test]
     fn address_override_requires_two_addresses() {

@@ -3,84 +3,24 @@
 //! The headers are sent at once and the JSON result when it is ready, because a digest reads the whole database.
 
 use std::convert::Infallible;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use archive::service::{BackupService, IfUnavailable, SettingsChange, blocking};
-use archive::verify::Digest;
-use archive::{Archive, Location, PinKind, Summary, Target};
+use admin::api::BACKUP_PATH;
+use admin::api::backup::{ClusterDigest, Operation, Request};
+use archive::service::{BackupService, IfUnavailable, blocking};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use protocol::Timestamp;
-use serde::{Deserialize, Serialize};
+use exit::Exit;
 use serde_json::{Value, json};
 
-use super::{NodeStatus, Phase, admin};
-use crate::exit::Exit;
-
-pub const PATH: &str = "/api/v1/backup";
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Request {
-    /// Answered with the new status.
-    Configure(SettingsChange),
-    /// Answered with a [`ClusterDigest`].
-    Digest,
-    /// Answered with the path of the archive's key file on this node, or null.
-    KeyFile,
-    /// Answered when everything up to now can be restored.
-    Flush,
-    /// Answered with a [`Summary`].
-    Run(Operation),
-}
-
-/// The cluster's row digest at one timestamp, which a restore of its archive must match.
-#[derive(Serialize, Deserialize)]
-pub struct ClusterDigest {
-    pub archive: Location,
-    pub key_file: Option<PathBuf>,
-    pub at: Timestamp,
-    pub digest: Digest,
-}
-
-/// An operation on named snapshots. It runs in a node, or in the command's process with
-/// `--archive`.
-#[derive(PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Operation {
-    List,
-    Create { name: String },
-    Delete { name: String, force: bool },
-}
-
-impl Operation {
-    /// Creates a snapshot at `now`, or without it at the latest restorable time.
-    pub fn run(&self, archive: &Archive, now: Option<Timestamp>) -> archive::Result<Summary> {
-        match self {
-            Operation::List => {}
-            Operation::Create { name } => {
-                let at = now.map_or_else(|| archive.manifest().resolve(&Target::Latest), Ok)?;
-                archive.create_snapshot(name, at)?;
-            }
-            Operation::Delete { name, force } => {
-                if archive.pin_kind(name)? == PinKind::Clone && !force {
-                    return Err(archive::Error::Invalid(format!(
-                        "\"{name}\" holds the rows of a clone, which cannot start without it; use --force to delete it"
-                    )));
-                }
-                archive.unpin(name)?;
-            }
-        }
-        Ok(Summary::of(archive))
-    }
-}
+use super::token::authorize;
+use super::{NodeStatus, Phase};
 
 pub fn router(status: Arc<NodeStatus>, token: String) -> Router {
-    Router::new().route(PATH, post(accept)).with_state((status, token))
+    Router::new().route(BACKUP_PATH, post(accept)).with_state((status, token))
 }
 
 async fn accept(
@@ -88,7 +28,7 @@ async fn accept(
     headers: HeaderMap,
     body: String,
 ) -> Result<Body, (StatusCode, String)> {
-    admin::authorize(&headers, &token)?;
+    authorize(&headers, &token)?;
     let request = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     if status.phase() == Phase::Starting {

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::api::CHECK_PATH;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -19,10 +20,9 @@ use storage::{EngineError, Storage};
 use tokio::sync::{Semaphore, mpsc};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::http::admin;
+use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
 
-pub const PATH: &str = "/api/v1/check";
 /// Each check keeps one thread busy.
 const MAXIMUM_CHECKS: usize = 8;
 const QUEUED_EVENTS: usize = 64;
@@ -46,7 +46,7 @@ impl CheckService {
     }
 
     pub fn router(self: &Arc<Self>) -> Router {
-        Router::new().route(PATH, post(start)).with_state(Arc::clone(self))
+        Router::new().route(CHECK_PATH, post(start)).with_state(Arc::clone(self))
     }
 
     pub fn enable_sql(&self, services: &Arc<Services>) {
@@ -95,7 +95,7 @@ async fn start(
     headers: HeaderMap,
     body: String,
 ) -> Result<Response, (StatusCode, String)> {
-    admin::authorize(&headers, &service.token)?;
+    authorize(&headers, &service.token)?;
     let request: Request = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     if service.status.phase() == Phase::Starting {

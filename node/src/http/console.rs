@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::api::REPORT_PATH;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
@@ -23,13 +24,10 @@ use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
 use web_console::{Demo, Host, Report, Security, Stream, Tls};
 
-use super::{NodeStatus, admin};
+use super::NodeStatus;
+use super::token::authorize;
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
-
-/// The route from which `quorate demo` gets the node's report. It takes the command token, and the
-/// newest history slot that the caller has.
-pub const REPORT_PATH: &str = "/console/report";
 
 const REPORT_SERVICE: u16 = 41;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -180,6 +178,6 @@ async fn report_to_demo(
     headers: HeaderMap,
     Json(known_slot): Json<u64>,
 ) -> Result<Json<Report>, (StatusCode, String)> {
-    admin::authorize(&headers, &host.command_token)?;
+    authorize(&headers, &host.command_token)?;
     Ok(Json(host.report(known_slot)))
 }

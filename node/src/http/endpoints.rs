@@ -5,26 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin::api::{ENDPOINTS_PATH, EndpointReport};
 use axum::extract::{Request, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-
-pub const PATH: &str = "/api/v1/endpoints";
 
 /// An endpoint polls four times a second, and gives up on a poll after two seconds.
 const FORGET_AFTER: Duration = Duration::from_secs(5);
 const MAXIMUM_ENDPOINTS: usize = 4_096;
 const MAXIMUM_HEADER_BYTES: usize = 128;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EndpointReport {
-    pub id: String,
-    pub epoch: u64,
-    /// `None` while the endpoint has no primary and queues new writer connections.
-    pub primary: Option<String>,
-}
 
 /// The last report of each endpoint, by id.
 #[derive(Default)]
@@ -65,7 +55,7 @@ pub fn track(router: Router) -> Router {
     let endpoints = Shared::default();
     router
         .route_layer(axum::middleware::map_request_with_state(Arc::clone(&endpoints), record))
-        .merge(Router::new().route(PATH, get(list)).with_state(endpoints))
+        .merge(Router::new().route(ENDPOINTS_PATH, get(list)).with_state(endpoints))
 }
 
 async fn record(State(endpoints): State<Shared>, request: Request) -> Request {

@@ -1,10 +1,10 @@
 //! `GET /api/v1/options`: the options of this node that a blue/green deployment carries and compares. None is a secret.
 
+use admin::api::OPTIONS_PATH;
 use axum::{Json, Router};
 use rollout::options::Options;
 
-pub const PATH: &str = "/api/v1/options";
-
 pub fn router(options: Options) -> Router {
-    Router::new().route(PATH, axum::routing::get(move || std::future::ready(Json(options.clone()))))
+    Router::new()
+        .route(OPTIONS_PATH, axum::routing::get(move || std::future::ready(Json(options.clone()))))
 }

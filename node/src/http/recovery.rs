@@ -6,30 +6,18 @@
 //!
 //! The response is the plan. With `allow_data_loss`, a plan that may lose data is also started.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use admin::api::{RECOVERY_PATH, RecoveryRequest};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
+use data_directory::recovery::preview::{Preview, preview};
+use data_directory::recovery::{Order, Recovery};
 use membership::Member;
-use serde::{Deserialize, Serialize};
 
-use super::admin::authorize;
-use crate::server::recovery::preview::{Preview, preview};
-use crate::server::recovery::{Order, Recovery};
-
-pub const PATH: &str = "/api/v1/recovery";
-
-#[derive(Serialize, Deserialize)]
-pub struct RecoveryRequest {
-    pub lost: BTreeSet<u32>,
-    #[serde(default)]
-    pub allow_data_loss: bool,
-    #[serde(default)]
-    pub keep_later_commits: bool,
-}
+use super::token::authorize;
 
 struct RecoveryState {
     member: Arc<Member>,
@@ -39,7 +27,7 @@ struct RecoveryState {
 
 pub fn router(member: Arc<Member>, recovery: Arc<Recovery>, token: String) -> Router {
     let state = Arc::new(RecoveryState { member, recovery, token });
-    Router::new().route(PATH, post(handle)).with_state(state)
+    Router::new().route(RECOVERY_PATH, post(handle)).with_state(state)
 }
 
 async fn execute(state: &RecoveryState, request: RecoveryRequest) -> Result<Preview, String> {

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin::api::{Line, REPLICATION_PATH};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -14,13 +15,10 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use futures::StreamExt;
 use parking_lot::Mutex;
-use replication::{Command, Replication, Report};
-use serde::{Deserialize, Serialize};
+use replication::{Command, Replication};
 use topology::Topology;
 
-use super::admin;
-
-pub const PATH: &str = "/api/v1/replication";
+use super::token::authorize;
 
 /// Endpoints poll several times a second, and drivers every few seconds.
 const POLLING_PERIOD: Duration = Duration::from_secs(5);
@@ -32,19 +30,12 @@ pub fn is_polled() -> bool {
     LAST_POLL.lock().is_some_and(|last| last.elapsed() < POLLING_PERIOD)
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum Line {
-    Progress { progress: String },
-    Report(Report),
-}
-
 type Shared = (Arc<Replication>, String);
 
 pub fn router(replication: Arc<Replication>, token: String) -> Router {
     Router::new()
         .route(topology::PATH, get(show))
-        .route(PATH, post(execute))
+        .route(REPLICATION_PATH, post(execute))
         .with_state((replication, token))
 }
 
@@ -58,7 +49,7 @@ async fn execute(
     headers: HeaderMap,
     body: String,
 ) -> Result<Body, (StatusCode, String)> {
-    admin::authorize(&headers, &token)?;
+    authorize(&headers, &token)?;
     let command: Command = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     let (sender, lines) = futures::channel::mpsc::unbounded();

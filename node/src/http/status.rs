@@ -2,36 +2,36 @@
 
 mod disk;
 mod health_metrics;
-mod redundancy;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use archive::service::{self as backup, BackupService, Health};
+use admin::api::STATUS_PATH;
+use admin::api::status::{
+    CORRUPT, DiskStatus, JournalEntry, NodeEntry, Redundancy, StatusDocument, StorageStatus,
+};
+use archive::service::{BackupService, Health};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use membership::cluster_version::VersionStatus;
+use data_directory::disk_space::SpaceGuard;
+use exit::Exit;
 use membership::disk::DiskHealth;
 use membership::fault_tolerance::{FaultTolerance, minimum_replicas};
-use membership::{ClusterSettings, Member, NodeState, Role};
+use membership::{Member, NodeState};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
 use replication::Replication;
-use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
 use storage::Condition;
 
 pub use self::disk::DiskSamples;
-use self::disk::{DiskStatus, is_unusable};
-use self::redundancy::Redundancy;
-use crate::exit::Exit;
-use crate::security::access::Access;
-use crate::server::disk_space::SpaceGuard;
-use crate::sql::processors::{ProcessorEntry, Processors};
+use self::disk::is_unusable;
+use crate::server::access::Access;
+use crate::sql::processors::Processors;
 
 /// The bucket bounds of histograms in `/metrics`, in seconds.
 const BUCKETS: &[f64] = &[
@@ -40,9 +40,6 @@ const BUCKETS: &[f64] = &[
 ];
 /// Histogram samples are buffered until upkeep folds them into buckets.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
-
-/// The node state, and the storage condition, after storage has read a corrupt block.
-pub const CORRUPT: &str = "corrupt";
 
 /// The node's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,106 +75,6 @@ pub struct NodeStatus {
     pub processors: OnceLock<Arc<Processors>>,
     pub prometheus: PrometheusHandle,
     pub process: metrics_process::Collector,
-}
-
-/// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StatusDocument {
-    pub state: String,
-    pub version: String,
-    #[serde(default)]
-    pub cluster_version: VersionStatus,
-    pub cluster_id: String,
-    pub node_id: u32,
-    pub pid: u32,
-    pub uptime_seconds: u64,
-    pub adjudicators: u32,
-    pub secure: bool,
-    pub sql_addr: String,
-    /// The address for read-only clients, from `--reader-addr`.
-    #[serde(default)]
-    pub reader_addr: Option<String>,
-    pub http_addr: String,
-    pub data_dir: String,
-    pub sessions: usize,
-    #[serde(default)]
-    pub processors: Vec<ProcessorEntry>,
-    pub storage: StorageStatus,
-    #[serde(default)]
-    pub disk: DiskStatus,
-    #[serde(default)]
-    pub backup: backup::Status,
-    #[serde(default)]
-    pub replication: replication::Status,
-    pub fault_tolerance: FaultTolerance,
-    #[serde(default)]
-    pub redundancy: Redundancy,
-    pub settings: ClusterSettings,
-    /// This node's view of the membership table.
-    pub nodes: Vec<NodeEntry>,
-    pub journals: Vec<JournalEntry>,
-    pub messages: Vec<String>,
-}
-
-/// One node of the membership table.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct NodeEntry {
-    pub node_id: u32,
-    /// `ready` for this node. For others `reachable` or `unreachable`, by the last connection
-    /// attempt.
-    pub state: String,
-    pub node_addr: String,
-    pub sql_addr: String,
-    pub http_addr: String,
-    pub locality: String,
-    pub role: Role,
-    #[serde(rename = "standing")]
-    pub lifecycle: NodeState,
-    pub version: String,
-    /// The journals that the node leads.
-    pub leads: Vec<u32>,
-    #[serde(default)]
-    pub tags: Vec<String>,
-    /// The connection error, if the node is unreachable.
-    pub problem: Option<String>,
-    /// The node that relays traffic to this one while the direct link is down.
-    pub relayed_through: Option<u64>,
-    /// The node's storage shard: `all`, `none`, or `K/N`.
-    #[serde(default)]
-    pub share: String,
-    /// `None` while the node does not answer heartbeats.
-    #[serde(default)]
-    pub disk: Option<DiskHealth>,
-    /// This and the clock fields are `None` while the node does not answer heartbeats.
-    pub round_trip_ms: Option<f64>,
-    /// The node's own bound on its clock's distance from cluster time.
-    pub clock_bound_ms: Option<f64>,
-    /// How far the node's clock is ahead of the reporting node's.
-    pub clock_offset_ms: Option<f64>,
-}
-
-/// One journal as this node sees it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct JournalEntry {
-    pub journal: u32,
-    pub leader: Option<u64>,
-    pub term: u64,
-    pub voters: Vec<u64>,
-    pub learners: Vec<u64>,
-    /// A membership change is in progress. Until it commits, the quorum may need the previous
-    /// voters.
-    pub is_changing: bool,
-    /// Each lagging member and its lag in entries. Known only on the leader.
-    #[serde(rename = "lacks")]
-    pub lag: Vec<(u64, u64)>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StorageStatus {
-    pub condition: String,
-    pub size_bytes: u64,
-    /// Nanoseconds since the Unix epoch.
-    pub watermark: u64,
 }
 
 impl NodeStatus {
@@ -433,7 +330,7 @@ pub fn router(status: Arc<NodeStatus>) -> Router {
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .route("/api/v1/status", get(status_document))
+        .route(STATUS_PATH, get(status_document))
         .with_state(status)
 }
 

@@ -2,23 +2,16 @@
 
 use std::sync::{Arc, OnceLock};
 
+use admin::api::{OpenTransactions, TRANSACTIONS_PATH};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Json, Router};
 use query_processor::Services;
 use query_processor::peers::{self, Request, Response, SessionFilter};
-use serde::{Deserialize, Serialize};
-
-pub const PATH: &str = "/api/v1/transactions";
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct OpenTransactions {
-    pub oldest_ms: Option<u64>,
-}
 
 /// `services` stays empty on a node that serves no SQL.
 pub fn router(services: Arc<OnceLock<Arc<Services>>>) -> Router {
-    Router::new().route(PATH, axum::routing::get(answer)).with_state(services)
+    Router::new().route(TRANSACTIONS_PATH, axum::routing::get(answer)).with_state(services)
 }
 
 async fn answer(

@@ -4,12 +4,12 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
+use data_directory::{DataDirectory, PASSWORD_FILE};
+
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
-use crate::data_directory::DataDirectory;
 use crate::http::{NodeStatus, console};
 use crate::server::certificate_folder;
-use crate::sql::bootstrap;
 
 #[expect(clippy::print_stdout, reason = "the connection block is this command's output")]
 pub fn announce(
@@ -29,7 +29,7 @@ pub fn announce(
     };
     let url = format!("postgresql://admin@{address}/postgres{parameters}");
     let (backup, has_password_file) =
-        (status.backup.status(), directory.file(bootstrap::PASSWORD_FILE).exists());
+        (status.backup.status(), directory.file(PASSWORD_FILE).exists());
     if options.json || !std::io::stdout().is_terminal() {
         let event = serde_json::json!({
             "event": "ready",
@@ -41,7 +41,7 @@ pub fn announce(
             "secure": status.secure,
             "data_dir": status.data_dir,
             "password_file": (status.secure && has_password_file)
-                .then(|| directory.file(bootstrap::PASSWORD_FILE)),
+                .then(|| directory.file(PASSWORD_FILE)),
             "backup": { "enabled": backup.enabled, "state": backup.state, "archive": backup.archive },
             "cluster_id": status.cluster_id,
             "node_id": status.node_id,
@@ -67,19 +67,18 @@ pub fn announce(
     match (status.secure, password) {
         (true, Some(password)) => {
             println!("password   {password}");
-            println!(
-                "           shown once; kept in {}",
-                directory.file(bootstrap::PASSWORD_FILE).display()
-            );
+            println!("           shown once; kept in {}", directory.file(PASSWORD_FILE).display());
         }
         (true, None) if directory.identity.joined.is_some() => {
             println!("password   same as on the first node");
         }
-        (true, None) if !has_password_file && directory.file(crate::origin::FILE).exists() => {
+        (true, None)
+            if !has_password_file && directory.file(data_directory::origin::FILE).exists() =>
+        {
             println!("password   same as in the source cluster");
         }
         (true, None) => {
-            println!("password   in {}", directory.file(bootstrap::PASSWORD_FILE).display());
+            println!("password   in {}", directory.file(PASSWORD_FILE).display());
         }
         (false, _) => println!("security   none: no TLS, no passwords, loopback only"),
     }

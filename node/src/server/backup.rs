@@ -6,6 +6,11 @@ use archive::service::{BackupService, Cluster, Config, IfUnavailable, SettingsCh
 use archive::stream::Retention;
 use archive::{ClusterShape, Key, Source};
 use bytes::Bytes;
+use data_directory::DataDirectory;
+use data_directory::disk_space::SpaceGuard;
+use data_directory::origin::Origin;
+use exit::Exit;
+use exit::files::{read_json, write_json};
 use membership::trimming::retention;
 use membership::{Member, NodeState, Role};
 use protocol::journal::BoxFuture;
@@ -13,11 +18,7 @@ use protocol::transaction::Write;
 use transport::{Caller, Class, Route, Service, Transport};
 
 use super::Server;
-use super::disk_space::SpaceGuard;
 use crate::cli::StartOptions;
-use crate::data_directory::{DataDirectory, read_json, write_json};
-use crate::exit::Exit;
-use crate::origin::Origin;
 
 const BACKUP_SERVICE: u16 = 22;
 /// The `--archive` options of the last start.

@@ -1,11 +1,10 @@
-//! Makes a client's first write and the decision to [abandon a new cluster](super::rejoin) mutually
+//! Makes a client's first write and the decision to [abandon a new cluster](data_directory::rejoin) mutually
 //! exclusive.
 //!
 //! Upholds: D1
 
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use protocol::TransactionId;

@@ -1,6 +1,14 @@
 //! Determines the identity of a starting node: an existing member, the first node of a new cluster,
 //! or a joining node.
 
+use certificates::credentials::{CertificateSource, keep_current};
+use certificates::expiry::{self, Chain};
+use certificates::renewal::{DEFAULT_LIFETIME, Renewal};
+use data_directory::copies::{self, Provenance};
+use data_directory::initialization::Initializer;
+use data_directory::rejoin::Rejoin;
+use data_directory::{CERTIFICATES, DataDirectory, DirectoryLock};
+use exit::{Code, Exit};
 use membership::identity::{ClusterConfig, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::{Identity, Role};
@@ -9,16 +17,8 @@ use tokio::net::TcpListener;
 use transport::discovery::answer_while_waiting;
 use transport::{CertificateFiles, CertificateStore, Security};
 
-use super::initialization::Initializer;
-use super::rejoin::Rejoin;
 use super::standby;
 use crate::cli::{StartOptions, validate_home_regions};
-use crate::data_directory::{self, CERTIFICATES, DataDirectory, DirectoryLock};
-use crate::exit::{Code, Exit};
-use crate::security::certificates;
-use crate::security::credentials::keep_current;
-use crate::security::expiry::{self, Chain};
-use crate::security::renewal::Renewal;
 use crate::sql::bootstrap;
 
 /// The role and storage shard: from the data directory, or from the options for a new node.
@@ -60,16 +60,23 @@ pub fn certificate_folder(options: &StartOptions) -> std::path::PathBuf {
     options.certs_dir.clone().unwrap_or_else(own)
 }
 
+pub fn certificate_source(options: &StartOptions) -> CertificateSource {
+    let folder = certificate_folder(options);
+    let lifetime = options.cert_lifetime.unwrap_or(DEFAULT_LIFETIME);
+    let renewal = |ca_directory| Renewal { ca_directory, folder: folder.clone(), lifetime };
+    CertificateSource { renewal: options.ca_dir.clone().map(renewal), folder }
+}
+
 /// Issues this node's certificate from `--ca-dir`, or generates a CA and a certificate if there is none.
 pub fn ensure_certificate(options: &StartOptions, node: u64) -> Result<(), Exit> {
     let mut hosts = vec![options.sql_addr.local_host()];
     let listening = [&options.http_addr].into_iter().chain(&options.reader_addr);
     hosts.extend(listening.filter_map(|address| address.name().map(str::to_owned)));
     hosts.extend(options.advertise_host.iter().chain(&options.cert_hosts).cloned());
-    let folder = certificate_folder(options);
-    match Renewal::of(options) {
-        Some(renewal) => renewal.issue_at_start(&certificates::names(&hosts, node)),
-        None => hosts.iter().try_for_each(|host| certificates::ensure(&folder, host, node)),
+    let CertificateSource { folder, renewal } = certificate_source(options);
+    match renewal {
+        Some(renewal) => renewal.issue_at_start(&certificates::own::names(&hosts, node)),
+        None => hosts.iter().try_for_each(|host| certificates::own::ensure(&folder, host, node)),
     }
 }
 
@@ -112,16 +119,20 @@ pub async fn open_directory(
             if !options.insecure && options.ca_dir.is_some() {
                 ensure_certificate(options, 1)?;
             }
-            let security = security(options)?;
+            let (source, security) = (certificate_source(options), security(options)?);
             let identity = tokio::select! {
-                never = keep_current(options, &security) => match never {},
+                never = keep_current(&source, &security) => match never {},
                 identity = standby::new_identity(options, &config, security.clone()) => identity?,
             };
             lock.open(&config, || identity)?
         }
         None => lock.open(&config, || Identity::new_cluster(&config))?,
     };
-    crate::copies::examine(&mut directory, &request.node_addr)?;
+    let original = directory.identity.cluster_id;
+    copies::examine(&mut directory, &request.node_addr)?;
+    if directory.provenance == Provenance::Copy {
+        tracing::warn!(%original, "{}", replication::COPY_ADVICE);
+    }
     if let Some(password) = password {
         bootstrap::store_password(&directory, &password)?;
     }
@@ -156,12 +167,20 @@ async fn join_if_new(
     let (security, node) = credentials(options, known.as_ref())?;
     let request = JoinRequest { node, ..request.clone() };
     let transport = join::transport_config(&request, &security);
-    let initializer = Initializer { options, lock, transport: &transport };
+    let source = certificate_source(options);
+    let initializer = Initializer {
+        join: &options.join,
+        has_init_flag: options.init,
+        node_addr: *options.node_addr,
+        is_named: options.node_addr.name().is_some() && !options.insecure,
+        lock,
+        transport: &transport,
+    };
     let may_create = known.is_none() && !has_old_id && request.role == Role::Full;
     let admitted = join::request_admission(&addresses, &request, &security, None, || false);
     let admission = tokio::select! {
         never = answer_while_waiting(transport.clone(), listener) => match never {},
-        never = keep_current(options, &security) => match never {},
+        never = keep_current(&source, &security) => match never {},
         confirmed = initializer.confirm(), if is_initialized => return confirmed.map(|()| None),
         created = initializer.wait_for_init(), if may_create => return created.map(|()| None),
         admission = admitted, if !is_initialized => admission?,

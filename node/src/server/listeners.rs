@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use exit::{Code, Exit};
 use membership::Role;
 use membership::identity::FORMAT;
 use membership::join::JoinRequest;
@@ -11,7 +12,6 @@ use tokio::net::TcpListener;
 use super::serving::{SqlAddress, bind};
 use crate::cli::StartOptions;
 use crate::cli::address::{ListenAddress, with_port};
-use crate::exit::{Code, Exit};
 
 pub struct Listeners {
     /// The read-write endpoint, then the read-only one if there is one. Empty if the role serves no SQL.

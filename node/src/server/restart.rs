@@ -3,9 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 
+use exit::Exit;
 use rustix::process::{WaitOptions, wait};
-
-use crate::exit::Exit;
 
 /// The running executable, even if its file has been replaced: an unplanned restart must not
 /// upgrade the node.

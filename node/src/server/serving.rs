@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use exit::{Code, Exit};
 use gateway::{Entrance, Gateway};
 use membership::Member;
 use membership::record::NodeState;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::exit::{Code, Exit};
 use crate::http::{NodeStatus, Phase};
 
 /// How long a drain waits for open transactions.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use exit::Exit;
 use gateway::{Entrance, Gateway, GatewayConfig};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
@@ -14,8 +15,7 @@ use super::open_files::FileBudget;
 use super::serving::OpenGateway;
 use super::{Server, lost_commits, restart, standby};
 use crate::cli::StartOptions;
-use crate::exit::Exit;
-use crate::security::access::Access;
+use crate::server::access::Access;
 use crate::sql::flow_control::FlowControl;
 use crate::sql::node_view::View;
 use crate::sql::processors::{self, Processors};
@@ -54,7 +54,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     // Spill files left by a crash belong to statements that no longer exist.
     let _ = std::fs::remove_dir_all(&spill_directory);
     std::fs::create_dir_all(&spill_directory)
-        .map_err(|error| crate::exit::from_io(&spill_directory, "create", &error))?;
+        .map_err(|error| exit::from_io(&spill_directory, "create", &error))?;
     let garbage = Arc::new(GarbageCollector::default());
     let rows = member.rows();
     let view = View {

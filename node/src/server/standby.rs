@@ -5,6 +5,12 @@ use std::time::Duration;
 
 use archive::stream::Retention;
 use archive::{Archive, Location};
+use data_directory::DataDirectory;
+use data_directory::copies::{self, Provenance};
+use data_directory::disk_space::SpaceGuard;
+use data_directory::origin::Origin;
+use exit::files::{read_json, write_json};
+use exit::{Code, Exit};
 use membership::identity::ClusterConfig;
 use membership::trimming::retention;
 use membership::{Identity, Member};
@@ -16,12 +22,7 @@ use replication::{Description, Replication};
 use transport::{Security, TransportConfig};
 
 use super::Server;
-use super::disk_space::SpaceGuard;
 use crate::cli::StartOptions;
-use crate::copies::{self, Provenance};
-use crate::data_directory::{DataDirectory, read_json, write_json};
-use crate::exit::{Code, Exit};
-use crate::origin::Origin;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";

@@ -4,16 +4,14 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use data_directory::origin::Origin;
+use data_directory::{DataDirectory, PASSWORD_FILE};
+use exit::files::write_private;
+use exit::{Code, Exit};
 use query_processor::Services;
 use query_processor::jobs::bootstrap::{initialize, is_initialized};
 use query_processor::jobs::restored;
 
-use crate::data_directory::{DataDirectory, write_private};
-use crate::exit::{Code, Exit};
-use crate::origin::Origin;
-
-/// The file that keeps the generated password of role `admin`.
-pub const PASSWORD_FILE: &str = "admin-password";
 /// Letters and digits that are not mistaken for each other.
 const ALPHABET: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const PASSWORD_LENGTH: usize = 24;

@@ -15,7 +15,7 @@ use query_processor::{NodeView, Start};
 use replication::Replication;
 use types::{Array, Datum, oid};
 
-use crate::security::access::Access;
+use crate::server::access::Access;
 
 /// The rows read per batch when a table's size is estimated.
 const SAMPLED_ROWS: usize = 1_000;

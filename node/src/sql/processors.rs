@@ -1,18 +1,18 @@
 //! Runs the query processors, in this process or in child processes, and switches them to another binary (`quorate upgrade`).
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::api::control::{ControlRequest, MAXIMUM_LINE_BYTES, SOCKET, socket_path};
+use admin::api::status::ProcessorEntry;
 use clap::ValueEnum;
+use exit::{Code, Exit};
 use query_processor::process::Host;
 use query_processor::process::host::Launch;
 use query_processor::{Processor, Services};
-use serde::{Deserialize, Serialize};
 use session::ManagedProcessor;
 use supervisor::service::Factory;
 use supervisor::{Fleet, SupervisorConfig};
@@ -20,12 +20,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::cli::StartOptions;
-use crate::exit::{Code, Exit};
 
-/// The control socket in the data directory. Only the node's user can connect.
-const SOCKET: &str = "control";
-/// The longest request or response.
-const MAXIMUM_LINE_BYTES: u64 = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLACE_LIMIT: Duration = Duration::from_secs(120);
 const REPLACE_POLL: Duration = Duration::from_millis(20);
@@ -44,17 +39,6 @@ pub struct Processors {
     pub fleet: Arc<Fleet>,
     /// `None` if they run in the node's process.
     host: Option<Arc<Host>>,
-}
-
-/// One query processor in the status document.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ProcessorEntry {
-    pub pid: u32,
-    pub version: String,
-    /// `serving` or `draining`.
-    pub state: String,
-    pub sessions: usize,
-    pub age_seconds: u64,
 }
 
 impl Processors {
@@ -163,18 +147,6 @@ fn half_of_memory() -> u64 {
     kibibytes.unwrap_or(0) * 1_024 / 2
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum ControlRequest {
-    Upgrade { program: PathBuf },
-}
-
-/// A path to the socket that fits Linux's length limit for any directory. It is valid while
-/// `directory` is open.
-fn socket_path(directory: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()))
-}
-
 /// Accepts control requests from the node's user and from root.
 pub fn serve_control_socket(
     data_directory: &Path,
@@ -217,34 +189,4 @@ async fn handle_request(processors: Arc<Processors>, mut stream: UnixStream) {
     answer.push('\n');
     // The client may have disconnected.
     let _ = stream.write_all(answer.as_bytes()).await;
-}
-
-/// `quorate upgrade`.
-#[expect(clippy::print_stdout, reason = "the answer is this command's output")]
-pub fn upgrade(data_directory: &Path, program: &Path) -> Result<(), Exit> {
-    let program = std::fs::canonicalize(program)
-        .map_err(|error| Exit::new(Code::Usage, format!("{}: {error}", program.display())))?;
-    let not_ready = |error: std::io::Error| {
-        let shown = data_directory.display();
-        Exit::new(Code::NotReady, format!("no node is running on {shown}: {error}"))
-    };
-    let directory = File::open(data_directory).map_err(not_ready)?;
-    let mut stream =
-        std::os::unix::net::UnixStream::connect(socket_path(&directory)).map_err(not_ready)?;
-    let mut request =
-        serde_json::to_string(&ControlRequest::Upgrade { program }).expect("plain data");
-    request.push('\n');
-    stream.write_all(request.as_bytes()).map_err(not_ready)?;
-    let mut answer = String::new();
-    BufReader::new(stream.take(MAXIMUM_LINE_BYTES)).read_line(&mut answer).map_err(not_ready)?;
-    match serde_json::from_str::<Result<String, String>>(&answer) {
-        Ok(Ok(done)) => {
-            println!("{done}");
-            Ok(())
-        }
-        Ok(Err(reason)) => {
-            Err(Exit::failure(format!("{reason}; the old query processors stay in service")))
-        }
-        Err(_) => Err(Exit::failure("the node has stopped")),
-    }
 }

@@ -1,4 +1,4 @@
-//! Staged upgrades of clusters (`quorate rollout`), and the guardrails of blue/green deployments.
+//! Staged upgrades of clusters (`quorate rollout`).
 //!
 //! ```text
 //!  policy ──▶ preflight ──▶ machine ──actions──▶ runner ──▶ agent ──▶ node
@@ -15,7 +15,6 @@
 //! | [`machine`], [`progress`] | the decisions, without I/O, and their durable state |
 //! | [`runner`] | the loop that observes, saves and acts |
 //! | [`agent`] | observes, stops and starts one node |
-//! | [`guardrails`] | when a blue/green switch is refused |
 //! | [`options`] | which start options green takes from blue, and which must agree |
 //!
 //! The state is saved before each action, and every action can be repeated. If the command is killed after it has stopped
@@ -25,7 +24,6 @@
 pub mod agent;
 mod command;
 mod files;
-pub mod guardrails;
 pub mod health;
 pub mod machine;
 pub mod observation;

@@ -2,6 +2,7 @@
 //! differences that block a switch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -185,6 +186,22 @@ pub fn violations(blue: &[Options], green: &[Options], allowed: &[String]) -> Ve
         }
     }
     found
+}
+
+/// Joins values with commas; `None` if the result is empty.
+pub fn joined<T: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = T>) -> Option<String> {
+    let text = |word: T| word.as_ref().to_string_lossy().into_owned();
+    Some(Vec::from_iter(words.into_iter().map(text)).join(",")).filter(|text| !text.is_empty())
+}
+
+/// The values of a flag, joined by commas. Clap would stop at an option that only another release has.
+pub fn flag_value(arguments: &[OsString], name: &str) -> Option<String> {
+    let (flag, prefix) = (format!("--{name}"), format!("--{name}="));
+    let values = arguments.iter().enumerate().filter_map(|(at, word)| match word.to_str()? {
+        word if word == flag => arguments.get(at + 1)?.to_str(),
+        word => word.strip_prefix(&prefix),
+    });
+    joined(values)
 }
 
 #[cfg(test)]

@@ -26,10 +26,12 @@ enum Layer {
     Role,
     /// Cluster-wide services on top of the roles: membership and backup.
     Cluster,
-    /// Replication between clusters, which uses membership and the commit stream of backup.
+    /// Builds on membership and backup: replication between clusters, and the data directory.
     Replication,
     QueryProcessor,
     Client,
+    /// Subcommands of the binary that use the types of the server.
+    Command,
     /// Published by itself, so it imports nothing of ours.
     Driver,
     Node,
@@ -45,7 +47,8 @@ enum Layer {
 fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
         "cluster/membership" | "cluster/archive" => Layer::Cluster,
-        "cluster/replication" => Layer::Replication,
+        "cluster/replication" | "cluster/data-directory" => Layer::Replication,
+        "tools/admin" | "tools/blue-green" | "tools/demo" => Layer::Command,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role
@@ -77,13 +80,13 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
         Layer::QueryProcessor => {
             matches!(imported, Layer::Library | Layer::Engine)
         }
-        Layer::Node => {
+        Layer::Node | Layer::Command => {
             use Layer::{BlackBox, Chores, Consistency, Node, Simulation, Speed};
             !matches!(imported, Node | Simulation | BlackBox | Consistency | Speed | Chores)
         }
         Layer::Simulation => {
-            use Layer::{BlackBox, Chores, Client, Consistency, Node, Speed};
-            !matches!(imported, Node | Client | BlackBox | Consistency | Speed | Chores)
+            use Layer::{BlackBox, Chores, Client, Command, Consistency, Node, Speed};
+            !matches!(imported, Node | Client | Command | BlackBox | Consistency | Speed | Chores)
         }
         Layer::Consistency => {
             matches!(imported, Layer::Library | Layer::BlackBox | Layer::Simulation)

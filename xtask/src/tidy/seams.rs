@@ -30,6 +30,11 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // tokio's clock, which the simulator controls.
             "cluster/membership/",
             "cluster/replication/src/service",
+            "cluster/data-directory/",
+            "libs/certificates/src/credentials.rs",
+            "tools/admin/",
+            "tools/blue-green/",
+            "tools/demo/",
             "tools/endpoint/",
             "tools/rollout/",
             "tools/console/",

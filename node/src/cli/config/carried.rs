@@ -1,20 +1,13 @@
 //! Reads the options that a blue/green deployment copies to green, from this process's arguments or
 //! from another process's command line, environment and configuration file.
 
-use std::ffi::OsString;
-
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use rollout::agent::process::Launch;
-use rollout::options::{self, Options, Value};
+use rollout::options::{self, Options, Value, flag_value, joined};
 
 use super::file::ConfigFile;
 use super::{CONFIG, START, command, option};
-
-fn joined<T: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = T>) -> Option<String> {
-    let text = |word: T| word.as_ref().to_string_lossy().into_owned();
-    Some(Vec::from_iter(words.into_iter().map(text)).join(",")).filter(|text| !text.is_empty())
-}
 
 fn each(start: &Command, value: impl Fn(&str, &Arg) -> Value) -> Options {
     let entry = |name: &str| Some((name.to_owned(), value(name, option(start, name)?)));
@@ -28,16 +21,6 @@ pub(super) fn of_matches(start: &Command, matches: &ArgMatches) -> Options {
         let is_set = matches.value_source(id).is_some_and(|one| one != ValueSource::DefaultValue);
         Value { value: matches.get_raw(id).and_then(joined), is_set }
     })
-}
-
-/// The values of a flag, joined by commas. Clap would stop at an option that only another release has.
-pub fn flag_value(arguments: &[OsString], name: &str) -> Option<String> {
-    let (flag, prefix) = (format!("--{name}"), format!("--{name}="));
-    let values = arguments.iter().enumerate().filter_map(|(at, word)| match word.to_str()? {
-        word if word == flag => arguments.get(at + 1)?.to_str(),
-        word => word.strip_prefix(&prefix),
-    });
-    joined(values)
 }
 
 /// The configuration file is read as it is now, and the defaults are this binary's.
@@ -71,6 +54,8 @@ pub fn of_launch(launch: &Launch) -> Result<Options, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use super::*;
 
     #[test]

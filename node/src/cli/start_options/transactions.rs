@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate::IsPresent;
 use clap::{Args, ValueEnum};
-use units::parse_size;
-
-use super::time_between;
+use units::{parse_size, time_between};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Concurrency {

@@ -1,9 +1,10 @@
 //! Metrics that the alert rules in `deploy/prometheus` need beyond those of the roles.
 
+use admin::api::status::StatusDocument;
 use membership::disk::DiskHealth;
 use metrics::{counter, gauge, histogram};
 
-use super::{NodeStatus, StatusDocument};
+use super::NodeStatus;
 
 /// Makes rare events visible as zero. Prometheus cannot compute an increase for the first sample of a series.
 fn register_counters() {

@@ -1,0 +1,296 @@
+//! `last-start.json`: distinguishes a copied data directory from its original, which has the same
+//! ids.
+//!
+//! The file records where the directory last ran. The directory is the original if it has the same
+//! inode on the same host. It is also the original if it takes the original's address, which two
+//! nodes cannot hold at once, and the original directory no longer exists.
+//!
+//! A copy runs under a derived cluster id, which is not stored in the identity. The original's
+//! peers, archive, standbys and clients therefore treat it as another cluster. It stays a copy
+//! until an operator decides:
+//!
+//! | command | effect |
+//! | --- | --- |
+//! | `quorate cluster detach` | gives it a cluster id of its own; the next start drops the standbys and the archive |
+//! | `quorate node confirm-move` | clears the recorded location, so that it counts as the original |
+//!
+//! Writing this file is the commit point of a detach. Every later step is repeated by each start until it is complete.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use exit::files::{read_json, write_json};
+use exit::{Exit, from_io};
+use membership::Identity;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::DataDirectory;
+
+const FILE: &str = "last-start.json";
+
+/// Whether a data directory is the original or a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provenance {
+    Original,
+    Copy,
+    /// A detached copy whose next start has to complete the detach.
+    Detaching,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Location {
+    path: String,
+    device: u64,
+    inode: u64,
+    /// The directory's creation time in nanoseconds, if the file system records it.
+    created: Option<u64>,
+    host: String,
+    /// Containers usually have none.
+    machine_id: Option<String>,
+    node_addr: String,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct LastStart {
+    place: Option<Location>,
+    /// The cluster id under which a copy runs.
+    copy_id: Option<Uuid>,
+    /// The cluster id of a detach that is not complete.
+    detached_id: Option<Uuid>,
+}
+
+impl Location {
+    fn of(directory: &Path, node_addr: &str) -> Result<Location, Exit> {
+        let failed = |error: std::io::Error| from_io(directory, "read", &error);
+        let metadata = std::fs::metadata(directory).map_err(failed)?;
+        let created = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let line = |file: &str| {
+            let text = std::fs::read_to_string(file).ok()?;
+            Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+        };
+        Ok(Location {
+            path: std::fs::canonicalize(directory).map_err(failed)?.display().to_string(),
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            created: created.and_then(|at| u64::try_from(at.as_nanos()).ok()),
+            host: line("/proc/sys/kernel/hostname").unwrap_or_default(),
+            machine_id: line("/etc/machine-id"),
+            node_addr: node_addr.to_owned(),
+        })
+    }
+
+    /// Whether both are the same directory on disk. A device number may change at a boot, and a
+    /// path by renaming; both change for a mounted snapshot.
+    fn is_same_directory(&self, last: &Location) -> bool {
+        self.inode == last.inode
+            && self.created.zip(last.created).is_none_or(|(own, last)| own == last)
+            && (self.device == last.device || self.path == last.path)
+    }
+
+    /// Whether every host can have this address at the same time.
+    fn has_local_address(&self) -> bool {
+        match self.node_addr.parse::<SocketAddr>() {
+            Ok(address) => address.ip().is_loopback() || address.ip().is_unspecified(),
+            Err(_) => self.node_addr.starts_with("localhost:"),
+        }
+    }
+
+    /// Whether the directory that last ran is a different one and still exists at its recorded
+    /// path.
+    fn original_still_exists(&self, last: &Location) -> bool {
+        !self.is_same_directory(last)
+            && Location::of(Path::new(&last.path), "")
+                .is_ok_and(|there| there.is_same_directory(last))
+    }
+
+    fn is_copy_of(&self, last: &Location) -> bool {
+        let is_other_host = self.host != last.host;
+        let machines = self.machine_id.as_ref().zip(last.machine_id.as_ref());
+        let is_other_machine = machines.is_some_and(|(own, last)| own != last);
+        match (self.is_same_directory(last), self.node_addr == last.node_addr) {
+            (false, false) => true,
+            // A copy of a whole disk has the same inodes.
+            (true, false) => is_other_host || is_other_machine,
+            (false, true) => self.has_local_address() && (is_other_host || is_other_machine),
+            // The host name is ignored, because a recreated container gets a new one.
+            (true, true) => self.has_local_address() && is_other_machine,
+        }
+    }
+}
+
+impl LastStart {
+    fn file(directory: &Path) -> PathBuf {
+        directory.join(FILE)
+    }
+
+    fn read(directory: &Path) -> Result<LastStart, Exit> {
+        let stored = read_json(&LastStart::file(directory)).map_err(|exit| {
+            Exit::new(exit.code, format!("{exit}; delete it, unless this directory is a copy"))
+        })?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    fn write(&self, directory: &Path) -> Result<(), Exit> {
+        write_json(&LastStart::file(directory), self)
+    }
+}
+
+/// Replaces the second half of a cluster id. The first half must stay, because the journal's files
+/// store it.
+fn with_second_half(id: Uuid, half: u64) -> Uuid {
+    const VARIANT: u64 = 0b10 << 62;
+    Uuid::from_u64_pair(id.as_u64_pair().0, VARIANT | (half & (u64::MAX >> 2)))
+}
+
+/// Deterministic, so that copies of all nodes of a cluster form a cluster together.
+fn id_of_copy(original: Uuid) -> Uuid {
+    const ODD_STEP: u64 = 0x1e37_79b9_7f4a_7c15;
+    with_second_half(original, original.as_u64_pair().1.wrapping_add(ODD_STEP))
+}
+
+fn take_id(identity: &mut Identity, cluster_id: Uuid) {
+    (identity.cluster_id, identity.standby_of) = (cluster_id, None);
+}
+
+/// Records this start, and gives a copy its cluster id. Runs before the node contacts anything.
+pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exit> {
+    let path = directory.path.clone();
+    let last = if directory.is_new { LastStart::default() } else { LastStart::read(&path)? };
+    if let Some(id) = last.detached_id {
+        directory.identity = crate::update(&path, |identity| take_id(identity, id))?;
+        directory.provenance = Provenance::Detaching;
+    }
+    let (place, mut next) = (Location::of(&path, node_addr)?, last.clone());
+    if last
+        .place
+        .as_ref()
+        .is_some_and(|last| place.is_copy_of(last) || place.original_still_exists(last))
+    {
+        next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
+    }
+    // During a detach no location is recorded: no other directory has the new id yet.
+    next.place = Some(place).filter(|_| last.detached_id.is_none());
+    if let Some(id) = next.copy_id {
+        take_id(&mut directory.identity, id);
+        directory.provenance = Provenance::Copy;
+    }
+    // A node with a full disk must still start. Its next start computes the same result.
+    if next != last
+        && let Err(error) = next.write(&path)
+    {
+        tracing::warn!(%error, "could not record where this node runs");
+    }
+    Ok(())
+}
+
+/// Whether a locked directory last ran in this place as the original.
+pub fn is_original(directory: &Path) -> Result<bool, Exit> {
+    let last = LastStart::read(directory)?;
+    let Some(place) = last.place.filter(|_| last.copy_id.is_none()) else { return Ok(false) };
+    Ok(!Location::of(directory, "")?.is_copy_of(&place))
+}
+
+/// Gives a locked directory a cluster id of its own, and returns it.
+pub fn begin_detach(directory: &Path, identity: &Identity) -> Result<Uuid, Exit> {
+    let new = || with_second_half(identity.cluster_id, rand::random());
+    let id = LastStart::read(directory)?.detached_id.unwrap_or_else(new);
+    LastStart { detached_id: Some(id), ..LastStart::default() }.write(directory)?;
+    crate::update(directory, |identity| take_id(identity, id))?;
+    Ok(id)
+}
+
+pub fn complete_detach(directory: &Path, node_addr: &str) -> Result<(), Exit> {
+    let place = Some(Location::of(directory, node_addr)?);
+    LastStart { place, ..LastStart::default() }.write(directory)
+}
+
+/// Makes the next start of a locked directory that of the original, wherever it is.
+pub fn confirm_move(directory: &Path) -> Result<(), Exit> {
+    let detached_id = LastStart::read(directory)?.detached_id;
+    LastStart { detached_id, ..LastStart::default() }.write(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ADDRESS: &str = "127.0.0.1:7432";
+
+    #[test]
+    fn move_is_distinguished_from_copy() {
+        let files: fn(&mut Location) = |place| (place.inode, place.created) = (8, Some(2));
+        let path: fn(&mut Location) = |place| place.path = "/other".to_owned();
+        let device: fn(&mut Location) = |place| place.device = 2;
+        let address: fn(&mut Location) = |place| place.node_addr = "10.0.0.2:7432".to_owned();
+        let host: fn(&mut Location) = |place| place.host = "other".to_owned();
+        let machine: fn(&mut Location) = |place| place.machine_id = Some("other".to_owned());
+        let (own, any) = ("db1:7432", "0.0.0.0:7432");
+        for (name, node_addr, changes, is_copy) in [
+            ("restart", own, vec![], false),
+            ("new address after a boot", own, vec![address, device], false),
+            ("renamed", own, vec![path, address], false),
+            ("restored in place", any, vec![files], false),
+            ("new machine at the same address", own, vec![files, host, machine], false),
+            ("new container", any, vec![host, device], false),
+            ("copy on other ports", own, vec![files, path, address], true),
+            ("mounted snapshot", own, vec![path, device, address], true),
+            ("copied disk", own, vec![host, address], true),
+            ("copy on another host", any, vec![files, host], true),
+            ("copied machine", any, vec![host, machine], true),
+        ] {
+            let last = Location {
+                path: "/data".to_owned(),
+                device: 1,
+                inode: 7,
+                created: Some(1),
+                host: "db1".to_owned(),
+                machine_id: Some("db1".to_owned()),
+                node_addr: node_addr.to_owned(),
+            };
+            let mut now = last.clone();
+            changes.iter().for_each(|change| change(&mut now));
+            assert_eq!(now.is_copy_of(&last), is_copy, "{name}");
+        }
+    }
+
+    fn start(path: &Path, node_addr: &str) -> (Provenance, Uuid) {
+        let mut directory = DataDirectory::open(path, None, false).expect("it opens");
+        examine(&mut directory, node_addr).expect("examined");
+        (directory.provenance, directory.identity.cluster_id)
+    }
+
+    #[test]
+    fn copy_remains_a_copy_until_confirm_move_or_detach() {
+        let parent = tempfile::tempdir().expect("temporary directory");
+        let [first, moved, detached] = ["a", "b", "c"].map(|name| parent.path().join(name));
+        let (_, original) = start(&first, ADDRESS);
+        assert!(is_original(&first).expect("readable"));
+        for copy in [&moved, &detached] {
+            std::fs::create_dir(copy).expect("writable");
+            for name in ["quorate.json", FILE] {
+                std::fs::copy(first.join(name), copy.join(name)).expect("copied");
+            }
+            assert!(!is_original(copy).expect("readable"));
+            for node_addr in [ADDRESS, "127.0.0.1:7433", ADDRESS] {
+                assert_eq!(start(copy, node_addr), (Provenance::Copy, id_of_copy(original)));
+            }
+        }
+        assert_ne!(id_of_copy(original), original);
+        confirm_move(&moved).expect("written");
+        assert_eq!(start(&moved, "127.0.0.1:7434"), (Provenance::Original, original));
+
+        // Simulates a crash of `detach` after its first write.
+        let id = with_second_half(original, 5);
+        let begun = LastStart { detached_id: Some(id), ..LastStart::default() };
+        begun.write(&detached).expect("written");
+        for _ in 0..2 {
+            assert_eq!(start(&detached, ADDRESS), (Provenance::Detaching, id));
+        }
+        complete_detach(&detached, ADDRESS).expect("written");
+        assert_eq!(start(&detached, ADDRESS), (Provenance::Original, id));
+    }
+}

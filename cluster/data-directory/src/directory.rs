@@ -1,0 +1,565 @@
+//! The data directory: its lock, its identity file, and the file through which commands find the running node.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use exit::files::{temporary_path, write_private};
+use exit::{Code, Exit, from_io};
+use membership::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
+use membership::record::Role;
+use parking_lot::Mutex;
+use protocol::share::Share;
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+
+use crate::copies::Provenance;
+use crate::origin;
+
+const IDENTITY_FILE: &str = "quorate.json";
+const LOCK: &str = "lock";
+/// `quorate init` writes the identity here, and then links it as the identity file.
+const INIT_DRAFT: &str = "founding";
+/// The folder of the node's certificates, unless `--certs-dir` names another.
+pub const CERTIFICATES: &str = "certs";
+/// The cached membership table, which is readable before storage opens.
+pub const ADDRESS_CACHE: &str = "nodes.json";
+/// The file that keeps the generated password of role `admin`.
+pub const PASSWORD_FILE: &str = "admin-password";
+
+/// The contents of `running.json`: how local commands reach the running node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Running {
+    pub pid: u32,
+    pub sql_addr: String,
+    /// The host that local clients connect to, which differs from a wildcard or resolved `sql_addr`.
+    #[serde(default)]
+    pub sql_host: Option<String>,
+    pub http_addr: String,
+    pub secure: bool,
+    /// The file of the CA that signed the node's certificate, if it is not in the data directory.
+    #[serde(default)]
+    pub authority: Option<PathBuf>,
+    /// The node's `--hba-file`.
+    #[serde(default)]
+    pub hba_file: Option<PathBuf>,
+    /// The bearer token for admin routes. Presenting it proves read access to the data directory.
+    #[serde(default)]
+    pub command_token: String,
+}
+
+/// An open, locked data directory.
+pub struct DataDirectory {
+    pub path: PathBuf,
+    pub identity: Identity,
+    pub is_new: bool,
+    /// Set by [`crate::copies::examine`].
+    pub provenance: Provenance,
+    _lock: File,
+}
+
+/// A locked directory whose identity has not been read or created yet.
+pub struct DirectoryLock {
+    path: PathBuf,
+    identity_file: PathBuf,
+    lock: File,
+}
+
+impl DirectoryLock {
+    /// Creates the directory if it is missing, and locks it.
+    pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
+        if path.exists() && !path.join(IDENTITY_FILE).exists() && !is_empty(path)? {
+            let problem = match is_unfinished_restore(path) {
+                true => {
+                    "holds an unfinished restore or clone; repeat that command, or delete the directory"
+                }
+                false => "is not empty and not a Quorate data directory; choose another --data-dir",
+            };
+            return Err(Exit::new(Code::DataDirectory, format!("{} {problem}", path.display())));
+        }
+        DirectoryLock::create_and_lock(path)
+    }
+
+    /// Like [`DirectoryLock::take`], but also accepts an unfinished restore; see
+    /// [`check_restorable`].
+    pub fn take_for_restore(path: &Path) -> Result<DirectoryLock, Exit> {
+        let lock = DirectoryLock::create_and_lock(path)?;
+        check_restorable(path).map(|()| lock)
+    }
+
+    fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {
+        let identity_file = path.join(IDENTITY_FILE);
+        if !path.exists() {
+            create_private(path).map_err(|e| from_io(path, "create", &e))?;
+        }
+        let lock = take_lock(&path.join(LOCK))?;
+        // A file left by a crash names ports that may belong to another node by now.
+        let _ = std::fs::remove_file(path.join("running.json"));
+        Ok(DirectoryLock { path: path.to_owned(), identity_file, lock })
+    }
+
+    /// The directory's identity; `None` if it is new. Fails for a decommissioned node.
+    pub fn identity(&self) -> Result<Option<Identity>, Exit> {
+        if !self.identity_file.exists() {
+            return Ok(None);
+        }
+        let identity = read_identity(&self.identity_file)?;
+        if identity.gone {
+            return Err(Exit::new(
+                Code::DataDirectory,
+                removed_message(&self.path, identity.node_id),
+            ));
+        }
+        Ok(Some(identity))
+    }
+
+    /// Whether `quorate init` has run on the directory and no node has stored anything in it yet.
+    pub fn is_init_pending(&self) -> bool {
+        let is_unused = ["journal", "storage"].iter().all(|name| !self.path.join(name).exists());
+        is_unused
+            && read_identity(&self.identity_file).is_ok_and(|identity| identity.joined.is_none())
+    }
+
+    /// Makes the directory new again; requires [`DirectoryLock::is_init_pending`].
+    pub fn undo_init(&self) -> Result<(), Exit> {
+        std::fs::remove_file(&self.identity_file)
+            .map_err(|error| from_io(&self.identity_file, "remove", &error))
+    }
+
+    /// Opens the directory of a node that a cluster has just admitted. The identity replaces that of a concurrent
+    /// `quorate init`, or of an ephemeral node that has left.
+    pub fn open_admitted(
+        self,
+        config: &ClusterConfig,
+        identity: Identity,
+    ) -> Result<DataDirectory, Exit> {
+        write_private(&self.identity_file, identity.to_json().as_bytes())?;
+        let mut directory = self.open(config, || identity)?;
+        directory.is_new = true;
+        Ok(directory)
+    }
+
+    /// Opens the directory and checks `config` against its identity. A new directory gets its
+    /// identity from `new`.
+    pub fn open(
+        self,
+        config: &ClusterConfig,
+        new: impl FnOnce() -> Identity,
+    ) -> Result<DataDirectory, Exit> {
+        let path = &self.path;
+        let (identity, is_new) = match self.identity()? {
+            // As for a new cluster, the first start of a restored one decides about TLS.
+            Some(_)
+                if origin::Origin::read(path)?
+                    .is_some_and(|origin| origin.first_start.is_some()) =>
+            {
+                (update(path, |identity| identity.secure = config.secure)?, false)
+            }
+            Some(identity) => (identity, false),
+            None => {
+                let identity = new();
+                write_private(&self.identity_file, identity.to_json().as_bytes())?;
+                (identity, true)
+            }
+        };
+        let other = |option: &str, was: String, asked: String| {
+            let path = path.display();
+            let message = format!(
+                "{path} was initialized with {option} {was}; it cannot be started with {asked}"
+            );
+            Err(Exit::new(Code::DataDirectory, message))
+        };
+        if let Some(asked) = config.adjudicators.filter(|asked| *asked != identity.adjudicators) {
+            return other("--adjudicators", identity.adjudicators.to_string(), asked.to_string());
+        }
+        let asked = &config.home_regions;
+        if !asked.is_empty() && *asked != identity.home_regions {
+            let was = match identity.home_regions.join(",") {
+                none if none.is_empty() => "(none)".to_owned(),
+                some => some,
+            };
+            return other("--home-regions", was, asked.join(","));
+        }
+        if identity.secure != config.secure {
+            let (was, flag) = match identity.secure {
+                true => ("with TLS and passwords", "without --insecure"),
+                false => ("with --insecure", "with --insecure"),
+            };
+            return Err(Exit::new(
+                Code::DataDirectory,
+                format!("{} was initialized {was}; start it {flag}", path.display()),
+            ));
+        }
+        let provenance = Provenance::Original;
+        Ok(DataDirectory { path: self.path, identity, is_new, provenance, _lock: self.lock })
+    }
+}
+
+/// Durably creates a directory with mode 0700, and its parents. Succeeds if it exists.
+fn create_private(path: &Path) -> std::io::Result<()> {
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    match File::open(path.join("..")) {
+        Ok(parent) => parent.sync_all(),
+        // The parent need not be readable.
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Requires a valid `origin.json`, not just the file's name, because a restore replaces the storage
+/// of such a directory.
+fn is_unfinished_restore(path: &Path) -> bool {
+    !path.join(IDENTITY_FILE).exists()
+        && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
+}
+
+/// Fails unless a restore may write to the directory.
+pub fn check_restorable(path: &Path) -> Result<(), Exit> {
+    if !path.exists() || is_empty(path)? || is_unfinished_restore(path) {
+        return Ok(());
+    }
+    let message =
+        format!("{} is not empty; a restore or clone needs a new --data-dir", path.display());
+    Err(Exit::new(Code::DataDirectory, message))
+}
+
+/// Initializes a new cluster, even while a node with `--join` is waiting on the directory.
+pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
+    let identity_file = path.join(IDENTITY_FILE);
+    std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
+    if !identity_file.exists() && !is_empty(path)? {
+        let message = format!("{} is not empty and not a Quorate data directory", path.display());
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
+    let identity = Identity::new_cluster(config);
+    let draft = path.join(INIT_DRAFT);
+    write_private(&draft, identity.to_json().as_bytes())?;
+    let linked =
+        std::fs::hard_link(&draft, &identity_file).and_then(|()| File::open(path)?.sync_all());
+    let _ = std::fs::remove_file(&draft);
+    match linked {
+        Ok(()) => Ok(identity),
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(Exit::new(
+            Code::DataDirectory,
+            format!("{} already belongs to a cluster", path.display()),
+        )),
+        Err(error) => Err(from_io(&identity_file, "write", &error)),
+    }
+}
+
+/// If a node is waiting on the directory, waits until it has accepted or undone [`initialize`].
+pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
+    let begun = std::time::Instant::now();
+    loop {
+        let is_decided =
+            is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
+        let current = read_identity(&path.join(IDENTITY_FILE));
+        if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
+            let message = "no new cluster was created: a node in the --join list already belongs to a cluster, is \
+                           creating one, or cannot reach this node; this node's log names it";
+            return Err(Exit::new(Code::DataDirectory, message));
+        }
+        if is_decided {
+            return Ok(());
+        }
+        if begun.elapsed() > TIMEOUT {
+            let message = "a node in the --join list does not answer, and may belong to a cluster; the \
+                           node keeps asking, and its log names the address";
+            return Err(Exit::new(Code::NotReady, message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Durably updates the identity file of a directory that this process has locked.
+pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
+    static UPDATING: Mutex<()> = Mutex::new(());
+    let _guard = UPDATING.lock();
+    let identity_file = path.join(IDENTITY_FILE);
+    let mut identity = read_identity(&identity_file)?;
+    change(&mut identity);
+    write_private(&identity_file, identity.to_json().as_bytes())?;
+    Ok(identity)
+}
+
+/// The error message for the directory of a removed node.
+pub fn removed_message(path: &Path, node: u32) -> String {
+    format!(
+        "node {node} was removed from its cluster; delete {} and start with --join to add it as a \
+                 new node",
+        path.display()
+    )
+}
+
+/// The role and storage shard of a directory's node; `None` if the directory has no identity.
+pub fn role(path: &Path) -> Option<(Role, Share)> {
+    read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
+}
+
+/// The directory's identity, even if its node has been decommissioned.
+pub fn identity(path: &Path) -> Option<Identity> {
+    read_identity(&path.join(IDENTITY_FILE)).ok()
+}
+
+/// Whether the node of a directory has been decommissioned.
+pub fn is_decommissioned(path: &Path) -> bool {
+    read_identity(&path.join(IDENTITY_FILE)).is_ok_and(|identity| identity.gone)
+}
+
+impl DataDirectory {
+    /// Opens or creates the directory of a cluster's first node, and locks it until it is dropped.
+    #[cfg(test)]
+    pub fn open(
+        path: &Path,
+        adjudicators: Option<u32>,
+        secure: bool,
+    ) -> Result<DataDirectory, Exit> {
+        let config = ClusterConfig { adjudicators, secure, ..ClusterConfig::default() };
+        DirectoryLock::take(path)?.open(&config, || Identity::new_cluster(&config))
+    }
+
+    /// Records that the node has been decommissioned, so that it does not start again.
+    pub fn mark_removed(&mut self) -> Result<(), Exit> {
+        self.identity = update(&self.path, |identity| identity.gone = true)?;
+        Ok(())
+    }
+
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// Writes `running.json`, through which local commands find the node.
+    pub fn publish(&self, running: &Running) -> Result<(), Exit> {
+        let text = serde_json::to_string_pretty(running).expect("plain data");
+        write_private(&self.file("running.json"), text.as_bytes())
+    }
+}
+
+impl Drop for DataDirectory {
+    fn drop(&mut self) {
+        // Best effort: readers ignore the file while the directory is unlocked.
+        let _ = std::fs::remove_file(self.file("running.json"));
+    }
+}
+
+/// Reads `running.json`; `None` if no node is running on the directory.
+pub fn running(path: &Path) -> Option<Running> {
+    if is_unlocked(path) {
+        return None;
+    }
+    let text = std::fs::read_to_string(path.join("running.json")).ok()?;
+    serde_json::from_str(&text).ok()
+}
+
+fn is_unlocked(path: &Path) -> bool {
+    let lock = File::open(path.join(LOCK));
+    lock.is_ok_and(|lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_ok())
+}
+
+fn is_empty(path: &Path) -> Result<bool, Exit> {
+    let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
+    // An interrupted first start, init or restore leaves the lock or a temporary file. Certificates
+    // may be installed before the first start. A new file system has lost+found.
+    let unfinished =
+        [IDENTITY_FILE, INIT_DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
+    let is_allowed = |name: std::ffi::OsString| {
+        [LOCK, INIT_DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
+            || unfinished.iter().any(|known| known.as_os_str() == name)
+    };
+    Ok(entries.all(|entry| entry.is_ok_and(|entry| is_allowed(entry.file_name()))))
+}
+
+/// Fails at once if another node has the lock, but waits out the shared lock that [`running`] holds for an instant.
+fn lock_exclusively(file: &File) -> rustix::io::Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let begun = std::time::Instant::now();
+    loop {
+        match flock(file, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) if begun.elapsed() < TIMEOUT => {
+                flock(file, FlockOperation::NonBlockingLockShared)?;
+                flock(file, FlockOperation::Unlock)?;
+                std::thread::yield_now();
+            }
+            result => return result,
+        }
+    }
+}
+
+fn take_lock(path: &Path) -> Result<File, Exit> {
+    let mut file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)
+        .map_err(|e| from_io(path, "open", &e))?;
+    match lock_exclusively(&file) {
+        Ok(()) => {}
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            let mut holder = String::new();
+            // The process id is only for the message.
+            let _ = file.read_to_string(&mut holder);
+            return Err(Exit::new(
+                Code::DataDirectory,
+                format!(
+                    "{} is in use by another quorate process (pid {})",
+                    path.parent().unwrap_or(path).display(),
+                    holder.trim()
+                ),
+            ));
+        }
+        Err(error) => return Err(from_io(path, "lock", &error.into())),
+    }
+    let written = file
+        .set_len(0)
+        .and_then(|()| file.rewind())
+        .and_then(|()| writeln!(file, "{}", std::process::id()));
+    written.map_err(|e| from_io(path, "write", &e))?;
+    Ok(file)
+}
+
+fn read_identity(identity_file: &Path) -> Result<Identity, Exit> {
+    let text =
+        std::fs::read_to_string(identity_file).map_err(|e| from_io(identity_file, "read", &e))?;
+    let value: serde_json::Value = serde_json::from_str(&text).map_err(|error| {
+        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", identity_file.display()))
+    })?;
+    let format = value.get("format").and_then(serde_json::Value::as_u64).unwrap_or(0);
+    if format > u64::from(NEWEST_FORMAT) {
+        return Err(Exit::new(
+            Code::DataDirectory,
+            format!(
+                "{} was written by a newer Quorate (format {format}; this binary supports up to \
+                 {NEWEST_FORMAT}); use that version",
+                identity_file.parent().unwrap_or(identity_file).display()
+            ),
+        ));
+    }
+    if (1..u64::from(FORMAT)).contains(&format) {
+        return Err(Exit::new(
+            Code::DataDirectory,
+            format!(
+                "{} was written by a pre-release Quorate (format {format}; this binary needs {FORMAT}); \
+                 export the data with pg_dump using that version",
+                identity_file.parent().unwrap_or(identity_file).display()
+            ),
+        ));
+    }
+    serde_json::from_value(value).map_err(|error| {
+        Exit::new(Code::Corrupt, format!("{} is damaged: {error}", identity_file.display()))
+    })
+}
+
+/// Any component can fail over a corrupt block. If storage has recorded one, reports that as the
+/// cause of `exit`.
+pub fn attribute_to_corruption(exit: Exit, path: &Path) -> Exit {
+    match storage::recorded_corruption(&path.join("storage")) {
+        Some(reason) if exit.code == Code::Failure => match exit.message.contains(&reason) {
+            true => Exit::new(Code::Corrupt, exit.message),
+            false => Exit::new(Code::Corrupt, format!("{exit}; storage is corrupt: {reason}")),
+        },
+        _ => exit,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::identity::{FORMAT_WITH_HOMES, JoinProgress};
+    use protocol::ClusterVersion;
+
+    use super::*;
+
+    #[test]
+    fn open_checks_lock_format_and_initial_options() {
+        let parent = tempfile::tempdir().expect("temporary directory");
+        let path = parent.path().join("data");
+        let first = DataDirectory::open(&path, Some(2), true).expect("new");
+        assert!(first.is_new);
+        let second = DataDirectory::open(&path, None, true).err().expect("locked");
+        assert_eq!(second.code, Code::DataDirectory);
+        assert!(second.message.contains("in use"));
+        let id = first.identity.cluster_id;
+        drop(first);
+        assert!(DataDirectory::open(&path, None, false).is_err(), "mode is kept");
+        assert!(DataDirectory::open(&path, Some(3), true).is_err(), "shards are kept");
+        let again = DataDirectory::open(&path, None, true).expect("unlocked");
+        assert_eq!((again.identity.cluster_id, again.identity.adjudicators), (id, 2));
+        drop(again);
+        let config = ClusterConfig { secure: true, ..ClusterConfig::default() };
+        let taken = initialize(&path, &config).expect_err("already initialized");
+        assert!(taken.message.contains("already"), "{}", taken.message);
+        std::fs::write(path.join(IDENTITY_FILE), r#"{"format": 99}"#).expect("writable");
+        let newer = DataDirectory::open(&path, None, true).err().expect("newer");
+        assert!(newer.message.contains("newer"));
+        let foreign = parent.path().join("foreign");
+        std::fs::create_dir(&foreign).expect("writable");
+        std::fs::write(foreign.join("x"), "x").expect("writable");
+        assert!(DataDirectory::open(&foreign, None, true).is_err());
+        assert!(initialize(&foreign, &config).is_err());
+    }
+
+    #[test]
+    fn directory_with_only_temporary_files_is_new() {
+        for name in ["quorate.new", "founding.new", "founding", "origin.new"] {
+            let directory = tempfile::tempdir().expect("temporary directory");
+            std::fs::write(directory.path().join(name), "{").expect("writable");
+            let storage = directory.path().join("storage");
+            std::fs::create_dir(&storage).expect("writable");
+            assert!(DataDirectory::open(directory.path(), None, false).is_err(), "{name}");
+            std::fs::remove_dir(&storage).expect("writable");
+            assert!(DataDirectory::open(directory.path(), None, false).expect(name).is_new);
+        }
+    }
+
+    #[test]
+    fn init_works_on_directory_locked_by_a_joining_node() {
+        let parent = tempfile::tempdir().expect("temporary directory");
+        let path = parent.path().join("data");
+        let waiting = DirectoryLock::take(&path).expect("new");
+        assert!(waiting.identity().expect("readable").is_none());
+        let homes = vec!["eu".to_owned(), "us".to_owned()];
+        let config =
+            ClusterConfig { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
+        let identity = initialize(&path, &config).expect("initialized");
+        assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
+        assert_eq!(Identity::at_version(&config, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
+        let other = || panic!("the directory is not new any more");
+        let directory = waiting.open(&ClusterConfig::default(), other).expect("initialized");
+        assert_eq!(directory.identity.home_regions, homes);
+        assert_eq!(directory.identity.cluster_id, identity.cluster_id);
+        assert_eq!((directory.identity.adjudicators, directory.identity.joined), (2, None));
+        update(&path, |identity| identity.joined = Some(JoinProgress::Admitted)).expect("written");
+        drop(directory);
+        let again = DataDirectory::open(&path, None, false).expect("opens");
+        assert_eq!(again.identity.joined, Some(JoinProgress::Admitted));
+        drop(again);
+        let other =
+            ClusterConfig { home_regions: vec!["us".to_owned()], ..ClusterConfig::default() };
+        let claim = DirectoryLock::take(&path).expect("unlocked");
+        let refused = claim.open(&other, || panic!("not new")).err().expect("fixed");
+        assert!(refused.message.contains("--home-regions eu,us"), "{}", refused.message);
+    }
+
+    #[test]
+    fn open_rejects_decommissioned_node() {
+        let parent = tempfile::tempdir().expect("temporary directory");
+        let path = parent.path().join("data");
+        let mut directory = DataDirectory::open(&path, None, false).expect("new");
+        assert!(!is_decommissioned(&path));
+        directory.mark_removed().expect("written");
+        drop(directory);
+        let refused = DataDirectory::open(&path, None, false).err().expect("refused");
+        assert_eq!(refused.code, Code::DataDirectory);
+        assert!(
+            refused.message.contains("--join") && is_decommissioned(&path),
+            "{}",
+            refused.message
+        );
+    }
+}

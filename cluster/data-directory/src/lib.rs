@@ -1,0 +1,28 @@
+//! A node's data directory, and the procedures that decide which member it belongs to.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | this one | the lock, the identity file, and `running.json` |
+//! | [`initialization`] | whether a new node with a `--join` list may create a cluster |
+//! | [`origin`] | the archive that a restored or cloned directory came from |
+//! | [`copies`] | distinguishes a copied directory from its original |
+//! | [`rejoin`] | a node with corrupt or missing files joins again under a new id |
+//! | [`recovery`] | the survivors continue after the loss of a majority of the voters |
+//! | [`platform`], [`disk_space`] | the real files and threads behind `membership::Platform` |
+//!
+//! A procedure records each step in a file here, and repeats an unfinished step after a crash.
+
+pub mod copies;
+mod directory;
+pub mod disk_space;
+pub mod initialization;
+pub mod origin;
+pub mod platform;
+pub mod recovery;
+pub mod rejoin;
+
+pub use directory::{
+    ADDRESS_CACHE, CERTIFICATES, DataDirectory, DirectoryLock, PASSWORD_FILE, Running,
+    attribute_to_corruption, check_restorable, identity, initialize, is_decommissioned,
+    removed_message, role, running, update, wait_until_init_is_confirmed,
+};

@@ -1,0 +1,94 @@
+//! `origin.json`: where the data directory of a restored cluster or clone came from.
+//!
+//! A restore writes it first and the directory's identity last. A directory that has only this file is unfinished, and
+//! no node starts on it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use archive::{Archive, Location, Parent};
+use exit::files::{read_json, write_json};
+use exit::{Code, Exit};
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+use storage::KvEngine;
+
+pub const FILE: &str = "origin.json";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Method {
+    Restore,
+    Clone,
+}
+
+impl Method {
+    pub fn name(self) -> &'static str {
+        match self {
+            Method::Restore => "restore",
+            Method::Clone => "clone",
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Origin {
+    pub method: Method,
+    pub archive: Location,
+    pub key_file: Option<PathBuf>,
+    /// `--to` as it was given.
+    pub to: String,
+    pub timestamp: Timestamp,
+    pub parent: Parent,
+    pub pin: String,
+    /// Marks the temporary clone of `restore --table`, which may have no pin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
+    /// `None` once the first start has applied these options.
+    pub first_start: Option<FirstStart>,
+}
+
+/// Options of a restore that need a running node.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct FirstStart {
+    pub reset_admin_password: bool,
+    pub skip_sequences: u32,
+}
+
+impl Origin {
+    pub fn read(directory: &Path) -> Result<Option<Origin>, Exit> {
+        read_json(&directory.join(FILE))
+    }
+
+    pub fn write(&self, directory: &Path) -> Result<(), Exit> {
+        write_json(&directory.join(FILE), self)
+    }
+}
+
+/// For a clone, layers the local engine over its base image in the archive. Returns any other
+/// engine unchanged.
+pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn KvEngine>, Exit> {
+    let Some(pin) = storage::engine::overlay::base_name(&*local).map_err(archive::Error::from)?
+    else {
+        return Ok(local);
+    };
+    let attach = || -> Result<_, Exit> {
+        let origin = Origin::read(directory)?
+            .ok_or_else(|| Exit::new(Code::Corrupt, "the file is missing"))?;
+        let archive = Archive::connect(&origin.archive, origin.key_file.as_deref())?;
+        Ok(match origin.is_temporary {
+            true => archive::open_clone_at(&archive, origin.timestamp, local)?,
+            false => archive::open_clone(&archive, &pin, local)?,
+        })
+    };
+    attach().map_err(|exit| {
+        let code = if exit.code == Code::Corrupt { Code::Corrupt } else { Code::DataDirectory };
+        Exit::new(
+            code,
+            format!(
+                "this clone needs the archive named in {}: {exit}",
+                directory.join(FILE).display()
+            ),
+        )
+    })
+}

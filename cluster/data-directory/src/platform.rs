@@ -1,0 +1,148 @@
+//! [`Platform`] on a real machine: the data directory's files and operating system threads.
+
+use std::path::PathBuf;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use exit::files::write_private;
+use exit::from_io;
+use membership::disk::FreeSpace;
+use membership::platform::Folder;
+use membership::trimming::StorageEvents;
+use membership::{FailureSignal, Identity, NodeError, Platform};
+use parking_lot::Mutex;
+use runtime::files::{Files, SystemFiles};
+use storage::{DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance, Storage};
+
+use crate::ADDRESS_CACHE;
+use crate::disk_space::SpaceGuard;
+
+pub struct SystemPlatform {
+    directory: PathBuf,
+    disk: DiskOptions,
+    space: Arc<SpaceGuard>,
+    /// Disconnects when the crossbar's thread ends.
+    crossbar_ended: Mutex<Option<mpsc::Receiver<()>>>,
+    maintenance: Mutex<Option<Maintenance>>,
+}
+
+impl SystemPlatform {
+    pub fn new(directory: PathBuf, disk: DiskOptions, space: Arc<SpaceGuard>) -> SystemPlatform {
+        let (crossbar_ended, maintenance) = Default::default();
+        SystemPlatform { directory, disk, space, crossbar_ended, maintenance }
+    }
+
+    fn path(&self, folder: Folder) -> PathBuf {
+        self.directory.join(match folder {
+            Folder::Journal => "journal",
+            Folder::Storage => "storage",
+            Folder::PartialSnapshot => "storage.partial",
+            Folder::CompleteSnapshot => "storage.new",
+        })
+    }
+}
+
+fn no_thread(error: std::io::Error) -> NodeError {
+    NodeError::Failed(format!("could not start a thread: {error}"))
+}
+
+impl Platform for SystemPlatform {
+    fn update_identity(&self, change: &dyn Fn(&mut Identity)) -> Result<Identity, NodeError> {
+        Ok(crate::update(&self.directory, change)?)
+    }
+
+    fn load_address_cache(&self) -> Option<Vec<u8>> {
+        std::fs::read(self.directory.join(ADDRESS_CACHE)).ok()
+    }
+
+    fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError> {
+        Ok(write_private(&self.directory.join(ADDRESS_CACHE), bytes)?)
+    }
+
+    fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {
+        (Arc::new(SystemFiles), self.path(Folder::Journal))
+    }
+
+    fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
+        let path = self.path(folder);
+        let engine = DiskEngine::open(&path, &self.disk).map_err(|error| {
+            let message = format!("storage in {} could not be opened: {error}", path.display());
+            match error {
+                EngineError::Corrupt(_) => NodeError::Corrupt(message),
+                _ => NodeError::DataDirectory(message),
+            }
+        })?;
+        Ok(crate::origin::attach_base(&self.directory, Arc::new(engine))?)
+    }
+
+    fn exists(&self, folder: Folder) -> bool {
+        self.path(folder).exists()
+    }
+
+    fn remove(&self, folder: Folder) -> Result<(), NodeError> {
+        match std::fs::remove_dir_all(self.path(folder)) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(from_io(&self.path(folder), "remove", &error).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError> {
+        std::fs::rename(self.path(from), self.path(to))
+            .and_then(|()| std::fs::File::open(&self.directory)?.sync_all())
+            .map_err(|error| from_io(&self.path(from), "rename", &error).into())
+    }
+
+    fn has_space(&self, bytes: u64, now_ms: u64) -> bool {
+        self.space.admits(bytes, now_ms)
+    }
+
+    fn free_space(&self) -> FreeSpace {
+        match self.space.usage() {
+            Some(disk) if disk.free_bytes < disk.reserve_bytes => FreeSpace::BelowReserve,
+            Some(disk) if disk.free_bytes / 2 < disk.reserve_bytes => FreeSpace::Low,
+            _ => FreeSpace::Enough,
+        }
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        tokio::task::spawn_blocking(work);
+    }
+
+    fn start_crossbar(
+        &self,
+        driver: crossbar::Driver,
+        failure: FailureSignal,
+    ) -> Result<(), NodeError> {
+        let runtime = tokio::runtime::Handle::current();
+        let (running, ended) = mpsc::channel();
+        *self.crossbar_ended.lock() = Some(ended);
+        let thread = std::thread::Builder::new().name("crossbar".to_owned()).spawn(move || {
+            // Requests to other nodes need the runtime's sockets and timers.
+            let _entered = runtime.enter();
+            if let Err(reason) = driver.run() {
+                failure.raise(NodeError::Failed(format!("crossbar: {reason}")));
+            }
+            drop(running);
+        });
+        thread.map(drop).map_err(no_thread)
+    }
+
+    fn start_maintenance(
+        &self,
+        storage: Arc<Storage>,
+        events: StorageEvents,
+    ) -> Result<(), NodeError> {
+        *self.maintenance.lock() = Some(Maintenance::start(storage, events).map_err(no_thread)?);
+        Ok(())
+    }
+
+    fn stop_workers(&self, timeout: Duration) {
+        if let Some(ended) = self.crossbar_ended.lock().take() {
+            // Nothing is sent: the call returns when the thread drops its sender.
+            let _ = ended.recv_timeout(timeout);
+        }
+        drop(self.maintenance.lock().take());
+    }
+}

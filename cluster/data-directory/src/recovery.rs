@@ -1,0 +1,330 @@
+//! Continues a cluster that has lost the majority of its voters, from the logs of the survivors.
+//!
+//! ```text
+//! running ──order──▶ stop, store the order, restart ──▶ exchange surveys ──▶ store the plan ──▶ edit the log ──▶ running
+//! ```
+//!
+//! The *order* is the operator's confirmed command, and a *survey* describes a stopped survivor's
+//! logs. A node that has stored the order forwards it until every survivor has stopped and sent its
+//! survey. All survivors therefore compute the same [`Plan`] from logs that no longer change, and
+//! no edited log ever replicates with an unedited one. Every step is recorded in `recovery.json`:
+//! after a crash a node repeats its step, and a node that has the plan sends it to the others.
+//!
+//! The lost nodes are stored in the identity before the log is edited, and their connections are
+//! rejected from then on.
+
+pub mod detach;
+pub mod preview;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use exit::files::{read_json, write_json, write_private};
+use exit::{Code, Exit, from_io};
+use futures::future::{BoxFuture, join_all};
+use journal::JournalConfig;
+use journal::recovery::{StoppedLog, Tail};
+use membership::recovery::plan::{Plan, Survey};
+use membership::{Identity, Member, NodeRecord, NodeState};
+use parking_lot::Mutex;
+use protocol::{JournalId, Timestamp};
+use runtime::files::SystemFiles;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use transport::{Caller, Class, Network, Route, Service, Transport};
+
+use crate::DataDirectory;
+
+const ORDER_SERVICE: u16 = 51;
+pub const FILE: &str = "recovery.json";
+/// The folder that keeps the journals' tails as they were before the edit.
+const TAILS: &str = "recovery";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A recovery that the operator has confirmed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Order {
+    pub lost: BTreeSet<u32>,
+    /// Node ids and addresses.
+    pub survivors: BTreeMap<u32, String>,
+    pub keep_later_commits: bool,
+}
+
+impl Order {
+    /// Ids are never reused, so the lost nodes identify a recovery.
+    fn is_same(&self, other: &Order) -> bool {
+        (&self.lost, self.keep_later_commits) == (&other.lost, other.keep_later_commits)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Progress {
+    Ordered,
+    /// The journals may run again.
+    Edited,
+    /// The lost nodes' removal is committed.
+    Complete,
+}
+
+/// The contents of `recovery.json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Record {
+    pub order: Order,
+    pub progress: Progress,
+    /// The storage watermark when the node stopped.
+    watermark: Timestamp,
+    survey: Option<Survey>,
+    pub plan: Option<Plan>,
+    /// The survivors that have not answered yet.
+    pub waiting_for: Vec<u32>,
+}
+
+impl Record {
+    pub fn read(directory: &Path) -> Result<Option<Record>, Exit> {
+        read_json(&directory.join(FILE))
+    }
+
+    fn write(&self, directory: &Path) -> Result<(), Exit> {
+        write_json(&directory.join(FILE), self)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum OrderResponse {
+    Stopping,
+    Stopped(Survey),
+    Decided(Plan),
+}
+
+/// Receives orders, from the operator and from the other survivors.
+pub struct Recovery {
+    /// The latest recovery of this node, as it is stored.
+    record: Mutex<Option<Record>>,
+    order: watch::Sender<Option<Order>>,
+}
+
+impl Service for Recovery {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let order = serde_json::from_slice(&body).map_err(|error| error.to_string());
+        let answer = order.and_then(|order| self.answer(order));
+        Box::pin(std::future::ready(answer.map(|answer| to_json(&answer))))
+    }
+}
+
+fn to_json(message: &impl Serialize) -> Bytes {
+    serde_json::to_vec(message).expect("plain data").into()
+}
+
+async fn call<T: serde::de::DeserializeOwned>(
+    network: &Network,
+    (node, service): (u32, u16),
+    request: &impl Serialize,
+) -> Result<T, String> {
+    let route = Route { node: node.into(), class: Class::Control, service };
+    let body = network.request(route, to_json(request), REQUEST_TIMEOUT).await;
+    let body = body.map_err(|error| format!("node {node}: {error}"))?;
+    serde_json::from_slice(&body).map_err(|error| format!("node {node}: {error}"))
+}
+
+/// Opens the WAL of a node whose journals are stopped.
+pub fn open_log(directory: &Path, identity: &Identity) -> Result<StoppedLog, journal::OpenError> {
+    let config = JournalConfig {
+        identity: identity.cluster_id.as_u64_pair().0,
+        ..JournalConfig::single(directory.join("journal"))
+    };
+    StoppedLog::open(Arc::new(SystemFiles), &config)
+}
+
+fn log_failed(error: impl std::fmt::Display) -> Exit {
+    Exit::failure(format!("could not recover the journals: {error}"))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Exit> + Send + 'static,
+) -> Result<T, Exit> {
+    runtime::spawn_blocking(work).await.map_err(log_failed)?
+}
+
+fn survey(directory: &Path, identity: &Identity, watermark: Timestamp) -> Result<Survey, Exit> {
+    let log = open_log(directory, identity).map_err(log_failed)?;
+    let logs = (0..identity.shards().shard_count())
+        .map(|journal| log.summary(JournalId(journal), Timestamp::MAX).map_err(log_failed));
+    Ok(Survey { role: identity.role, watermark, logs: logs.collect::<Result<_, _>>()? })
+}
+
+fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Exit> {
+    let log = open_log(directory, identity).map_err(log_failed)?;
+    let folder = directory.join(TAILS);
+    std::fs::create_dir_all(&folder)
+        .and_then(|()| std::fs::File::open(directory)?.sync_all())
+        .map_err(|error| from_io(&folder, "create", &error))?;
+    for number in 0..identity.shards().shard_count() {
+        let journal = JournalId(number);
+        let file = folder.join(format!("term-{}-journal-{number}", plan.term));
+        if !file.exists() {
+            write_private(&file, &log.tail(journal, plan.cut).map_err(log_failed)?.encode())?;
+        }
+        let tail = std::fs::read(&file).and_then(|bytes| Tail::decode(&bytes));
+        let tail = tail.map_err(|error| from_io(&file, "read", &error))?;
+        let takeover = plan.takeover(number as usize, identity.node_id);
+        log.rewrite(journal, tail, plan.cut, &takeover).map_err(log_failed)?;
+    }
+    Ok(())
+}
+
+impl Recovery {
+    /// Finishes the recovery that this node has begun, if any. Must run before the journals open.
+    pub async fn resume(
+        directory: &mut DataDirectory,
+        network: &Network,
+        rpc: &transport::Services,
+    ) -> Result<Arc<Recovery>, Exit> {
+        let stored = Record::read(&directory.path)?;
+        let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
+        let recovery = Arc::new(Recovery { record, order });
+        rpc.register(ORDER_SERVICE, recovery.clone());
+        let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
+            return Ok(recovery);
+        };
+        if record.survey.is_none() {
+            let (path, identity) = (directory.path.clone(), directory.identity.clone());
+            let watermark = record.watermark;
+            record.survey = Some(blocking(move || survey(&path, &identity, watermark)).await?);
+            recovery.store(&directory.path, &record)?;
+        }
+        let plan = match record.plan.clone() {
+            Some(plan) => plan,
+            None => recovery.agree(directory, network, &mut record).await?,
+        };
+        (record.plan, record.waiting_for) = (Some(plan.clone()), Vec::new());
+        recovery.store(&directory.path, &record)?;
+        let lost = &record.order.lost;
+        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
+        // The identity in memory is not the stored one if this directory is a copy.
+        directory.identity.lost_nodes.extend(lost);
+        tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
+        let (path, identity) = (directory.path.clone(), directory.identity.clone());
+        blocking(move || edit_log(&path, &identity, &plan)).await?;
+        record.progress = Progress::Edited;
+        recovery.store(&directory.path, &record)?;
+        Ok(recovery)
+    }
+
+    /// Writes the record before publishing it, so that peers see only durable state.
+    fn store(&self, directory: &Path, record: &Record) -> Result<(), Exit> {
+        record.write(directory)?;
+        *self.record.lock() = Some(record.clone());
+        Ok(())
+    }
+
+    /// Forwards the order until all survivors have stopped, or one returns the plan.
+    async fn agree(
+        &self,
+        directory: &DataDirectory,
+        network: &Network,
+        record: &mut Record,
+    ) -> Result<Plan, Exit> {
+        let (order, own) = (record.order.clone(), directory.identity.node_id);
+        let mut surveys: BTreeMap<u32, Survey> =
+            record.survey.iter().map(|survey| (own, survey.clone())).collect();
+        for (node, address) in order.survivors.iter().filter(|(node, _)| **node != own) {
+            network.set_address(u64::from(*node), address.clone());
+        }
+        loop {
+            let missing = order.survivors.keys().filter(|node| !surveys.contains_key(*node));
+            let missing: Vec<u32> = missing.copied().collect();
+            if missing.is_empty() {
+                let plan = Plan::new(&surveys);
+                let cut = if order.keep_later_commits { Timestamp::MAX } else { plan.cut };
+                return Ok(Plan { cut, ..plan });
+            }
+            if missing != record.waiting_for {
+                tracing::warn!(nodes = ?missing, "recovery is waiting for the other survivors");
+                record.waiting_for.clone_from(&missing);
+                self.store(&directory.path, record)?;
+            }
+            let asked = missing.iter().map(|node| call(network, (*node, ORDER_SERVICE), &order));
+            let answers: Vec<Result<OrderResponse, String>> = join_all(asked).await;
+            for (node, answer) in missing.iter().zip(answers) {
+                match answer {
+                    Ok(OrderResponse::Decided(plan)) => return Ok(plan),
+                    Ok(OrderResponse::Stopped(survey)) => {
+                        surveys.insert(*node, survey);
+                    }
+                    Ok(OrderResponse::Stopping) | Err(_) => {}
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn answer(&self, order: Order) -> Result<OrderResponse, String> {
+        match &*self.record.lock() {
+            Some(record) if record.order.is_same(&order) => {
+                let stopped =
+                    record.survey.clone().map_or(OrderResponse::Stopping, OrderResponse::Stopped);
+                Ok(record.plan.clone().map_or(stopped, OrderResponse::Decided))
+            }
+            Some(record) if record.progress == Progress::Ordered => {
+                Err(format!("a recovery without nodes {:?} is in progress", record.order.lost))
+            }
+            Some(_) | None => {
+                self.order.send_replace(Some(order));
+                Ok(OrderResponse::Stopping)
+            }
+        }
+    }
+
+    /// Starts a recovery. Repeating the order has no effect.
+    pub fn begin(&self, order: Order) -> Result<(), String> {
+        self.answer(order).map(drop)
+    }
+
+    /// Resolves when this node must [`stop`].
+    pub async fn ordered(&self) -> Order {
+        let mut orders = self.order.subscribe();
+        let order = orders.wait_for(Option::is_some).await.ok().and_then(|order| order.clone());
+        order.expect("the sender lives in self")
+    }
+
+    /// Commits the removal of the lost nodes, once the node can commit.
+    pub async fn complete(&self, directory: &DataDirectory, member: &Member) -> Result<(), Exit> {
+        let record = self.record.lock().clone();
+        let Some(mut record) = record.filter(|one| one.progress == Progress::Edited) else {
+            return Ok(());
+        };
+        let remove = |snapshot: &membership::view::MembershipSnapshot| {
+            let is_gone = |node: &u32| {
+                snapshot.nodes.iter().any(|one| one.node == *node && one.state == NodeState::Gone)
+            };
+            let lost = directory.identity.lost_nodes.iter().copied().filter(|node| !is_gone(node));
+            Ok((lost.map(|node| NodeRecord::gone(node).write()).collect(), ()))
+        };
+        while let Err(error) = member.changes().transact(remove).await {
+            tracing::info!(%error, "could not remove the lost nodes; retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        record.progress = Progress::Complete;
+        self.store(&directory.path, &record)
+    }
+}
+
+/// Stops the node's roles and stores the order. Returns the restart that continues with [`Recovery::resume`].
+pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> Exit {
+    member.shutdown().await;
+    let record = Record {
+        order,
+        progress: Progress::Ordered,
+        watermark: member.storage().applied().watermark,
+        survey: None,
+        plan: None,
+        waiting_for: Vec::new(),
+    };
+    let restart = || Exit::new(Code::Restart, "the operator has declared most voters lost");
+    record.write(&directory.path).err().unwrap_or_else(restart)
+}

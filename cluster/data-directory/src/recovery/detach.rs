@@ -1,0 +1,72 @@
+//! The recovery that lets the copy of one member run as a single-node cluster, for `quorate cluster
+//! detach`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use exit::Exit;
+use membership::Identity;
+use membership::recovery::plan::Plan;
+use protocol::{JournalId, Timestamp};
+use storage::Storage;
+
+use super::{Order, Progress, Record, log_failed, open_log, survey};
+
+/// The recovery that the next start of a detached copy will run.
+pub struct DetachRecovery {
+    record: Record,
+    /// The directory has every commit up to here.
+    pub complete_until: Timestamp,
+    /// The number of commits in the copy's journals that may depend on ones that it lacks.
+    pub later_commits: u64,
+}
+
+impl DetachRecovery {
+    /// `None` if this recovery has begun already.
+    pub fn prepare(
+        directory: &Path,
+        identity: &Identity,
+        storage: &Storage,
+        peers: BTreeSet<u32>,
+        keep_later_commits: bool,
+    ) -> Result<Option<DetachRecovery>, Exit> {
+        match Record::read(directory)? {
+            Some(record) if record.order.lost == peers && record.plan.is_some() => return Ok(None),
+            Some(record) if record.progress == Progress::Ordered && record.plan.is_some() => {
+                return Err(Exit::failure("the node was copied during a recovery; copy it again"));
+            }
+            Some(_) | None => {}
+        }
+        let (applied, own) = (storage.applied(), identity.node_id);
+        let watermark = applied.watermark;
+        let surveyed = survey(directory, identity, watermark)?;
+        let cut = Plan::new(&BTreeMap::from([(own, surveyed)])).cut;
+        let (log, mut later_commits) = (open_log(directory, identity).map_err(log_failed)?, 0);
+        for journal in (0..identity.shards().shard_count()).map(JournalId) {
+            let summary = log.summary(journal, cut).map_err(log_failed)?;
+            let position = applied.positions.get(&journal).copied().unwrap_or_default();
+            if summary.last.is_none() || position < summary.trimmed {
+                return Err(Exit::failure(
+                    "the node had not caught up with its cluster; copy another one",
+                ));
+            }
+            later_commits += summary.later_commits;
+        }
+        let survivors = BTreeMap::from([(own, String::new())]);
+        let record = Record {
+            order: Order { lost: peers, survivors, keep_later_commits },
+            progress: Progress::Ordered,
+            watermark,
+            survey: None,
+            plan: None,
+            waiting_for: Vec::new(),
+        };
+        Ok(Some(DetachRecovery { record, complete_until: cut, later_commits }))
+    }
+
+    /// The directory must already have its own cluster id. Otherwise the node would tell the
+    /// original's members that they were removed.
+    pub fn store(&self, directory: &Path) -> Result<(), Exit> {
+        self.record.write(directory)
+    }
+}

@@ -1,0 +1,255 @@
+//! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
+//!
+//! 1. A peer confirms that the cluster can do without the node ([`membership::replacement`]). Otherwise nothing changes.
+//! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it again, and restarts.
+//! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A crash repeats this step.
+//!
+//! A first node that was wiped and has no `--join` cannot know its cluster, and creates another. Its peers notice that and
+//! claim the address, and it takes steps 2 and 3 if it has only just started and no client has written to it.
+
+mod monitor;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use exit::files::{read_json, write_json};
+use exit::{Code, Exit, from_io};
+use journal::recovery::overwritten_segment;
+use membership::replacement::ask_for_release;
+use membership::{NodeError, NodeRecord, NodeState, Platform};
+use runtime::files::SystemFiles;
+use serde::{Deserialize, Serialize};
+use transport::Network;
+use uuid::Uuid;
+
+pub use self::monitor::Monitor;
+use crate::copies::Provenance;
+use crate::{ADDRESS_CACHE, DataDirectory, recovery};
+
+const FILE: &str = "rejoin.json";
+const DAMAGED: &str = "damaged";
+/// The files that belong to the old id. Certificates, passwords and access rules stay.
+const SET_ASIDE: [&str; 6] =
+    ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
+/// How long a node that cannot run keeps asking its peers, which may be electing a leader or
+/// starting too.
+const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk that keeps damaging files needs an operator.
+const REJOINS_PER_HOUR_MAX: usize = 3;
+
+/// The contents of `rejoin.json`.
+#[derive(Serialize, Deserialize)]
+pub struct Rejoin {
+    /// The id that was given up.
+    node_id: u32,
+    pub cluster_id: Uuid,
+    pub peers: Vec<String>,
+    reason: String,
+    /// The times of the recent rejoins, in Unix seconds.
+    times: Vec<u64>,
+}
+
+fn unix_seconds() -> u64 {
+    archive::WallTime::now().nanos() / 1_000_000_000
+}
+
+fn recent_rejoins(directory: &Path) -> Vec<u64> {
+    let last: Option<Rejoin> = read_json(&directory.join(FILE)).ok().flatten();
+    let mut times = last.map(|last| last.times).unwrap_or_default();
+    times.retain(|time| unix_seconds().abs_diff(*time) < 3600);
+    times
+}
+
+impl Rejoin {
+    /// Returns the unfinished rejoin of a locked directory, and whether the directory still has its
+    /// old id. Moves the old files to `damaged/` first.
+    pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
+        let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
+        let Some(identity) = crate::identity(directory) else { return Ok(None) };
+        if identity.gone && identity.node_id == rejoin.node_id {
+            set_aside(directory, rejoin.node_id)?;
+            if identity.cluster_id != rejoin.cluster_id {
+                // Removes the password of the cluster that was created by mistake. An insecure node
+                // has none.
+                let _ = std::fs::remove_file(directory.join(crate::PASSWORD_FILE));
+            }
+            return Ok(Some((rejoin, true)));
+        }
+        let is_joining = identity.joined == Some(membership::identity::JoinProgress::Admitted);
+        Ok(is_joining.then_some((rejoin, false)))
+    }
+}
+
+/// Moves the node's files to `damaged/node-ID`, and deletes those of earlier rejoins so that they
+/// cannot fill the disk.
+fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
+    let damaged = directory.join(DAMAGED);
+    let target = damaged.join(format!("node-{node}"));
+    let work = || -> std::io::Result<()> {
+        if damaged.exists() && !target.exists() {
+            std::fs::remove_dir_all(&damaged)?;
+        }
+        std::fs::create_dir_all(&target)?;
+        for name in SET_ASIDE.iter().filter(|name| directory.join(name).exists()) {
+            std::fs::rename(directory.join(name), target.join(name))?;
+        }
+        let folders = [target.as_path(), damaged.as_path(), directory];
+        folders.iter().try_for_each(|folder| std::fs::File::open(folder)?.sync_all())
+    };
+    work().map_err(|error| from_io(&target, "move the damaged files to", &error))
+}
+
+/// Gives up the node's id, and returns the restart that joins again.
+fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason: &str) -> Exit {
+    let (path, node_id) = (&directory.path, directory.identity.node_id);
+    let mut times = recent_rejoins(path);
+    times.push(unix_seconds());
+    let rejoin = Rejoin { node_id, cluster_id, peers, reason: reason.to_owned(), times };
+    let stored = write_json(&path.join(FILE), &rejoin)
+        .and_then(|()| crate::update(path, |identity| identity.gone = true));
+    let kept = path.join(DAMAGED);
+    let message = format!(
+        "{reason}; node {node_id} joins its cluster again under a new id, and keeps its files in {}",
+        kept.display()
+    );
+    stored.err().unwrap_or_else(|| Exit::new(Code::Restart, message))
+}
+
+/// The start options that decide whether a node can rejoin.
+#[derive(Clone, Copy)]
+pub struct RejoinOptions<'a> {
+    /// The advertised node address.
+    pub node_addr: &'a str,
+    /// Whether the node uses TLS without `--ca-dir`, and so cannot issue itself a certificate.
+    pub has_fixed_certificate: bool,
+}
+
+/// Why this node could not join again even if its peers agreed.
+fn obstacle(options: RejoinOptions<'_>, directory: &DataDirectory) -> Option<&'static str> {
+    if directory.provenance != Provenance::Original {
+        Some("the data directory is a copy")
+    } else if options.has_fixed_certificate {
+        Some(
+            "without --ca-dir it cannot get a certificate for a new id; create one for an unused id with quorate cert \
+             create-node, and start the node with it at this address, on an empty directory and with --join",
+        )
+    } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
+        Some("it has done so too often in the last hour; check the disk")
+    } else {
+        None
+    }
+}
+
+/// A node that may have to be replaced.
+pub struct Candidate<'a> {
+    pub options: RejoinOptions<'a>,
+    pub directory: &'a DataDirectory,
+    pub network: &'a Network,
+    /// The last known members, including this node.
+    pub nodes: Vec<NodeRecord>,
+}
+
+impl Candidate<'_> {
+    fn peers(&self) -> impl Iterator<Item = &NodeRecord> {
+        let own = self.directory.identity.node_id;
+        self.nodes.iter().filter(move |one| one.node != own && one.state != NodeState::Gone)
+    }
+
+    /// Asks all peers concurrently for a release. Returns the restart, or the last refusal.
+    async fn ask(&self, reason: &str) -> Result<Exit, String> {
+        let mut asked = Vec::new();
+        for peer in self.peers() {
+            asked.push(Box::pin(ask_for_release(self.network, peer.node)));
+        }
+        if asked.is_empty() {
+            return Err("it has no peers".to_owned());
+        }
+        futures::future::select_ok(asked).await?;
+        let peers = self.peers().map(|one| one.node_addr.clone()).collect();
+        Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
+    }
+
+    /// For a node that cannot run: returns the restart that rejoins if a peer releases the node,
+    /// and otherwise `exit`.
+    pub async fn replace(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
+        if self.peers().next().is_none() {
+            return exit;
+        }
+        let mut refusal = "no peer answers".to_owned();
+        if let Some(obstacle) = obstacle(self.options, self.directory) {
+            obstacle.clone_into(&mut refusal);
+        } else {
+            tracing::warn!(reason = %exit, "asking the other nodes whether this one may join again");
+            for peer in self.peers() {
+                self.network.set_address(u64::from(peer.node), peer.node_addr.clone());
+            }
+            let asking = async {
+                while !*self.network.dismissed().borrow() {
+                    match self.ask(&exit.message).await {
+                        Ok(restart) => return Some(restart),
+                        Err(reason) => refusal = reason,
+                    }
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                }
+                "it has been removed from its cluster; start it on an empty directory with --join"
+                    .clone_into(&mut refusal);
+                None
+            };
+            let asked = tokio::select! {
+                asked = tokio::time::timeout(ASK_TIMEOUT, asking) => asked.ok().flatten(),
+                () = stop => None,
+            };
+            if let Some(restart) = asked {
+                return restart;
+            }
+        }
+        tracing::warn!(reason = refusal, "this node keeps its files and does not join again");
+        exit
+    }
+}
+
+/// The nodes in the address cache, which is readable even if storage is not.
+pub fn cached_nodes(platform: &Arc<dyn Platform>) -> Vec<NodeRecord> {
+    membership::view::load_cache(&**platform)
+}
+
+/// Fails if an established member of a cluster has no log: it has forgotten its votes.
+pub fn check_log_exists(directory: &DataDirectory, nodes: &[NodeRecord]) -> Result<(), NodeError> {
+    let (folder, own) = (directory.file("journal"), directory.identity.node_id);
+    let is_missing = match std::fs::read_dir(&folder) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    let has_run = nodes.iter().any(|one| one.node == own && one.state.is_established());
+    let has_peers = nodes.iter().any(|one| one.node != own && one.state != NodeState::Gone);
+    if is_missing && has_run && has_peers {
+        return Err(NodeError::Corrupt(format!("the log in {} is missing", folder.display())));
+    }
+    Ok(())
+}
+
+/// Whether corrupt files have kept the node's roles from opening.
+pub fn is_damage(directory: &DataDirectory, exit: &Exit) -> bool {
+    let is_overwritten = || overwritten_segment(&SystemFiles, &directory.file("journal")).is_some();
+    exit.code == Code::Corrupt || (exit.code == Code::DataDirectory && is_overwritten())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn set_aside_keeps_latest_files_and_resumes_after_interruption() {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let path = |name: &str| home.path().join(name);
+        for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {
+            std::fs::create_dir(path(name)).expect("created");
+            set_aside(home.path(), node).expect("moved");
+            assert!(!path(name).exists());
+        }
+        assert!(!path("damaged/node-1").exists());
+        assert!(path("damaged/node-4/journal").exists() && path("damaged/node-4/storage").exists());
+    }
+}

@@ -1,0 +1,190 @@
+//! Detects that a running node has to rejoin: its files are corrupt, or it has created a cluster by mistake.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use exit::{Code, Exit};
+use futures::future::join_all;
+use membership::recovery::RECOVERY_SERVICE;
+use membership::replacement::{Claim, RELEASE_SERVICE};
+use membership::{Identity, Member};
+use transport::TransportConfig;
+
+use super::{CHECK_INTERVAL, Candidate, RejoinOptions, begin, obstacle};
+use crate::copies::Provenance;
+use crate::{DataDirectory, recovery};
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Running peers notice a new cluster well within this time. An older cluster was more likely
+/// created on purpose.
+const CLAIM_WINDOW: Duration = Duration::from_secs(15);
+
+/// A running node, as far as a rejoin concerns it.
+pub struct Monitor<'a> {
+    pub options: RejoinOptions<'a>,
+    pub directory: &'a DataDirectory,
+    pub member: &'a Member,
+    pub rpc: &'a transport::Services,
+    pub transport: &'a TransportConfig,
+    pub is_standby: Box<dyn Fn() -> bool + 'a>,
+    /// Rejects all client writes from now on. Returns false if one may already have committed.
+    pub forbid_client_writes: Box<dyn Fn() -> bool + 'a>,
+}
+
+impl Monitor<'_> {
+    fn candidate(&self) -> Candidate<'_> {
+        let (network, nodes) = (self.member.network(), self.member.membership().nodes());
+        Candidate { options: self.options, directory: self.directory, network, nodes }
+    }
+
+    /// Turns the failure of a running member into a rejoin, if corrupt files have caused it.
+    pub async fn after_failure(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
+        let Monitor { member, directory, .. } = *self;
+        let has_raft_stopped = matches!(
+            *member.journals().failure().borrow(),
+            Some(journal::LogFailure::Consensus { .. })
+        );
+        let mut damage = recorded_corruption(directory);
+        if !matches!(exit.code, Code::Failure | Code::Corrupt)
+            || !member.membership().is_multi_node()
+            || member.is_removed()
+            || (damage.is_none() && !has_raft_stopped)
+        {
+            return exit;
+        }
+        // Another corrupt node must not rely on this node's log.
+        self.rpc.remove(RECOVERY_SERVICE);
+        self.rpc.remove(RELEASE_SERVICE);
+        // The others must elect new leaders before they can answer.
+        let has_stopped =
+            tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
+        if damage.is_none() && has_stopped {
+            damage = log_corruption(&directory.path, &directory.identity).await;
+        }
+        let Some(damage) = damage else { return exit };
+        let restart = self.candidate().replace(Exit::new(Code::Corrupt, damage), stop).await;
+        if restart.code == Code::Restart { restart } else { exit }
+    }
+
+    /// Resolves with the restart when a running node is to join again. Sleeps while the node is alone.
+    pub async fn watch(&self) -> Exit {
+        let membership = self.member.membership();
+        let mut changes = membership.subscribe();
+        tokio::select! {
+            restart = self.until_claimed() => return restart,
+            () = async { drop(changes.wait_for(|_| membership.is_multi_node()).await) } => {}
+        }
+        tokio::select! {
+            restart = self.until_released() => restart,
+            never = self.claim_addresses() => match never {},
+        }
+    }
+
+    /// The node keeps serving what it can read until its peers agree.
+    async fn until_released(&self) -> Exit {
+        let mut last_logged = String::new();
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(damage) = recorded_corruption(self.directory) else { continue };
+            let refusal = match obstacle(self.options, self.directory) {
+                Some(obstacle) => obstacle.to_owned(),
+                None => {
+                    match self.candidate().ask(&format!("storage is corrupt: {damage}")).await {
+                        Ok(restart) => return restart,
+                        Err(refusal) => refusal,
+                    }
+                }
+            };
+            if refusal != last_logged {
+                tracing::warn!(
+                    reason = refusal,
+                    "storage is corrupt, but this node cannot join again"
+                );
+                last_logged = refusal;
+            }
+        }
+    }
+
+    async fn until_claimed(&self) -> Exit {
+        let Monitor { options, directory, .. } = *self;
+        let (mut claims, started) = (self.member.membership().claims(), Instant::now());
+        let mut is_logged = false;
+        while claims.changed().await.is_ok() {
+            let claim = claims.borrow_and_update().clone();
+            let Some(claim) = claim.filter(|claim| claim.address == options.node_addr) else {
+                continue;
+            };
+            let reason = format!(
+                "this node created a cluster at the address of a member of cluster {}",
+                claim.cluster_id
+            );
+            let is_new = directory.is_new && started.elapsed() < CLAIM_WINDOW;
+            // A new standby may take the address of a dead node of its primary.
+            let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
+            if is_new
+                && has_same_role
+                && obstacle(options, directory).is_none()
+                && (self.forbid_client_writes)()
+            {
+                return begin(directory, claim.cluster_id, claim.members, &reason);
+            }
+            if !std::mem::replace(&mut is_logged, true) {
+                let members = claim.members.join(",");
+                tracing::error!(
+                    "{reason}; if it is to be that member, start it on an empty directory with --join {members}"
+                );
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Sends a [`Claim`] to any node of another cluster that answers at the address of an unreachable
+    /// member.
+    async fn claim_addresses(&self) -> std::convert::Infallible {
+        let membership = self.member.membership();
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let nodes = membership.nodes();
+            let mut claims = Vec::new();
+            // A copy runs beside the original's nodes under another cluster id.
+            let is_original = self.directory.provenance == Provenance::Original;
+            for absent in
+                nodes.iter().filter(|one| is_original && !membership.is_reachable(one.node))
+            {
+                let others = nodes.iter().filter(|one| one.node_addr != absent.node_addr);
+                let claim = Claim {
+                    address: absent.node_addr.clone(),
+                    cluster_id: self.directory.identity.cluster_id,
+                    members: others.map(|one| one.node_addr.clone()).collect(),
+                    is_standby: (self.is_standby)(),
+                };
+                claims.push(send_claim(self.transport, claim));
+            }
+            join_all(claims).await;
+        }
+    }
+}
+
+fn recorded_corruption(directory: &DataDirectory) -> Option<String> {
+    storage::recorded_corruption(&directory.file("storage"))
+}
+
+/// A Raft group that meets a damaged record only reports that it has stopped, so the log is verified.
+async fn log_corruption(path: &Path, identity: &Identity) -> Option<String> {
+    let (path, identity) = (path.to_owned(), identity.clone());
+    let verify = move || match recovery::open_log(&path, &identity) {
+        Err(error @ journal::OpenError::Corrupt { .. }) => Some(error.to_string()),
+        Ok(_) | Err(_) => None,
+    };
+    runtime::spawn_blocking(verify).await.ok().flatten()
+}
+
+async fn send_claim(config: &TransportConfig, claim: Claim) {
+    if transport::is_foreign(config, &claim.address).await != Some(true) {
+        return;
+    }
+    let anonymous = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
+    let body = serde_json::to_vec(&claim).expect("plain data").into();
+    // A failure is retried in the next round.
+    let _ = transport::knock_over(&anonymous, None, &claim.address, body, CHECK_INTERVAL).await;
+}

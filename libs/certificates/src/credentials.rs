@@ -1,0 +1,237 @@
+//! Reloads and renews a running node's certificate, CAs and revocation lists.
+
+use std::convert::Infallible;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use exit::Exit;
+use parking_lot::Mutex;
+use transport::{CertificateStore, Security};
+
+use crate::expiry::Chain;
+use crate::own::CertifiedKeyPem;
+use crate::renewal::{ROTATION_FILE, Renewal};
+use crate::revocation::{LIST_FILE, Revoked};
+
+/// Changed files are read only after they have been stable for this long, because they are replaced
+/// one by one.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Inode, size and time of the last change of each file that exists.
+type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
+
+#[derive(Default)]
+struct Watch {
+    loaded: FileStamps,
+    seen: FileStamps,
+    failed_at: Option<Instant>,
+}
+
+#[derive(Clone)]
+struct Loaded {
+    chain: Chain,
+    presented: CertifiedKeyPem,
+    revoked: Revoked,
+    /// Why the last reload did not succeed in full.
+    failure: Option<String>,
+}
+
+/// Where a node's certificate comes from.
+pub struct CertificateSource {
+    /// Holds `ca.crt`, `node.crt` and `node.key`.
+    pub folder: PathBuf,
+    /// Set with `--ca-dir`.
+    pub renewal: Option<Renewal>,
+}
+
+/// The certificates and revocations that a node has loaded.
+pub struct Credentials {
+    pub store: Arc<CertificateStore>,
+    folder: PathBuf,
+    renewal: Option<Renewal>,
+    /// Held during file I/O, so the status routes must not take it.
+    watch: Mutex<Watch>,
+    in_use: Mutex<Loaded>,
+}
+
+impl Credentials {
+    /// `None` without TLS.
+    pub fn open(
+        source: &CertificateSource,
+        security: &Security,
+    ) -> Result<Option<Credentials>, Exit> {
+        let Security::Tls(store) = security else { return Ok(None) };
+        let folder = source.folder.clone();
+        let (chain, presented) = (Chain::read(&folder)?, CertifiedKeyPem::read(&folder)?);
+        let credentials = Credentials {
+            store: store.clone(),
+            folder,
+            renewal: source.renewal.clone(),
+            watch: Mutex::default(),
+            in_use: Mutex::new(Loaded {
+                chain,
+                presented,
+                revoked: Revoked::default(),
+                failure: None,
+            }),
+        };
+        credentials.load(&mut credentials.watch.lock())?;
+        Ok(Some(credentials))
+    }
+
+    fn stamps(&self) -> FileStamps {
+        let (folder, names) = match &self.renewal {
+            Some(renewal) => {
+                (&renewal.ca_directory, ["ca.crt", "ca.key", ROTATION_FILE, LIST_FILE])
+            }
+            None => (&self.folder, ["ca.crt", "node.crt", "node.key", LIST_FILE]),
+        };
+        let files = names.map(|name| folder.join(name)).into_iter();
+        let found = files.chain([self.folder.join(LIST_FILE)]).map(|file| file.metadata().ok());
+        found
+            .map(|one| one.map(|one| (one.ino(), one.len(), one.ctime(), one.ctime_nsec())))
+            .collect()
+    }
+
+    /// Whether files have changed, or a retry or renewal is due. Call it every [`POLL_INTERVAL`].
+    pub fn is_outdated(&self) -> bool {
+        let (stamps, mut watch) = (self.stamps(), self.watch.lock());
+        let is_changed = stamps == watch.seen && stamps != watch.loaded;
+        watch.seen = stamps;
+        is_changed
+            || match watch.failed_at {
+                Some(failed_at) => failed_at.elapsed() >= RETRY_INTERVAL,
+                None => self.own_renewal().is_some_and(|renewal| renewal.is_due(&self.chain().own)),
+            }
+    }
+
+    /// A node whose certificate was revoked issues no new one until it is restarted.
+    fn own_renewal(&self) -> Option<&Renewal> {
+        self.renewal.as_ref().filter(|_| !self.is_revoked())
+    }
+
+    fn is_revoked(&self) -> bool {
+        let in_use = self.in_use.lock();
+        in_use.revoked.contains(&in_use.chain.own.der)
+    }
+
+    /// Returns whether everything was loaded. A part that fails keeps its previous state and does
+    /// not block the others.
+    pub fn reload(&self) -> bool {
+        let mut watch = self.watch.lock();
+        let failure = self.load(&mut watch).err().map(|exit| exit.message);
+        watch.failed_at = failure.is_some().then(Instant::now);
+        let earlier = std::mem::replace(&mut self.in_use.lock().failure, failure.clone());
+        if let Some(error) = failure.as_ref().filter(|_| failure != earlier) {
+            tracing::error!(%error, "reload failed; keeping the previous certificates or revocations");
+        }
+        failure.is_none()
+    }
+
+    fn load(&self, watch: &mut Watch) -> Result<(), Exit> {
+        let stamps = self.stamps();
+        let is_changed = !watch.loaded.is_empty() && stamps != watch.loaded;
+        watch.loaded = stamps;
+        let revocations = self.load_revocations();
+        let names = self.chain().own.names;
+        let renewed = self.own_renewal().map_or(Ok(()), |renewal| renewal.follow(&names));
+        let certificates = self.load_certificates(is_changed);
+        revocations.and(renewed).and(certificates)
+    }
+
+    fn load_revocations(&self) -> Result<(), Exit> {
+        let shared = self.renewal.as_ref().map(|renewal| renewal.ca_directory.as_path());
+        let revoked = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
+        self.in_use.lock().revoked = revoked.clone();
+        self.store.set_revoked(move |certificate| revoked.contains(certificate));
+        Ok(())
+    }
+
+    /// After an operator changes the files, open connections are replaced, so that the old
+    /// certificate can be revoked. An automatic renewal keeps them.
+    fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
+        let (chain, presented) = (Chain::read(&self.folder)?, CertifiedKeyPem::read(&self.folder)?);
+        if let Some(reason) =
+            rejection_reason(&self.chain(), &chain).filter(|_| self.renewal.is_none())
+        {
+            let file = chain.own.file.display();
+            return Err(Exit::failure(format!("{file} cannot be used: {reason}")));
+        }
+        let is_new = chain.own.der != self.chain().own.der;
+        let loaded = match is_new && is_changed {
+            true => self.store.reload(),
+            false => self.store.reload_for_new_connections(),
+        };
+        loaded.map_err(|error| Exit::failure(error.to_string()))?;
+        if is_new {
+            tracing::info!(expires = %chain.own.expires, "using a new certificate");
+        }
+        let mut in_use = self.in_use.lock();
+        (in_use.chain, in_use.presented) = (chain, presented);
+        Ok(())
+    }
+
+    pub fn presented(&self) -> CertifiedKeyPem {
+        self.in_use.lock().presented.clone()
+    }
+
+    pub fn chain(&self) -> Chain {
+        self.in_use.lock().chain.clone()
+    }
+
+    pub fn revoked(&self) -> Revoked {
+        self.in_use.lock().revoked.clone()
+    }
+
+    /// Warnings for the status document. Does no I/O.
+    pub fn warnings(&self) -> Vec<String> {
+        let Loaded { chain, failure, .. } = self.in_use.lock().clone();
+        let mut warnings = chain.warnings(self.renewal.as_ref().map(|renewal| renewal.lifetime));
+        warnings.extend(failure.map(|error| format!("could not reload certificates: {error}")));
+        warnings.extend(
+            self.is_revoked().then(|| "this node's certificate has been revoked".to_owned()),
+        );
+        warnings
+    }
+}
+
+/// The reason why peers that accept `old` would reject `new`. A certificate without a node name
+/// serves only the clients of a single node, and may have any issuer.
+fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
+    let node_names = |chain: &Chain| -> Vec<String> {
+        let is_of_node =
+            |name: &&String| name.starts_with("node-") && name.ends_with(".quorate.internal");
+        chain.own.names.iter().filter(is_of_node).cloned().collect()
+    };
+    if new.own.seconds_left() < 0 && old.own.seconds_left() >= 0 {
+        return Some("it has expired".to_owned());
+    }
+    let (own, given) = (node_names(old), node_names(new));
+    let (own_name, given_name) = own.first().zip(given.first())?;
+    if !own.iter().any(|name| given.contains(name)) {
+        return Some(format!("it is for {given_name}, and this node is {own_name}"));
+    }
+    (old.signer.is_some() && new.signer.is_none())
+        .then(|| "no CA in ca.crt has signed it".to_owned())
+}
+
+/// Keeps the certificates current while a node waits for its cluster or its primary, which may take
+/// longer than their lifetime.
+pub async fn keep_current(source: &CertificateSource, security: &Security) -> Infallible {
+    let mut credentials: Option<Credentials> = None;
+    loop {
+        match &credentials {
+            // An error is ignored here, and reported by the start once the wait ends.
+            None => credentials = Credentials::open(source, security).ok().flatten(),
+            Some(open) => {
+                if open.is_outdated() {
+                    open.reload();
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

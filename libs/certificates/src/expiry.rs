@@ -1,0 +1,96 @@
+//! The chain from a node's certificate to its CA, and when it stops being valid.
+
+use std::path::Path;
+use std::time::Duration;
+
+use exit::Exit;
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+
+use crate::files::{self, CertificateInfo};
+use crate::issue::{DAY, Kind, now};
+
+/// The status warns this long before a certificate expires.
+const WARNING_PERIOD: Duration = DAY.saturating_mul(30);
+
+#[derive(Clone)]
+pub struct Chain {
+    pub own: CertificateInfo,
+    intermediates: Vec<CertificateInfo>,
+    /// The trusted CAs, the newest first.
+    authorities: Vec<CertificateInfo>,
+    /// The index in `authorities` of the CA that signed the chain.
+    pub signer: Option<usize>,
+}
+
+impl Chain {
+    /// Reads `node.crt` and `ca.crt` in the folder.
+    pub fn read(folder: &Path) -> Result<Chain, Exit> {
+        let read = |kind: Kind| files::read(&folder.join(kind.certificate_file()), kind);
+        let (mut intermediates, authorities) = (read(Kind::Node)?, read(Kind::Authority)?);
+        let own = intermediates.remove(0);
+        let signer = authorities.iter().position(|one| is_signed_by(&own, &intermediates, one));
+        Ok(Chain { own, intermediates, authorities, signer })
+    }
+
+    /// Without a known signer, any of the CAs may be the one that clients rely on.
+    fn issuers(&self) -> impl Iterator<Item = &CertificateInfo> {
+        let signers = self.signer.map_or(0..self.authorities.len(), |index| index..index + 1);
+        self.intermediates.iter().chain(&self.authorities[signers])
+    }
+
+    /// The seconds until the first certificate of the chain expires.
+    pub fn seconds_left(&self) -> i64 {
+        self.issuers().map(CertificateInfo::seconds_left).fold(self.own.seconds_left(), i64::min)
+    }
+
+    /// Expiry warnings. `renewed_for` is the lifetime of a certificate that the node renews itself;
+    /// such a certificate causes a warning only if its renewal is overdue.
+    pub fn warnings(&self, renewed_for: Option<Duration>) -> Vec<String> {
+        let is_near = |found: &CertificateInfo, period: Duration| {
+            found.seconds_left() < period.as_secs().cast_signed()
+        };
+        let period = renewed_for.map_or(WARNING_PERIOD, |whole| WARNING_PERIOD.min(whole / 4));
+        let own = is_near(&self.own, period).then(|| match renewed_for {
+            Some(_) => format!("{}, and the node has not renewed it", describe(&self.own)),
+            None => renewal_advice(&self.own),
+        });
+        let issuers = self.issuers().filter(|found| is_near(found, WARNING_PERIOD)).map(|found| {
+            let advice = "replace the CA, beginning with quorate cert rotate --authority";
+            format!("the CA \"{}\" in {}: {advice}", found.subject, describe(found))
+        });
+        own.into_iter().chain(issuers).collect()
+    }
+}
+
+fn describe(found: &CertificateInfo) -> String {
+    let tense = if found.seconds_left() < 0 { "expired" } else { "expires" };
+    format!("{} {tense} on {}", found.file.display(), found.expires)
+}
+
+pub fn renewal_advice(own: &CertificateInfo) -> String {
+    format!("{}: renew it with quorate cert rotate", describe(own))
+}
+
+/// Whether `authority` signed the chain, even if that has expired. Verifies signatures, because
+/// successive CAs have the same name.
+fn is_signed_by(
+    own: &CertificateInfo,
+    intermediates: &[CertificateInfo],
+    authority: &CertificateInfo,
+) -> bool {
+    let mut roots = RootCertStore::empty();
+    let (Ok(()), Ok(parsed)) =
+        (roots.add(authority.der.clone()), ParsedCertificate::try_from(&own.der))
+    else {
+        return false;
+    };
+    let last_valid = Duration::from_secs(own.not_after.max(0).cast_unsigned());
+    let at = UnixTime::since_unix_epoch(now().min(last_valid));
+    let between: Vec<CertificateDer<'_>> =
+        intermediates.iter().map(|one| one.der.clone()).collect();
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &between, at, algorithms).is_ok()
+}

@@ -1,0 +1,223 @@
+//! Revoked client and node certificates: `ca.crl`, an X.509 certificate revocation list beside `ca.crt`.
+//!
+//! A node trusts the file as it trusts `ca.crt`, and matches entries by issuer name and serial number. rustls's own CRL
+//! check does not fit: during a CA rotation two CAs have the same name, and it would reject every client of the one that
+//! did not sign the list.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use exit::files::write_private;
+use exit::{Code, Exit, from_io};
+use rcgen::{RevokedCertParams, SerialNumber, date_time_ymd};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use transport::certificates::read_chain;
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+
+use crate::files;
+use crate::issue::{Authority, Kind, now};
+
+pub const LIST_FILE: &str = "ca.crl";
+
+/// The issuer's name and the serial number.
+type CertificateId = (Vec<u8>, Vec<u8>);
+
+fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
+    (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
+}
+
+/// The serial numbers of a self-issued certificate and its renewals form a series: they begin with
+/// this mark and the same random bytes. They are revoked together, because open connections still
+/// use the earlier ones.
+const SERIES_MARK: &[u8] = b"QREN";
+const SERIES_BYTES: usize = 12;
+const SERIAL_BYTES: usize = 20;
+
+fn series_of(serial: &[u8]) -> Option<&[u8]> {
+    (serial.len() == SERIAL_BYTES && serial.starts_with(SERIES_MARK))
+        .then(|| &serial[..SERIES_BYTES])
+}
+
+/// The key under which revocations are compared: the certificate's series if it has one, otherwise
+/// its serial number.
+fn scope((issuer, serial): CertificateId) -> CertificateId {
+    (issuer, series_of(&serial).unwrap_or(&serial).to_vec())
+}
+
+/// A serial number for the renewal of a certificate, or for the first of a series.
+pub fn next_serial(renewed: Option<&CertificateDer<'_>>) -> Vec<u8> {
+    let parsed = renewed.and_then(|der| X509Certificate::from_der(der).ok());
+    let previous = parsed.map(|(_, parsed)| id_of(&parsed).1).unwrap_or_default();
+    let mut serial = series_of(&previous).unwrap_or(SERIES_MARK).to_vec();
+    serial.resize_with(SERIAL_BYTES, rand::random);
+    serial
+}
+
+fn unusable(file: &Path, reason: impl std::fmt::Display) -> Exit {
+    Exit::new(Code::Usage, format!("{} cannot be used: {reason}", file.display()))
+}
+
+/// The entries of a folder's list; none if it has no list.
+fn read(folder: &Path) -> Result<Vec<(CertificateId, RevokedCertParams)>, Exit> {
+    let file = folder.join(LIST_FILE);
+    let pem = match std::fs::read(&file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(|error| from_io(&file, "read", &error))?,
+    };
+    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&pem).collect();
+    let lists = lists.map_err(|error| unusable(&file, error))?;
+    if lists.is_empty() {
+        return Err(unusable(&file, "it contains no revocation list in PEM format"));
+    }
+    let mut entries = Vec::new();
+    for der in &lists {
+        let (_, list) =
+            CertificateRevocationList::from_der(der).map_err(|error| unusable(&file, error))?;
+        for revoked in list.iter_revoked_certificates() {
+            let id = (list.issuer().as_raw().to_vec(), revoked.serial().to_bytes_be());
+            let revocation_time = revoked.revocation_date.to_datetime();
+            let entry = RevokedCertParams { revocation_time, ..revoked_now(&id) };
+            entries.push((id, entry));
+        }
+    }
+    Ok(entries)
+}
+
+fn revoked_now((_, serial): &CertificateId) -> RevokedCertParams {
+    RevokedCertParams {
+        serial_number: SerialNumber::from_slice(serial),
+        revocation_time: date_time_ymd(1970, 1, 1) + now(),
+        reason_code: None,
+        invalidity_date: None,
+    }
+}
+
+fn id_in(file: &Path, kind: Kind) -> Result<CertificateId, Exit> {
+    let chain = read_chain(file).map_err(|error| unusable(file, error))?;
+    let (_, parsed) =
+        X509Certificate::from_der(&chain[0]).map_err(|error| unusable(file, error))?;
+    match parsed.extended_key_usage() {
+        Ok(Some(usage))
+            if usage.value.client_auth && usage.value.server_auth == (kind == Kind::Node) =>
+        {
+            Ok(id_of(&parsed))
+        }
+        _ => Err(unusable(file, format!("it is not a {} certificate", kind.name()))),
+    }
+}
+
+/// Adds a certificate to the list of the CA in `directory`, and to the copy in each node's folder there.
+pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), Exit> {
+    let (authority, issued) = (Authority::read(directory)?, files::all(directory)?);
+    let id = id_in(certificate, wanted)?;
+    let mut entries = read(directory)?;
+    if entries.iter().all(|(known, _)| *known != id) {
+        entries.push((id.clone(), revoked_now(&id)));
+    }
+    let list = authority.sign_revocations(entries.into_iter().map(|(_, entry)| entry).collect())?;
+    write_private(&directory.join(LIST_FILE), list.as_bytes())?;
+    for files::CertificateInfo { file, kind, .. } in issued {
+        if kind == Kind::Node {
+            copy_list(directory, file.parent().unwrap_or(directory))?;
+        }
+        if kind == wanted && id_in(&file, kind).is_ok_and(|found| found == id) {
+            // `rotate` must not renew it, and `create-client` or `create-node` may replace it.
+            std::fs::rename(&file, file.with_extension("revoked"))
+                .map_err(|error| from_io(&file, "rename", &error))?;
+        }
+    }
+    Ok(())
+}
+
+/// Copies the CA's list, if there is one, into a node's folder.
+pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
+    let file = directory.join(LIST_FILE);
+    match std::fs::read(&file) {
+        Ok(list) => write_private(&folder.join(LIST_FILE), &list),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(from_io(&file, "read", &error)),
+    }
+}
+
+/// The revoked certificates of one or more lists.
+#[derive(Clone, Debug, Default)]
+pub struct Revoked(Arc<HashSet<CertificateId>>);
+
+impl Revoked {
+    pub fn read<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Result<Revoked, Exit> {
+        let mut ids = HashSet::new();
+        for folder in folders {
+            ids.extend(read(folder)?.into_iter().map(|(id, _)| scope(id)));
+        }
+        Ok(Revoked(Arc::new(ids)))
+    }
+
+    /// Fails closed: a certificate that cannot be parsed counts as revoked, unless the lists are
+    /// empty.
+    pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
+        !self.0.is_empty()
+            && X509Certificate::from_der(certificate)
+                .map_or(true, |(_, parsed)| self.0.contains(&scope(id_of(&parsed))))
+    }
+
+    /// A verifier that also rejects these certificates.
+    pub fn enforce(self, inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
+        Arc::new(RevocationCheck { inner, revoked: self })
+    }
+}
+
+#[derive(Debug)]
+struct RevocationCheck {
+    inner: Arc<dyn ClientCertVerifier>,
+    revoked: Revoked,
+}
+
+impl ClientCertVerifier for RevocationCheck {
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
+        if std::iter::once(end_entity).chain(intermediates).any(|one| self.revoked.contains(one)) {
+            return Err(CertificateError::Revoked.into());
+        }
+        Ok(verified)
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.inner.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.inner.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.inner.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.inner.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,42 @@
+//! The command token, which the routes that change or reveal data require.
+//!
+//! It is generated at each start and stored in `running.json`, so only users who can read the data
+//! directory can send commands.
+
+use axum::http::{HeaderMap, StatusCode, header};
+
+/// Generates a random command token.
+pub fn generate() -> String {
+    uuid::Uuid::new_v4().simple().to_string() + &uuid::Uuid::new_v4().simple().to_string()
+}
+
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
+    let differences = one.iter().zip(other).fold(0, |all, (one, other)| all | (one ^ other));
+    one.len() == other.len() && differences == 0
+}
+
+/// Requires the command token.
+pub fn authorize(headers: &HeaderMap, expected: &str) -> Result<(), (StatusCode, String)> {
+    let value = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
+    let token = value.and_then(|value| value.strip_prefix(b"Bearer "));
+    if token.is_some_and(|token| constant_time_eq(token, expected.as_bytes())) {
+        return Ok(());
+    }
+    let reason = "missing or wrong token; see running.json in the node's data directory";
+    Err((StatusCode::UNAUTHORIZED, reason.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_unique_and_compared_in_full() {
+        let (one, other) = (generate(), generate());
+        assert_eq!(one.len(), 64);
+        assert!(constant_time_eq(one.as_bytes(), one.as_bytes()));
+        for wrong in [&other[..], &one[..63], ""] {
+            assert!(!constant_time_eq(one.as_bytes(), wrong.as_bytes()), "{wrong}");
+        }
+    }
+}

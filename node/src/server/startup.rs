@@ -1,0 +1,237 @@
+//! Opens a node: its listeners, data directory, network and roles.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
+use std::time::Instant;
+
+use archive::stream::Retention;
+use data_directory::DataDirectory;
+use data_directory::disk_space::SpaceGuard;
+use data_directory::platform::SystemPlatform;
+use data_directory::recovery::{self, Recovery};
+use data_directory::rejoin::{self, RejoinOptions};
+use exit::Exit;
+use membership::join::{Admission, JoinRequest};
+use membership::member::{ClockSource, MemberConfig, Opened};
+use membership::{Member, NodeError, Platform};
+use storage::{DiskOptions, RowCacheOptions, StorageOptions};
+use tokio::signal::unix::SignalKind;
+use transport::{Network, TransportConfig};
+
+use super::access::{self, Access};
+use super::listeners::{Listeners, address_of};
+use super::open_files::{FileBudget, LimitedListener};
+use super::serving::{StopSignals, signals};
+use super::{Server, SqlListeners, backup, identity, rejoin_options, removed, standby, thresholds};
+use crate::cli::StartOptions;
+use crate::http::check::CheckService;
+use crate::http::{self, NodeStatus, Phase, token};
+
+impl Server {
+    /// Returns `None` if the node is stopped while it joins or resyncs.
+    pub(super) async fn open(
+        options: StartOptions,
+        stops: &mut StopSignals,
+    ) -> Result<Option<(Server, SqlListeners)>, Exit> {
+        let started = Instant::now();
+        let (role, share) = identity::role(&options)?;
+        backup::check_options(&options, role)?;
+        let listeners = Listeners::bind(&options, role).await?;
+        let files = FileBudget::claim(options.max_connections, options.qp_isolation)?;
+        let description = listeners.describe(&options, role, share)?;
+        let reader_addr = listeners.advertised_reader(&options)?;
+        let opened = stops
+            .interrupt(identity::open_directory(&options, &description, &listeners.nodes))
+            .await;
+        let Some((mut directory, admission)) = opened.transpose()? else { return Ok(None) };
+        let prometheus = http::install_metrics()?;
+        let (transport, access) = configure_security(&options, &directory)?;
+        let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
+        let rpc = transport::Services::default();
+        let network = Network::start(transport.clone(), listeners.nodes, rpc.clone())
+            .map_err(|error| Exit::failure(error.to_string()))?;
+        let platform = system_platform(&options, &directory, files, space.clone());
+        let prepared = prepare_storage(admission, &mut directory, &network, &platform, &rpc);
+        let Some(recovery) = stops.interrupt(prepared).await.transpose()? else { return Ok(None) };
+        let config = member_config(&options, &directory, &description, platform, network, &rpc);
+        let http_addr = address_of(&listeners.http)?.to_string();
+        let http_listener = LimitedListener::new(listeners.http, files.http_connections);
+        let rejoin = rejoin_options(&options, &description);
+        let member = match open_member(config, &directory, rejoin, stops).await? {
+            Opened::Running(member) => member,
+            Opened::Behind(resync) => {
+                runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
+                return match stops.interrupt(resync.run()).await {
+                    None => Ok(None),
+                    Some(NodeError::Removed) => Err(removed(&mut directory, &options)),
+                    Some(error) => Err(error.into()),
+                };
+            }
+        };
+        recovery::preview::register(&member, &rpc);
+        let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
+        let retention = Retention::new(member.journals().clone());
+        let replication = standby::start(
+            &options,
+            &directory,
+            &member,
+            &transport,
+            retention.clone(),
+            space.clone(),
+            reader_addr,
+            &rpc,
+        )?;
+        let status = Arc::new(NodeStatus {
+            phase: AtomicU8::new(Phase::Starting as u8),
+            started,
+            cluster_id: directory.identity.cluster_id.to_string(),
+            node_id: directory.identity.node_id,
+            adjudicators: member.shards().shard_count(),
+            secure: directory.identity.secure,
+            sql_addr: sql_addresses.next().unwrap_or_default(),
+            reader_addr: sql_addresses.next(),
+            http_addr,
+            data_dir: directory.path.display().to_string(),
+            member: member.clone(),
+            backup: backup::start(&options, &directory, &member, space.clone(), retention, &rpc)?,
+            replication,
+            access,
+            disk: http::DiskSamples::start(space.clone(), member.storage())?,
+            space,
+            sessions: Arc::default(),
+            processors: std::sync::OnceLock::new(),
+            prometheus,
+            process: metrics_process::Collector::default(),
+        });
+        let token = token::generate();
+        let checks = CheckService::new(status.clone(), role, token.clone());
+        let server = Server {
+            locks: crate::sql::lock_network::start(&member, &rpc, options.transactions.lock_lease),
+            options,
+            description,
+            directory,
+            files,
+            transport,
+            rpc,
+            member,
+            status,
+            checks,
+            recovery,
+            client_writes: Arc::default(),
+            sql_services: Arc::default(),
+        };
+        server.serve_http(http_listener, token)?;
+        Ok(Some((server, listeners.sql)))
+    }
+}
+
+/// The steps before the journals open: a joining node fetches its storage snapshot, and an
+/// unfinished quorum recovery continues.
+async fn prepare_storage(
+    admission: Option<Admission>,
+    directory: &mut DataDirectory,
+    network: &Network,
+    platform: &Arc<dyn Platform>,
+    rpc: &transport::Services,
+) -> Result<Arc<Recovery>, Exit> {
+    if let Some(admission) = admission {
+        directory.identity = admission.fetch_snapshot(network, platform).await?;
+    }
+    Recovery::resume(directory, network, rpc).await
+}
+
+fn member_config(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    description: &JoinRequest,
+    platform: Arc<dyn Platform>,
+    network: Network,
+    rpc: &transport::Services,
+) -> MemberConfig {
+    MemberConfig {
+        identity: directory.identity.clone(),
+        platform,
+        network,
+        services: rpc.clone(),
+        node_addr: description.node_addr.clone(),
+        clock: ClockSource::System { max_offset: options.max_clock_offset },
+        storage: storage_options(options),
+        min_election_timeout: options.min_election_timeout,
+        repair_after: options.repair_after,
+        is_ephemeral: options.ephemeral,
+        finalize_after: options.finalize_after,
+        max_journal_retention: options.max_journal_retention,
+        attempt_ids: |id| query_processor::attempt_ids(id).collect(),
+        hooks: Arc::new(thresholds::ThresholdHooks),
+    }
+}
+
+/// Opens the roles. If corrupt or missing files prevent that, the error is the restart that
+/// rejoins, provided that a peer releases this node.
+async fn open_member(
+    config: MemberConfig,
+    directory: &DataDirectory,
+    options: RejoinOptions<'_>,
+    stops: &mut StopSignals,
+) -> Result<Opened, Exit> {
+    let (nodes, network) = (rejoin::cached_nodes(&config.platform), config.network.clone());
+    let opened = match rejoin::check_log_exists(directory, &nodes) {
+        Ok(()) => Member::open(config).await,
+        Err(error) => Err(error),
+    };
+    let exit = match opened {
+        Ok(opened) => return Ok(opened),
+        Err(error) => data_directory::attribute_to_corruption(error.into(), &directory.path),
+    };
+    if !rejoin::is_damage(directory, &exit) {
+        return Err(exit);
+    }
+    let candidate = rejoin::Candidate { options, directory, network: &network, nodes };
+    Err(candidate.replace(exit, stops.wait()).await)
+}
+
+fn configure_security(
+    options: &StartOptions,
+    directory: &DataDirectory,
+) -> Result<(TransportConfig, Arc<Access>), Exit> {
+    let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
+    if !options.insecure {
+        identity::ensure_certificate(options, node.into())?;
+    }
+    let security = identity::security(options)?;
+    let access = Arc::new(Access::open(options, &security)?);
+    runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
+    let transport = TransportConfig {
+        detours: options.reach.iter().cloned().collect(),
+        ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
+    };
+    // Set before the first connection, so that a lost voter that returns is rejected before it can
+    // become leader.
+    directory.identity.lost_nodes.iter().for_each(|lost| transport.dismissals.add((*lost).into()));
+    Ok((transport, access))
+}
+
+fn system_platform(
+    options: &StartOptions,
+    directory: &DataDirectory,
+    files: FileBudget,
+    space: Arc<SpaceGuard>,
+) -> Arc<dyn Platform> {
+    let disk = DiskOptions {
+        cache_bytes: options.cache,
+        // Three memtables are in memory under steady writes, and more during a long compaction.
+        memtable_bytes: (options.cache / 8).clamp(32 << 20, 64 << 20),
+        reserve_bytes: options.disk_reserve / 2,
+        open_files: files.storage_files,
+        ..DiskOptions::default()
+    };
+    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), space))
+}
+
+fn storage_options(options: &StartOptions) -> StorageOptions {
+    let bytes = usize::try_from(options.row_cache).unwrap_or(usize::MAX);
+    let row_cache = thresholds::row_cache(RowCacheOptions { bytes, ..RowCacheOptions::default() });
+    let retention = options.transactions.version_retention.as_nanos();
+    let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
+    StorageOptions { row_cache, retention_nanos, ..StorageOptions::default() }
+}

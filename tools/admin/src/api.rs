@@ -1,0 +1,66 @@
+//! The paths and JSON bodies of a node's HTTP API, shared by the commands and the node's routes.
+//!
+//! A command may talk to a node of another release, so fields can be added but not changed.
+
+pub mod backup;
+pub mod control;
+pub mod status;
+
+use std::collections::BTreeSet;
+
+use replication::Report;
+use serde::{Deserialize, Serialize};
+
+pub const STATUS_PATH: &str = "/api/v1/status";
+pub const CLUSTER_PATH: &str = "/api/v1/cluster";
+pub const BACKUP_PATH: &str = "/api/v1/backup";
+pub const CHECK_PATH: &str = "/api/v1/check";
+pub const RECOVERY_PATH: &str = "/api/v1/recovery";
+pub const REPLICATION_PATH: &str = "/api/v1/replication";
+pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
+pub const OPTIONS_PATH: &str = "/api/v1/options";
+pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
+/// The route from which `quorate demo` gets the node's report. It takes the command token, and the
+/// newest history slot that the caller has.
+pub const REPORT_PATH: &str = "/console/report";
+
+/// Commands about the cluster version.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpgradeCommand {
+    Hold,
+    Finalize,
+}
+
+/// The body of a request to [`RECOVERY_PATH`].
+#[derive(Serialize, Deserialize)]
+pub struct RecoveryRequest {
+    pub lost: BTreeSet<u32>,
+    #[serde(default)]
+    pub allow_data_loss: bool,
+    #[serde(default)]
+    pub keep_later_commits: bool,
+}
+
+/// One line of the response from [`REPLICATION_PATH`].
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Line {
+    Progress { progress: String },
+    Report(Report),
+}
+
+/// One endpoint in the response from [`ENDPOINTS_PATH`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointReport {
+    pub id: String,
+    pub epoch: u64,
+    /// `None` while the endpoint has no primary and queues new writer connections.
+    pub primary: Option<String>,
+}
+
+/// The response from [`TRANSACTIONS_PATH`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OpenTransactions {
+    pub oldest_ms: Option<u64>,
+}

@@ -1,0 +1,65 @@
+//! The requests of `quorate backup` and `quorate cluster set --archive`.
+
+use std::path::PathBuf;
+
+use archive::service::SettingsChange;
+use archive::verify::Digest;
+use archive::{Archive, Location, PinKind, Summary, Target};
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Request {
+    /// Answered with the new status.
+    Configure(SettingsChange),
+    /// Answered with a [`ClusterDigest`].
+    Digest,
+    /// Answered with the path of the archive's key file on this node, or null.
+    KeyFile,
+    /// Answered when everything up to now can be restored.
+    Flush,
+    /// Answered with a [`Summary`].
+    Run(Operation),
+}
+
+/// The cluster's row digest at one timestamp, which a restore of its archive must match.
+#[derive(Serialize, Deserialize)]
+pub struct ClusterDigest {
+    pub archive: Location,
+    pub key_file: Option<PathBuf>,
+    pub at: Timestamp,
+    pub digest: Digest,
+}
+
+/// An operation on named snapshots. It runs in a node, or in the command's process with
+/// `--archive`.
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Operation {
+    List,
+    Create { name: String },
+    Delete { name: String, force: bool },
+}
+
+impl Operation {
+    /// Creates a snapshot at `now`, or without it at the latest restorable time.
+    pub fn run(&self, archive: &Archive, now: Option<Timestamp>) -> archive::Result<Summary> {
+        match self {
+            Operation::List => {}
+            Operation::Create { name } => {
+                let at = now.map_or_else(|| archive.manifest().resolve(&Target::Latest), Ok)?;
+                archive.create_snapshot(name, at)?;
+            }
+            Operation::Delete { name, force } => {
+                if archive.pin_kind(name)? == PinKind::Clone && !force {
+                    return Err(archive::Error::Invalid(format!(
+                        "\"{name}\" holds the rows of a clone, which cannot start without it; use --force to delete it"
+                    )));
+                }
+                archive.unpin(name)?;
+            }
+        }
+        Ok(Summary::of(archive))
+    }
+}

@@ -1,0 +1,24 @@
+//! The control socket in a node's data directory: one JSON request and one JSON response, a line each.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The control socket in the data directory. Only the node's user can connect.
+pub const SOCKET: &str = "control";
+/// The longest request or response.
+pub const MAXIMUM_LINE_BYTES: u64 = 64 << 10;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ControlRequest {
+    Upgrade { program: PathBuf },
+}
+
+/// A path to the socket that fits Linux's length limit for any directory. It is valid while
+/// `directory` is open.
+pub fn socket_path(directory: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()))
+}

@@ -1,0 +1,128 @@
+//! The status document, which `quorate status --json` prints.
+
+mod disk;
+mod redundancy;
+
+use archive::service as backup;
+use membership::cluster_version::VersionStatus;
+use membership::disk::DiskHealth;
+use membership::fault_tolerance::FaultTolerance;
+use membership::{ClusterSettings, NodeState, Role};
+use serde::{Deserialize, Serialize};
+
+pub use self::disk::DiskStatus;
+pub use self::redundancy::Redundancy;
+
+/// The node state, and the storage condition, after storage has read a corrupt block.
+pub const CORRUPT: &str = "corrupt";
+
+/// The response of `/api/v1/status`. Fields may be added, but never changed or removed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StatusDocument {
+    pub state: String,
+    pub version: String,
+    #[serde(default)]
+    pub cluster_version: VersionStatus,
+    pub cluster_id: String,
+    pub node_id: u32,
+    pub pid: u32,
+    pub uptime_seconds: u64,
+    pub adjudicators: u32,
+    pub secure: bool,
+    pub sql_addr: String,
+    /// The address for read-only clients, from `--reader-addr`.
+    #[serde(default)]
+    pub reader_addr: Option<String>,
+    pub http_addr: String,
+    pub data_dir: String,
+    pub sessions: usize,
+    #[serde(default)]
+    pub processors: Vec<ProcessorEntry>,
+    pub storage: StorageStatus,
+    #[serde(default)]
+    pub disk: DiskStatus,
+    #[serde(default)]
+    pub backup: backup::Status,
+    #[serde(default)]
+    pub replication: replication::Status,
+    pub fault_tolerance: FaultTolerance,
+    #[serde(default)]
+    pub redundancy: Redundancy,
+    pub settings: ClusterSettings,
+    /// This node's view of the membership table.
+    pub nodes: Vec<NodeEntry>,
+    pub journals: Vec<JournalEntry>,
+    pub messages: Vec<String>,
+}
+
+/// One node of the membership table.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeEntry {
+    pub node_id: u32,
+    /// `ready` for this node. For others `reachable` or `unreachable`, by the last connection
+    /// attempt.
+    pub state: String,
+    pub node_addr: String,
+    pub sql_addr: String,
+    pub http_addr: String,
+    pub locality: String,
+    pub role: Role,
+    #[serde(rename = "standing")]
+    pub lifecycle: NodeState,
+    pub version: String,
+    /// The journals that the node leads.
+    pub leads: Vec<u32>,
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// The connection error, if the node is unreachable.
+    pub problem: Option<String>,
+    /// The node that relays traffic to this one while the direct link is down.
+    pub relayed_through: Option<u64>,
+    /// The node's storage shard: `all`, `none`, or `K/N`.
+    #[serde(default)]
+    pub share: String,
+    /// `None` while the node does not answer heartbeats.
+    #[serde(default)]
+    pub disk: Option<DiskHealth>,
+    /// This and the clock fields are `None` while the node does not answer heartbeats.
+    pub round_trip_ms: Option<f64>,
+    /// The node's own bound on its clock's distance from cluster time.
+    pub clock_bound_ms: Option<f64>,
+    /// How far the node's clock is ahead of the reporting node's.
+    pub clock_offset_ms: Option<f64>,
+}
+
+/// One journal as this node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JournalEntry {
+    pub journal: u32,
+    pub leader: Option<u64>,
+    pub term: u64,
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+    /// A membership change is in progress. Until it commits, the quorum may need the previous
+    /// voters.
+    pub is_changing: bool,
+    /// Each lagging member and its lag in entries. Known only on the leader.
+    #[serde(rename = "lacks")]
+    pub lag: Vec<(u64, u64)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StorageStatus {
+    pub condition: String,
+    pub size_bytes: u64,
+    /// Nanoseconds since the Unix epoch.
+    pub watermark: u64,
+}
+
+/// One query processor in the status document.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProcessorEntry {
+    pub pid: u32,
+    pub version: String,
+    /// `serving` or `draining`.
+    pub state: String,
+    pub sessions: usize,
+    pub age_seconds: u64,
+}

@@ -1,0 +1,303 @@
+//! `quorate node` and `quorate cluster`: sends a command to a running node and reports its progress.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use data_directory::Running;
+use exit::{Code, Exit};
+use membership::Command;
+use serde::Serialize;
+use tokio::time::Instant;
+use units::parse_duration;
+
+use crate::api::status::StatusDocument;
+use crate::api::{CLUSTER_PATH, UpgradeCommand};
+use crate::backup::{self, BackupOptions};
+use crate::copies::{ConfirmMoveOptions, DetachOptions};
+use crate::recover::RecoverOptions;
+use crate::replication::{ReplicationCommand, RpoLimit};
+use crate::{http_client, status};
+
+/// How long a command is retried while the node is unavailable.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The node that receives a command, and how long to wait for the result.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// Data directory of any node running on this machine.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// How long to wait for completion; the operation continues after a timeout.
+    #[arg(long, default_value = "5min", value_parser = parse_duration, value_name = "TIME")]
+    pub wait: Duration,
+}
+
+/// The subcommands of `quorate node` that change something.
+#[derive(Debug, Subcommand)]
+pub enum NodeChange {
+    /// Move leaderships and SQL sessions off a node. It stays a member, and stays drained across restarts.
+    Drain {
+        /// Node id.
+        #[arg(value_name = "NODE")]
+        node: u32,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Return a drained node to service.
+    Undrain {
+        /// Node id.
+        #[arg(value_name = "NODE")]
+        node: u32,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Permanently remove live or dead nodes. Their ids are never reused.
+    Decommission {
+        /// Node ids.
+        #[arg(value_name = "NODE", required = true)]
+        nodes: Vec<u32>,
+        /// Proceed even if this leaves too few voters or a single replica of some rows.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Declare that a stopped node's data directory was moved, not copied, so that it keeps its place in its cluster.
+    ConfirmMove(ConfirmMoveOptions),
+}
+
+impl NodeChange {
+    pub async fn run(self) -> Result<(), Exit> {
+        let (command, target) = match self {
+            NodeChange::ConfirmMove(options) => return options.run(),
+            NodeChange::Drain { node, target } => (Command::Drain { node }, target),
+            NodeChange::Undrain { node, target } => (Command::Undrain { node }, target),
+            NodeChange::Decommission { nodes, force, target } => {
+                (Command::Decommission { nodes, force }, target)
+            }
+        };
+        run(&target.data_dir, &command, target.wait, &print).await
+    }
+}
+
+/// `quorate cluster`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterChange {
+    /// Change cluster settings. `quorate status --json` shows the current values.
+    #[command(arg_required_else_help = true)]
+    Set {
+        /// Voters per journal: 3, 5 or 6 (limited by the number of nodes).
+        #[arg(long, value_name = "N")]
+        journal_replicas: Option<u32>,
+        /// Preferred regions for journal leaders, best first; "" for no preference.
+        #[arg(long, value_name = "NAME,...")]
+        leader_region: Option<String>,
+        /// Back up continuously to a directory or s3://BUCKET/PREFIX; "off" stops.
+        #[arg(long, value_name = "URL")]
+        archive: Option<String>,
+        /// How far back the cluster can be restored: 1d to 35d.
+        #[arg(long, value_parser = backup::parse_retention, value_name = "TIME")]
+        archive_retention: Option<Duration>,
+        /// Encrypt a new archive with the secret in this file, which every node needs.
+        #[arg(long, value_name = "FILE")]
+        archive_key_file: Option<PathBuf>,
+        /// Pause commits while all standbys lag by more than TIME; or "off". Set it on the primary.
+        #[arg(long, value_parser = RpoLimit::parse, value_name = "TIME")]
+        rpo_limit: Option<RpoLimit>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Prevent automatic finalization of an upgrade, so that nodes can still roll back.
+    Hold(Target),
+    /// Activate this binary's cluster version. All nodes must run it, and none can roll back afterwards.
+    Finalize(Target),
+    /// Restore quorum after the permanent loss of half of the voters or more. With exactly half, such as three of six,
+    /// no acknowledged commit is lost. Otherwise the command shows what may be lost, and asks before it acts.
+    ///
+    /// All surviving nodes must be running. Never run this while the lost nodes are only cut off: the cluster would
+    /// split into two databases.
+    Recover(RecoverOptions),
+    /// Make the copy of a single node's data directory an independent database, without standbys or an archive.
+    Detach(DetachOptions),
+    #[command(flatten)]
+    Replication(ReplicationCommand),
+}
+
+impl ClusterChange {
+    pub async fn run(self) -> Result<(), Exit> {
+        let (command, target) = match self {
+            ClusterChange::Hold(target) => {
+                return run_upgrade(&target, UpgradeCommand::Hold).await;
+            }
+            ClusterChange::Finalize(target) => {
+                return run_upgrade(&target, UpgradeCommand::Finalize).await;
+            }
+            ClusterChange::Detach(options) => return options.run(),
+            ClusterChange::Replication(command) => return command.run().await,
+            ClusterChange::Recover(options) => return options.run().await,
+            ClusterChange::Set {
+                journal_replicas,
+                leader_region,
+                archive,
+                archive_retention,
+                archive_key_file,
+                rpo_limit,
+                target,
+            } => {
+                let change =
+                    BackupOptions { archive, archive_retention, archive_key_file }.change()?;
+                let has_others = change != Default::default() || rpo_limit.is_some();
+                if let Some(limit) = rpo_limit {
+                    limit.set(&target.data_dir, target.wait).await?;
+                }
+                if change != Default::default() {
+                    backup::configure(&running_node(&target.data_dir)?, change).await?;
+                }
+                if has_others && journal_replicas.is_none() && leader_region.is_none() {
+                    return Ok(());
+                }
+                let leader_regions = leader_region.map(|regions| {
+                    let names = regions.split(',').map(str::trim).filter(|name| !name.is_empty());
+                    names.map(str::to_owned).collect()
+                });
+                (Command::Set { journal_replicas, leader_regions }, target)
+            }
+        };
+        run(&target.data_dir, &command, target.wait, &print).await
+    }
+}
+
+pub(super) fn running_node(data_dir: &Path) -> Result<Running, Exit> {
+    data_directory::running(data_dir).ok_or_else(|| {
+        let message = format!(
+            "no node is running on {}; pass the --data-dir of a running node",
+            data_dir.display()
+        );
+        Exit::new(Code::NotReady, message)
+    })
+}
+
+async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exit> {
+    let reply = http_client::post(running, CLUSTER_PATH, command).await?;
+    let (code, answer) = (reply.status().as_u16(), reply.text().await?);
+    match code {
+        200 => Ok(answer),
+        503 => Err(Exit::new(Code::NotReady, answer)),
+        _ => Err(Exit::failure(answer)),
+    }
+}
+
+/// Describes the work that the command still has to finish; empty when it is complete.
+fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
+    match command {
+        Command::Drain { node } => {
+            let led = document.journals.iter().filter(|one| one.leader == Some((*node).into()));
+            let led = led.count();
+            let own = document.node_id == *node;
+            let sessions = if own { document.sessions } else { 0 };
+            let mut left = Vec::new();
+            if led > 0 {
+                left.push(format!("node {node} leads {led} journals"));
+            }
+            if sessions > 0 {
+                left.push(format!("node {node} has {sessions} sessions"));
+            }
+            left
+        }
+        Command::Decommission { nodes, .. } | Command::Recover { lost: nodes } => nodes
+            .iter()
+            .filter_map(|node| {
+                let number = u64::from(*node);
+                let votes = document.journals.iter().filter(|one| one.voters.contains(&number));
+                let keeps = document.journals.iter().filter(|one| one.learners.contains(&number));
+                let (votes, keeps) = (votes.count(), keeps.count());
+                let is_there = document.nodes.iter().any(|known| known.node_id == *node);
+                (is_there || votes + keeps > 0).then(|| {
+                    format!("node {node} is a voter in {votes} journals and a learner in {keeps}")
+                })
+            })
+            .collect(),
+        Command::Undrain { .. } | Command::Set { .. } => Vec::new(),
+    }
+}
+
+#[expect(clippy::print_stdout, reason = "progress is this command's output")]
+pub(super) fn print(line: &str) {
+    println!("{line}");
+}
+
+async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exit> {
+    submit(&target.data_dir, &command, target.wait, &print).await.map(drop)
+}
+
+/// Submits a command to the node of a data directory and prints the response.
+async fn submit(
+    data_dir: &Path,
+    command: &impl Serialize,
+    wait: Duration,
+    print: &(dyn Fn(&str) + Sync),
+) -> Result<Running, Exit> {
+    let running = running_node(data_dir)?;
+    let begun = Instant::now();
+    // Commands are idempotent, so one is retried if the node is unavailable or the response was
+    // lost.
+    let response = loop {
+        match send(&running, command).await {
+            Ok(response) => break response,
+            // The node decommissioned itself before it could answer.
+            Err(_) if data_directory::is_decommissioned(data_dir) => {
+                break "the node has left the cluster".to_owned();
+            }
+            Err(exit)
+                if (exit.code == Code::NotReady || exit.message.is_empty())
+                    && begun.elapsed() < wait.min(SUBMIT_TIMEOUT) =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Err(exit) => return Err(exit),
+        }
+    };
+    print(&response);
+    Ok(running)
+}
+
+/// Submits a command and shows its progress until it is done, at most for `wait`.
+pub(super) async fn run(
+    data_dir: &Path,
+    command: &Command,
+    wait: Duration,
+    print: &(dyn Fn(&str) + Sync),
+) -> Result<(), Exit> {
+    let begun = Instant::now();
+    let running = submit(data_dir, command, wait, print).await?;
+    let mut shown = BTreeSet::new();
+    loop {
+        let left = match status::fetch(&running.http_addr).await {
+            Ok(document) => pending_work(command, &document),
+            // The node has decommissioned itself.
+            Err(_) if data_directory::is_decommissioned(data_dir) => Vec::new(),
+            Err(exit) => vec![exit.message],
+        };
+        if left.is_empty() {
+            print("done");
+            return Ok(());
+        }
+        for line in &left {
+            if shown.insert(line.clone()) {
+                print(line);
+            }
+        }
+        if begun.elapsed() >= wait {
+            let message = format!(
+                "not done after {} s: {}. The operation continues; repeat the command to keep waiting",
+                wait.as_secs(),
+                left.join("; ")
+            );
+            return Err(Exit::new(Code::NotReady, message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

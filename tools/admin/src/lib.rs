@@ -1,0 +1,29 @@
+//! The operator commands: their options, their requests to a running node, and their output.
+//!
+//! | module | command |
+//! | --- | --- |
+//! | [`status`], [`safe_to_stop`] | `quorate status`, `url`, `node ls`, `node status`, `node safe-to-stop` |
+//! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover` and [`replication`] |
+//! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
+//! | [`check`] | `quorate check` |
+//! | [`cert`] | `quorate cert` |
+//! | [`upgrade`], [`rollout`] | `quorate upgrade`, `rollout` |
+//!
+//! A command finds its node through the data directory ([`local_node`]) and sends it the requests
+//! of [`api`] through [`http_client`]. The node's side of each route is in `node/src/http`.
+
+pub mod api;
+pub mod backup;
+pub mod cert;
+pub mod check;
+pub mod cluster;
+mod copies;
+pub mod http_client;
+pub mod local_node;
+mod recover;
+pub mod replication;
+pub mod restore;
+pub mod rollout;
+pub mod safe_to_stop;
+pub mod status;
+pub mod upgrade;

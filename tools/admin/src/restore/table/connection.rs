@@ -1,0 +1,64 @@
+//! The SQL sessions of a table restore, in the clone and in the running cluster.
+
+use exit::{Code, Exit};
+use shell::connection::{ConnectError, ConnectOptions, Session};
+pub use sql_text::quote_always as quote;
+
+use crate::local_node::SqlTarget;
+
+/// Overrides role and database defaults that would change values in their text form, hide rows, or
+/// abort the copy.
+const SETTINGS: &str = "\
+    SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0;
+    SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0;
+    SET default_transaction_read_only = off; SET default_transaction_isolation = 'repeatable read';
+    SET quorate.max_staleness = 0; SET row_security = off; SET quote_all_identifiers = off;
+    SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
+    SET lc_monetary = 'C'; SET array_nulls = on";
+/// Makes the server print every name with its schema, and keeps user-defined functions out of this
+/// command's queries.
+pub const QUALIFY_NAMES: &str = "SET search_path = pg_catalog";
+
+/// The connection options for one database.
+pub struct Database(ConnectOptions);
+
+impl Database {
+    pub fn new(endpoint: SqlTarget, user: Option<String>, name: &str) -> Database {
+        Database(ConnectOptions {
+            host: Some(endpoint.host),
+            port: Some(endpoint.port),
+            user,
+            password: endpoint.password,
+            database: Some(name.to_owned()),
+            ca_file: endpoint.ca_file,
+            application_name: Some("quorate restore".to_owned()),
+            ..ConnectOptions::default()
+        })
+    }
+
+    /// The session uses its role's search path until it runs [`QUALIFY_NAMES`].
+    pub async fn connect(&self) -> Result<Session, Exit> {
+        let session = shell::connection::open(&self.0, 0, |_| {}).await.map_err(|error| {
+            let is_down = matches!(error, ConnectError::Unreachable { .. });
+            Exit::new(if is_down { Code::NotReady } else { Code::Usage }, error.to_string())
+        })?;
+        session.client.batch_execute(SETTINGS).await.map_err(sql_error)?;
+        Ok(session)
+    }
+}
+
+/// Converts a driver error. The exit code follows from its SQLSTATE.
+pub fn sql_error(error: tokio_postgres::Error) -> Exit {
+    let Some(server_error) = error.as_db_error() else {
+        let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
+        return Exit::failure(format!("{error}{}", cause.unwrap_or_default()));
+    };
+    let state = server_error.code().code();
+    let code = match state {
+        "53100" => Code::DiskFull,
+        "XX001" => Code::Corrupt,
+        _ if state.starts_with("42") || state.starts_with("3F") => Code::Usage,
+        _ => Code::Failure,
+    };
+    Exit::new(code, format!("{} ({state})", server_error.message()))
+}

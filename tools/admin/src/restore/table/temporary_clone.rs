@@ -1,0 +1,134 @@
+//! A clone that lives for one command: a private directory, a pin, and a node that only this command can log in to.
+
+use std::fs::{File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use archive::{Archive, Parent, PinKind};
+use data_directory::DirectoryLock;
+use data_directory::origin::{FirstStart, Method, Origin};
+use exit::files::write_private;
+use exit::{Code, Exit, from_io};
+use protocol::Timestamp;
+use tempfile::TempDir;
+
+use super::{Source, usage};
+use crate::local_node::{LocalNode, SqlTarget};
+use crate::restore::{open_engine, write_identity};
+use crate::status;
+
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The archived roles keep their passwords, and only that of `admin` is replaced.
+const ACCESS_RULES: &str = "hostssl all admin 127.0.0.1/32 scram-sha-256\n";
+const NODE_OPTIONS: [&str; 7] = [
+    "--sql-addr=127.0.0.1:0",
+    "--http-addr=127.0.0.1:0",
+    "--node-addr=127.0.0.1:0",
+    "--cache=32MiB",
+    "--row-cache=0",
+    "--disk-reserve=16MiB",
+    "--end-with-parent",
+];
+
+/// Dropping it ends the node, releases the pin and removes the directory, in that order.
+pub struct TemporaryClone<'a> {
+    archive: &'a Archive,
+    pin: String,
+    node: Option<Child>,
+    scratch: TempDir,
+}
+
+impl<'a> TemporaryClone<'a> {
+    pub fn create(
+        source: &'a Source,
+        at: Timestamp,
+        parent: Option<&Path>,
+    ) -> Result<TemporaryClone<'a>, Exit> {
+        let scratch = tempfile::Builder::new()
+            .prefix("quorate-restore-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent.map_or_else(std::env::temp_dir, Path::to_owned))
+            .map_err(|error| usage(format!("--scratch-dir: {error}")))?;
+        let (archive, pin) =
+            (&source.archive, format!("restore-{:012x}", rand::random::<u64>() >> 16));
+        let clone = TemporaryClone { archive, pin, node: None, scratch };
+        let (path, time) = (clone.data_dir(), archive.manifest().wall_time(at));
+        let lock = DirectoryLock::take_for_restore(&path)?;
+        let origin = Origin {
+            method: Method::Clone,
+            archive: source.location.clone(),
+            key_file: source.key_file.clone(),
+            to: time.to_string(),
+            timestamp: at,
+            parent: Parent { cluster_id: archive.cluster_id(), time },
+            pin: clone.pin.clone(),
+            is_temporary: true,
+            first_start: Some(FirstStart { reset_admin_password: true, skip_sequences: 0 }),
+        };
+        origin.write(&path)?;
+        let engine = open_engine(&path.join("storage"))?;
+        // The pin of a restore expires if this process is killed.
+        archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
+        write_identity(lock, archive)?;
+        write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;
+        Ok(clone)
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        self.scratch.path().join("data")
+    }
+
+    /// Starts the node, and waits until it serves SQL.
+    pub async fn start(&mut self) -> Result<SqlTarget, Exit> {
+        let (path, log) = (self.data_dir(), self.scratch.path().join("log"));
+        let errors = File::create(&log).map_err(|error| from_io(&log, "create", &error))?;
+        let failed = |error| Exit::failure(format!("could not run the temporary clone: {error}"));
+        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        command.arg("start").args(NODE_OPTIONS).arg("--data-dir").arg(&path);
+        // The `QUORATE_*` variables configure the real node: its archive, its cluster and its
+        // authentication.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"QUORATE_") {
+                command.env_remove(name);
+            }
+        }
+        // In a separate process group, the node does not receive the terminal's Ctrl-C.
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
+        let node = self.node.insert(command.spawn().map_err(failed)?);
+        let (local, begun) = (LocalNode::at(&path), Instant::now());
+        while begun.elapsed() < START_TIMEOUT {
+            if let Some(exit) = node.try_wait().map_err(failed)? {
+                let log = std::fs::read_to_string(&log).unwrap_or_default();
+                let reason = log.lines().last().unwrap_or_default();
+                return Err(Exit::failure(format!("the temporary clone ended ({exit}): {reason}")));
+            }
+            if let Ok(running) = local.running()
+                && status::fetch(&running.http_addr).await.is_ok_and(|one| one.state == "ready")
+            {
+                return local.sql_target();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err(Exit::new(Code::NotReady, "the temporary clone did not become ready"))
+    }
+}
+
+impl Drop for TemporaryClone<'_> {
+    fn drop(&mut self) {
+        if let Some(node) = &mut self.node {
+            // The node's data is discarded, so it needs no clean shutdown.
+            let _ = node.kill();
+            let _ = node.wait();
+        }
+        if self.archive.pin_kind(&self.pin).is_ok()
+            && let Err(error) = self.archive.unpin(&self.pin)
+        {
+            let name = &self.pin;
+            tracing::warn!(%error, name, "could not release the restore's pin; it expires in 7 days");
+        }
+    }
+}

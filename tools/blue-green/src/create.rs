@@ -1,0 +1,387 @@
+//! `quorate blue-green create`: starts green's nodes on this host, and waits until they have caught up with blue.
+
+use std::ffi::OsString;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use admin::rollout::{agent, progress};
+use certificates::issue::{Authority, DAY, Kind, Request};
+use clap::Args;
+use data_directory::{CERTIFICATES, PASSWORD_FILE, Running};
+use exit::{Code, Exit, from_io};
+use replication::Outcome;
+use rollout::agent::process::{self, Launch, Spawned};
+use rollout::observation::Binary;
+use rollout::options::{Options, flag_value};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use topology::{ClusterRole, Topology};
+
+use crate::guardrails::{Direction, Limits};
+use crate::survey::{self, Survey};
+use crate::{Deployment, ReadOptions, Report, sibling, switch};
+
+const POLL: Duration = Duration::from_millis(100);
+const CERTIFICATE_DAYS: u32 = 365;
+const CAUGHT_UP: Limits = Limits { lag: Duration::from_secs(5), transaction_age: Duration::MAX };
+
+#[derive(Debug, Args)]
+pub struct CreateOptions {
+    #[command(flatten)]
+    pub deployment: Deployment,
+    /// The binary that green runs.
+    #[arg(long, value_name = "FILE")]
+    binary: PathBuf,
+    /// Number of green's nodes [default: as many as blue has].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
+    nodes: Option<u16>,
+    /// Green's SQL addresses, one per node [default: free loopback ports].
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
+    sql_addr: Vec<SocketAddr>,
+    /// Green's HTTP addresses, one per node [default: free loopback ports].
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
+    http_addr: Vec<SocketAddr>,
+    /// Green's node addresses, one per node [default: free loopback ports].
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
+    node_addr: Vec<SocketAddr>,
+    /// Directory with blue's ca.key, to issue green's certificates [default: that of blue's certificates, or its parent].
+    #[arg(long, value_name = "DIR")]
+    ca_dir: Option<PathBuf>,
+    /// How long to wait for green to catch up; it continues after a timeout.
+    #[arg(long, default_value = "1h", value_parser = units::parse_duration, value_name = "TIME")]
+    timeout: Duration,
+    /// Check everything and print green's command lines, but start nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Further options of `quorate start` for green's nodes. They override those taken from blue.
+    #[arg(last = true, value_name = "START_OPTIONS")]
+    start_options: Vec<OsString>,
+}
+
+/// The contents of `GREEN_DIR.json`. A repeated command must use the same addresses, and must not
+/// start a directory that it did not create.
+#[derive(Default, Serialize, Deserialize)]
+struct Record {
+    blue: String,
+    /// SQL, HTTP and node address.
+    addresses: Vec<[SocketAddr; 3]>,
+}
+
+struct GreenNode {
+    id: u32,
+    data_dir: PathBuf,
+    addresses: [SocketAddr; 3],
+    launch: Launch,
+}
+
+pub async fn run(options: &CreateOptions, read: ReadOptions) -> Result<Report, Exit> {
+    let (deployment, agent) = (&options.deployment, agent());
+    let (blue_dir, green_dir) = (deployment.blue_dir(), sibling(&deployment.green_dir(), ""));
+    let blue = survey::running("blue", &blue_dir)?;
+    let identity = agent.observe(&blue_dir).await.map_err(Exit::failure)?.identity;
+    let (binary, release) = agent.inspect(&options.binary).await.map_err(Exit::failure)?;
+    if let Some(reason) = release.incompatibility(&identity) {
+        return Err(Exit::failure(reason));
+    }
+    if identity.cluster_version < protocol::ClusterVersion::V2.0 {
+        return Err(Exit::failure(
+            "standbys need cluster version 2; upgrade blue with quorate rollout",
+        ));
+    }
+    let topology: Topology = survey::fetch(&blue.http_addr, topology::PATH).await?;
+    let own = topology.own_cluster().filter(|own| own.role == ClusterRole::Primary);
+    let own = own.ok_or_else(|| Exit::failure("blue is not the primary"))?;
+    let record = record(options, &green_dir, own)?;
+    let of_blue = super::options::of_cluster(own, read).await.map_err(|reason| {
+        Exit::new(Code::NotReady, format!("could not read blue's options: {reason}"))
+    })?;
+    let nodes = green_nodes(options, &green_dir, &record, own, &blue, &of_blue, read)?;
+    for node in nodes.iter().filter(|node| data_directory::running(&node.data_dir).is_some()) {
+        let found = agent.observe(&node.data_dir).await.map_err(Exit::failure)?.process;
+        if let Some(other) = found.filter(|process| process.binary.sha256 != binary.sha256) {
+            return Err(Exit::failure(format!(
+                "{} runs {}",
+                node.data_dir.display(),
+                other.binary
+            )));
+        }
+    }
+    let authority = blue.secure.then(|| authority(options, &blue)).transpose()?;
+    if options.dry_run {
+        nodes.iter().for_each(|node| progress(&node.command_line(&binary)));
+        return Ok(Report::new(Outcome::DryRun, "dry run: nothing was started"));
+    }
+    exit::files::write_json(&sibling(&green_dir, ".json"), &record)?;
+    let (begun, timeout) = (Instant::now(), options.timeout);
+    let mut waiter = Waiter { begun, timeout, spawned: Vec::new(), shown: None };
+    for node in &nodes {
+        if process::lock_holder(&node.data_dir).is_none() {
+            node.prepare(authority.as_ref())?;
+            progress(&format!("starting {}", node.command_line(&binary)));
+            let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
+            waiter.spawned.push((node.id, spawned));
+        }
+        // The other nodes can join only after the first is seeded. Once they have joined, no node
+        // is ready without a quorum.
+        let has_formed =
+            nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
+        while !has_formed && !node.is_ready().await {
+            waiter.pause(format!("node {} of green is copying rows", node.id)).await?;
+        }
+    }
+    let survey = catch_up(deployment, &green_dir, &mut waiter).await?;
+    if blue.secure {
+        nodes.iter().try_for_each(|node| node.copy_password(&blue_dir))?;
+    }
+    let outcome = if waiter.spawned.is_empty() { Outcome::Unchanged } else { Outcome::Done };
+    Ok(Report::new(outcome, format!("green runs {binary} and has caught up")).with(&survey))
+}
+
+async fn catch_up(
+    deployment: &Deployment,
+    green_dir: &Path,
+    waiter: &mut Waiter,
+) -> Result<Survey, Exit> {
+    loop {
+        let attempt = async {
+            let green = survey::running("green", green_dir)?;
+            Ok::<_, Exit>((Survey::take(deployment, &green).await?, green))
+        };
+        let reason = match attempt.await {
+            Ok((survey, green)) => match survey.violations(Direction::Switch, CAUGHT_UP).pop() {
+                Some(violation) => violation,
+                None => return switch::hold(&survey, &green).await.map(|()| survey),
+            },
+            Err(exit) => exit.message,
+        };
+        waiter.pause(reason).await?;
+    }
+}
+
+fn record(
+    options: &CreateOptions,
+    green_dir: &Path,
+    blue: &topology::Cluster,
+) -> Result<Record, Exit> {
+    let known: Option<Record> = exit::files::read_json(&sibling(green_dir, ".json"))?;
+    let known = known.filter(|known| known.blue == blue.id).unwrap_or_default().addresses;
+    let given = [&options.sql_addr, &options.http_addr, &options.node_addr];
+    let counts = given.iter().map(|list| list.len()).chain([known.len(), blue.nodes.len()]);
+    let count = options
+        .nodes
+        .map(usize::from)
+        .into_iter()
+        .chain(counts)
+        .find(|count| *count > 0)
+        .unwrap_or(1);
+    if given.iter().any(|list| ![0, count].contains(&list.len())) {
+        return Err(Exit::new(
+            Code::Usage,
+            format!("green has {count} nodes; give as many addresses"),
+        ));
+    }
+    for path in (known.len()..count).map(|index| node_dir(green_dir, index)) {
+        if std::fs::read_dir(&path).map_or(path.exists(), |mut entries| entries.next().is_some()) {
+            return Err(Exit::failure(format!(
+                "{} is not empty; choose another --green-dir",
+                path.display()
+            )));
+        }
+    }
+    let is_local = |node: &topology::Node| {
+        node.node_addr.parse().is_ok_and(|own: SocketAddr| own.ip().is_loopback())
+    };
+    // The listeners stay open until all ports are chosen, so that the ports differ.
+    let (mut addresses, mut held) = (Vec::new(), Vec::new());
+    for index in 0..count {
+        let mut address = |kind: usize| {
+            if let Some(address) = given[kind].get(index).or(known.get(index).map(|own| &own[kind]))
+            {
+                return Ok(*address);
+            }
+            if !blue.nodes.iter().all(is_local) {
+                let message =
+                    "blue is not on loopback; pass --sql-addr, --http-addr and --node-addr";
+                return Err(Exit::new(Code::Usage, message));
+            }
+            let bound =
+                TcpListener::bind("127.0.0.1:0").and_then(|one| Ok((one.local_addr()?, one)));
+            let (address, listener) =
+                bound.map_err(|error| Exit::failure(format!("no free port: {error}")))?;
+            held.push(listener);
+            Ok(address)
+        };
+        addresses.push([address(0)?, address(1)?, address(2)?]);
+    }
+    Ok(Record { blue: blue.id.clone(), addresses })
+}
+
+fn node_dir(green_dir: &Path, index: usize) -> PathBuf {
+    if index == 0 { green_dir.to_owned() } else { sibling(green_dir, &format!("-{}", index + 1)) }
+}
+
+fn green_nodes(
+    options: &CreateOptions,
+    green_dir: &Path,
+    record: &Record,
+    blue: &topology::Cluster,
+    running: &Running,
+    of_blue: &[Options],
+    read: ReadOptions,
+) -> Result<Vec<GreenNode>, Exit> {
+    let sources = blue.nodes.iter().filter(|node| node.sql_addr.is_some());
+    let sources: Vec<&str> = sources.map(|node| node.node_addr.as_str()).collect();
+    // `pg_hba.conf` is not replicated, and without it green would admit clients that blue rejects.
+    let rules = running
+        .hba_file
+        .clone()
+        .or_else(|| options.deployment.blue_dir().join("pg_hba.conf").canonicalize().ok());
+    let directory =
+        std::env::current_dir().map_err(|error| from_io(Path::new("."), "find", &error))?;
+    let explicit = Launch {
+        arguments: options.start_options.clone(),
+        environment: admin::rollout::environment_for_new_nodes(),
+        directory,
+        log: PathBuf::new(),
+    };
+    // A flag would override green's configuration file.
+    let of_green = read(&explicit).map_err(|reason| Exit::new(Code::Usage, reason))?;
+    let is_given = |name: &str| {
+        let mut flags = options.start_options.iter();
+        flags.any(|one| one.to_string_lossy().split('=').next() == Some(name))
+            || of_green.get(name.trim_start_matches('-')).is_some_and(|one| one.is_set)
+    };
+    let node = |(index, addresses): (usize, &[SocketAddr; 3])| {
+        let data_dir = node_dir(green_dir, index);
+        let mut arguments: Vec<OsString> =
+            vec!["start".into(), "--data-dir".into(), (&data_dir).into()];
+        let mut add = |name: &str, value: OsString| {
+            arguments.extend([name.into(), value].into_iter().filter(|_| !is_given(name)));
+        };
+        for (name, address) in ["--sql-addr", "--http-addr", "--node-addr"].iter().zip(addresses) {
+            add(name, address.to_string().into());
+        }
+        match index {
+            0 => add("--standby-of", sources.join(",").into()),
+            _ => add("--join", record.addresses[0][2].to_string().into()),
+        }
+        add("--finalize-after", "never".into());
+        if let Some(peer) =
+            blue.nodes.get(index).filter(|peer| !peer.region.is_empty() && !peer.zone.is_empty())
+        {
+            add("--locality", format!("region={},zone={}", peer.region, peer.zone).into());
+        }
+        rules.iter().for_each(|file| add("--hba-file", file.into()));
+        for (name, option) in of_blue.iter().cycle().nth(index).into_iter().flatten() {
+            if let Some(value) = option.value.as_ref().filter(|_| option.is_set)
+                && of_green.contains_key(name)
+            {
+                add(&format!("--{name}"), value.into());
+            }
+        }
+        arguments.extend((!running.secure && !is_given("--insecure")).then(|| "--insecure".into()));
+        arguments.extend(options.start_options.iter().cloned());
+        let launch = Launch { arguments, log: sibling(&data_dir, ".log"), ..explicit.clone() };
+        GreenNode { id: index as u32 + 1, data_dir, addresses: *addresses, launch }
+    };
+    Ok(record.addresses.iter().enumerate().map(node).collect())
+}
+
+fn authority(options: &CreateOptions, blue: &Running) -> Result<Authority, Exit> {
+    let generated = options.deployment.blue_dir().join(CERTIFICATES);
+    let own = blue.authority.as_deref().and_then(Path::parent).unwrap_or(&generated);
+    let found = own.ancestors().take(2).find(|folder| folder.join("ca.key").exists());
+    Authority::read(options.ca_dir.as_deref().or(found).ok_or_else(|| {
+        Exit::new(
+            Code::Usage,
+            "green needs certificates from blue's CA; pass its directory with --ca-dir",
+        )
+    })?)
+}
+
+impl GreenNode {
+    fn command_line(&self, binary: &Binary) -> String {
+        let words = std::iter::once(binary.path.as_os_str())
+            .chain(self.launch.arguments.iter().map(OsString::as_os_str));
+        let quote = |word: &std::ffi::OsStr| match word.to_string_lossy() {
+            word if word
+                .chars()
+                .all(|one| one.is_ascii_alphanumeric() || "-_./:,=".contains(one)) =>
+            {
+                word.into_owned()
+            }
+            word => format!("'{}'", word.replace('\'', "'\\''")),
+        };
+        words.map(quote).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Creates the data directory, with a certificate if it needs one.
+    fn prepare(&self, authority: Option<&Authority>) -> Result<(), Exit> {
+        let folder = self.data_dir.join(CERTIFICATES);
+        let Some(authority) =
+            authority.filter(|_| !folder.join(Kind::Node.certificate_file()).exists())
+        else {
+            return Ok(());
+        };
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        created.map_err(|error| from_io(&folder, "create", &error))?;
+        let mut names = vec![transport::node_name(self.id.into()), "localhost".to_owned()];
+        for option in ["advertise-host", "cert-hosts"] {
+            let hosts = flag_value(&self.launch.arguments, option);
+            names.extend(hosts.iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned));
+        }
+        names.push(self.addresses[0].ip().to_string());
+        let subject = format!("node {}", self.id);
+        authority.issue(
+            &folder,
+            &Request { kind: Kind::Node, subject, names, lifetime: DAY * CERTIFICATE_DAYS },
+        )
+    }
+
+    /// Copies blue's admin password, for `quorate sql --data-dir`. This must follow the first
+    /// start, which rejects a new directory that has the file.
+    fn copy_password(&self, blue_dir: &Path) -> Result<(), Exit> {
+        let (from, to) = (blue_dir.join(PASSWORD_FILE), self.data_dir.join(PASSWORD_FILE));
+        if !from.exists() || to.exists() {
+            return Ok(());
+        }
+        let password = std::fs::read(&from).map_err(|error| from_io(&from, "read", &error))?;
+        exit::files::write_private(&to, &password)
+    }
+
+    async fn is_ready(&self) -> bool {
+        let Some(running) = data_directory::running(&self.data_dir) else { return false };
+        admin::status::fetch(&running.http_addr).await.is_ok_and(|status| status.state == "ready")
+    }
+}
+
+/// Waits between attempts, until the timeout or until a node that this command started exits.
+struct Waiter {
+    begun: Instant,
+    timeout: Duration,
+    spawned: Vec<(u32, Spawned)>,
+    shown: Option<(String, Instant)>,
+}
+
+impl Waiter {
+    async fn pause(&mut self, reason: String) -> Result<(), Exit> {
+        if let Some((id, log)) = self.spawned.iter().find_map(|(id, one)| Some((id, one.exit()?))) {
+            return Err(Exit::failure(format!("node {id} of green exited: {log}")));
+        }
+        if self.begun.elapsed() > self.timeout {
+            let message =
+                format!("{reason}; green keeps running, so repeat the command to keep waiting");
+            return Err(Exit::new(Code::NotReady, message));
+        }
+        // Rate-limited, because a reason that includes the lag changes with every attempt.
+        if self.shown.as_ref().is_none_or(|(last, at)| *last != reason && at.elapsed() > POLL * 10)
+        {
+            progress(&format!("waiting: {reason}"));
+            self.shown = Some((reason, Instant::now()));
+        }
+        tokio::time::sleep(POLL).await;
+        Ok(())
+    }
+}

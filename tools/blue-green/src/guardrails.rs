@@ -1,0 +1,182 @@
+//! The guardrails: the conditions under which a blue/green switch, or its rollback, is refused.
+
+use std::time::Duration;
+
+use rollout::observation::Status;
+use rollout::policy::Gates;
+use rollout::{health, time};
+use topology::ClusterRole;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From blue to green.
+    Switch,
+    /// From green to blue.
+    Rollback,
+}
+
+impl Direction {
+    /// The colors of the primary, and of the standby that takes over.
+    pub fn colors(self) -> (&'static str, &'static str) {
+        match self {
+            Direction::Switch => ("blue", "green"),
+            Direction::Rollback => ("green", "blue"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub lag: Duration,
+    pub transaction_age: Duration,
+}
+
+/// One of the two clusters.
+#[derive(Clone, Debug)]
+pub struct Side {
+    pub cluster: topology::Cluster,
+    /// The status of each node, or an error that names an unreachable one.
+    pub nodes: Vec<Result<Status, String>>,
+    pub oldest_transaction: Option<Duration>,
+}
+
+impl Side {
+    pub fn problem(&self) -> Option<String> {
+        self.nodes.iter().find_map(|node| match node {
+            Ok(status) => health::of_status(status)
+                .or_else(|| health::of_peers(status, Gates::default().max_journal_lag, None)),
+            Err(reason) => Some(reason.clone()),
+        })
+    }
+
+    /// The active cluster version, and the latest one that all of its binaries support.
+    pub fn versions(&self) -> Option<(u32, u32)> {
+        let versions =
+            || self.nodes.iter().flatten().filter_map(|one| one.cluster_version.as_ref());
+        versions().map(|one| one.active).max().zip(versions().map(|one| one.supported).min())
+    }
+}
+
+/// Every guardrail that forbids making `standby` the primary.
+///
+/// A rollback does not require a healthy primary: an unhealthy green is the usual reason for one.
+pub fn violations(
+    direction: Direction,
+    primary: &Side,
+    standby: &Side,
+    limits: Limits,
+) -> Vec<String> {
+    let (from, to) = direction.colors();
+    let mut found = Vec::new();
+    match (standby.cluster.role, standby.cluster.lag_seconds) {
+        (ClusterRole::Standby, Some(lag)) if lag > limits.lag.as_secs_f64() => {
+            let limit = time::format(limits.lag);
+            found.push(format!("{to} is {lag:.3} s behind, more than --max-lag {limit}"));
+        }
+        (ClusterRole::Standby, Some(_)) => {}
+        (ClusterRole::Standby | ClusterRole::Seeding, _) => {
+            found.push(format!("{to} has not caught up with {from}"));
+        }
+        (ClusterRole::Primary | ClusterRole::Switching | ClusterRole::Fenced, _) => {
+            found.push(format!("{to} is not a standby"));
+        }
+    }
+    if !(primary.cluster.connected && standby.cluster.connected) {
+        found.push(format!("{to} is not connected to {from}"));
+    }
+    found.extend(standby.problem().map(|problem| format!("{to} is unhealthy: {problem}")));
+    if direction == Direction::Switch {
+        found.extend(primary.problem().map(|problem| format!("{from} is unhealthy: {problem}")));
+    }
+    if let Some(age) = primary.oldest_transaction.filter(|age| *age > limits.transaction_age) {
+        found.push(format!(
+            "a transaction on {from} has been open for {:.1} s, more than --max-transaction-age {}",
+            age.as_secs_f64(),
+            time::format(limits.transaction_age)
+        ));
+    }
+    let (blue, green) =
+        if direction == Direction::Switch { (primary, standby) } else { (standby, primary) };
+    if let Some(((_, supported), (active, _))) = blue.versions().zip(green.versions())
+        && active > supported
+    {
+        found.push(format!(
+            "green is finalized at cluster version {active}, and blue's binary supports only {supported}"
+        ));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollout::observation::{ClusterVersion, Storage};
+
+    fn side(role: ClusterRole, lag_seconds: Option<f64>) -> Side {
+        let status = Status {
+            state: "ready".to_owned(),
+            node_id: 1,
+            storage: Storage { condition: "healthy".to_owned() },
+            cluster_version: Some(ClusterVersion { active: 2, supported: 2 }),
+            ..Status::default()
+        };
+        let cluster = topology::Cluster {
+            id: String::new(),
+            role,
+            lag_seconds,
+            connected: true,
+            nodes: Vec::new(),
+        };
+        Side { cluster, nodes: vec![Ok(status)], oldest_transaction: Some(Duration::from_secs(1)) }
+    }
+
+    fn status(side: &mut Side) -> &mut Status {
+        side.nodes[0].as_mut().expect("it answers")
+    }
+
+    fn after(direction: Direction, change: fn(&mut Side, &mut Side)) -> String {
+        let (mut primary, mut standby) =
+            (side(ClusterRole::Primary, None), side(ClusterRole::Standby, Some(1.0)));
+        change(&mut primary, &mut standby);
+        let limits =
+            Limits { lag: Duration::from_secs(1), transaction_age: Duration::from_secs(1) };
+        violations(direction, &primary, &standby, limits).join("; ")
+    }
+
+    #[test]
+    fn each_guardrail_refuses_a_switch_by_itself() {
+        assert_eq!(after(Direction::Switch, |_, _| ()), "");
+        let cases: [(fn(&mut Side, &mut Side), &str); 8] = [
+            (|_, green| green.cluster.lag_seconds = Some(1.5), "green is 1.500 s behind"),
+            (|_, green| green.cluster.lag_seconds = None, "green has not caught up"),
+            (|_, green| green.cluster.role = ClusterRole::Fenced, "green is not a standby"),
+            (|blue, _| blue.cluster.connected = false, "green is not connected"),
+            (|_, green| green.nodes.push(Err("down".to_owned())), "green is unhealthy: down"),
+            (|blue, _| status(blue).storage.condition = "full".to_owned(), "blue is unhealthy"),
+            (
+                |blue, _| blue.oldest_transaction = Some(Duration::from_secs(2)),
+                "a transaction on blue",
+            ),
+            (
+                |_, green| {
+                    status(green).cluster_version = Some(ClusterVersion { active: 3, supported: 3 })
+                },
+                "green is finalized at cluster version 3",
+            ),
+        ];
+        for (change, expected) in cases {
+            let found = after(Direction::Switch, change);
+            assert!(found.starts_with(expected) && !found.contains("; "), "{found}");
+        }
+    }
+
+    #[test]
+    fn rollback_allows_unhealthy_green_but_requires_healthy_blue() {
+        assert_eq!(
+            after(Direction::Rollback, |green, _| green.nodes.push(Err("down".to_owned()))),
+            ""
+        );
+        let found = after(Direction::Rollback, |_, blue| blue.nodes.push(Err("down".to_owned())));
+        assert_eq!(found, "blue is unhealthy: down");
+    }
+}

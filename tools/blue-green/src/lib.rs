@@ -1,0 +1,211 @@
+//! `quorate blue-green`: a standby on another binary, and switchovers to it and back behind guardrails.
+//!
+//! A deployment has no state of its own. Blue and green are named by data directories, and their roles are read from the
+//! topology, so every command can be repeated.
+
+mod create;
+mod endpoints;
+mod guardrails;
+mod options;
+mod survey;
+mod switch;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use exit::{Code, Exit};
+use replication::Outcome;
+use rollout::agent::process::Launch;
+use rollout::options::Options;
+use serde::Serialize;
+use units::parse_duration;
+
+use self::guardrails::{Direction, Limits};
+use self::survey::{ClusterReport, Survey};
+
+/// Reads the options of `quorate start` from a node's command line, environment and configuration
+/// file. The binary supplies it, because only it has the definitions of these options.
+pub type ReadOptions = fn(&Launch) -> Result<Options, String>;
+
+const DEFAULT_BLUE: &str = "quorate-data";
+
+#[derive(Debug, Subcommand)]
+pub enum BlueGreenCommand {
+    /// Start green: a standby of blue that runs another binary.
+    Create(Box<create::CreateOptions>),
+    /// Show both clusters, and the guardrails that would refuse the next switch.
+    Status {
+        #[command(flatten)]
+        deployment: Deployment,
+        #[command(flatten)]
+        guardrails: Guardrails,
+    },
+    /// Make green the primary. Blue becomes its standby.
+    Switch(SwitchOptions),
+    /// Make blue the primary again, with all writes that were made on green.
+    Rollback(SwitchOptions),
+}
+
+#[derive(Debug, Args)]
+pub struct Deployment {
+    /// Data directory of a node of blue, the existing cluster [default: quorate-data].
+    #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Data directory of green's first node [default: blue's, with -green added].
+    #[arg(long, value_name = "DIR")]
+    green_dir: Option<PathBuf>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Guardrails {
+    /// Refuse if the standby is further behind.
+    #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
+    max_lag: Duration,
+    /// Refuse if a transaction on the primary has been open for longer; a switch would fail its COMMIT.
+    #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
+    max_transaction_age: Duration,
+    /// Switch although these options of `quorate start` differ between blue and green.
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(rollout::options::compared()), value_name = "OPTION,...")]
+    allow_different: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct SwitchOptions {
+    #[command(flatten)]
+    deployment: Deployment,
+    #[command(flatten)]
+    guardrails: Guardrails,
+    /// Cancel the switch after this long; the primary then accepts writes again.
+    #[arg(long, default_value = "60s", value_parser = parse_duration, value_name = "TIME")]
+    timeout: Duration,
+    /// Check the guardrails, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Deployment {
+    fn blue_dir(&self) -> PathBuf {
+        self.data_dir.clone().unwrap_or_else(|| DEFAULT_BLUE.into())
+    }
+
+    fn green_dir(&self) -> PathBuf {
+        self.green_dir.clone().unwrap_or_else(|| sibling(&self.blue_dir(), "-green"))
+    }
+}
+
+/// The absolute path with a suffix on its last component.
+fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let mut name = path.components().as_path().as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+impl Guardrails {
+    /// A rollback does not compare options, because it returns clients to the options that they had
+    /// before.
+    async fn violations(
+        &self,
+        survey: &Survey,
+        direction: Direction,
+        read: ReadOptions,
+    ) -> Vec<String> {
+        let limits = Limits { lag: self.max_lag, transaction_age: self.max_transaction_age };
+        let mut found = survey.violations(direction, limits);
+        if direction == Direction::Switch {
+            found.extend(options::violations(survey, &self.allow_different, read).await);
+        }
+        found
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    operation: &'static str,
+    outcome: Outcome,
+    message: String,
+    /// The color of the primary.
+    active: Option<&'static str>,
+    blue: Option<ClusterReport>,
+    green: Option<ClusterReport>,
+    /// The violated guardrails.
+    guardrails: Vec<String>,
+    write_gap_seconds: Option<f64>,
+}
+
+impl Report {
+    fn new(outcome: Outcome, message: impl Into<String>) -> Report {
+        let (active, blue, green, guardrails, write_gap_seconds) = Default::default();
+        let message = message.into();
+        Report {
+            operation: "",
+            outcome,
+            message,
+            active,
+            blue,
+            green,
+            guardrails,
+            write_gap_seconds,
+        }
+    }
+
+    fn with(self, survey: &Survey) -> Report {
+        let (blue, green) = survey.reports();
+        let active = survey.next().map(|direction| direction.colors().0);
+        Report { active, blue: Some(blue), green: Some(green), ..self }
+    }
+
+    #[expect(clippy::print_stdout, reason = "the report is this command's output")]
+    fn print(&self, json: bool, is_success: bool) {
+        if json {
+            return println!("{}", serde_json::to_string(self).expect("plain data"));
+        }
+        for (color, cluster) in [("blue", &self.blue), ("green", &self.green)] {
+            cluster.iter().for_each(|cluster| println!("{color:<6} {cluster}"));
+        }
+        if is_success {
+            println!("{}", self.message);
+        }
+    }
+}
+
+impl BlueGreenCommand {
+    pub async fn run(self, read: ReadOptions) -> Result<(), Exit> {
+        let (operation, json, result) = match &self {
+            Self::Create(options) => {
+                ("create", options.deployment.json, create::run(options, read).await)
+            }
+            Self::Status { deployment, guardrails } => {
+                ("status", deployment.json, switch::status(deployment, guardrails, read).await)
+            }
+            Self::Switch(options) => (
+                "switch",
+                options.deployment.json,
+                switch::run(Direction::Switch, options, read).await,
+            ),
+            Self::Rollback(options) => (
+                "rollback",
+                options.deployment.json,
+                switch::run(Direction::Rollback, options, read).await,
+            ),
+        };
+        let code = match result.as_ref().map(|report| report.outcome) {
+            Ok(Outcome::Done | Outcome::Unchanged | Outcome::DryRun) => None,
+            Ok(Outcome::Refused) => Some(Code::Failure),
+            Ok(Outcome::TimedOut) => Some(Code::NotReady),
+            Err(exit) => Some(exit.code),
+        };
+        let report = result.unwrap_or_else(|exit| match exit.code {
+            Code::NotReady => Report::new(Outcome::TimedOut, exit.message),
+            _ => Report::new(Outcome::Refused, exit.message),
+        });
+        let report = Report { operation, ..report };
+        report.print(json, code.is_none());
+        code.map_or(Ok(()), |code| Err(Exit::new(code, report.message)))
+    }
+}
