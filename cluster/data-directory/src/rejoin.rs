@@ -4,6 +4,9 @@
 //! 2. The node writes `rejoin.json`, marks its id as removed, so that it never votes under it again, and restarts.
 //! 3. The start moves the files to `damaged/`, and joins through the peers in `rejoin.json`. A crash repeats this step.
 //!
+//! With `--ca-dir` or `--insecure` the new id is the next unused one. A node that cannot issue itself a certificate keeps
+//! the one that it has, and gets a [successor id](protocol::node_id).
+//!
 //! A first node that was wiped and has no `--join` cannot know its cluster, and creates another. Its peers notice that and
 //! claim the address, and it takes steps 2 and 3 if it has only just started and no client has written to it.
 
@@ -18,6 +21,7 @@ use exit::{Code, Exit, from_io};
 use journal::recovery::overwritten_segment;
 use membership::replacement::ask_for_release;
 use membership::{NodeError, NodeRecord, NodeState, Platform};
+use protocol::ClusterVersion;
 use runtime::files::SystemFiles;
 use serde::{Deserialize, Serialize};
 use transport::Network;
@@ -126,14 +130,25 @@ pub struct RejoinOptions<'a> {
     pub has_fixed_certificate: bool,
 }
 
-/// Why this node could not join again even if its peers agreed.
-fn obstacle(options: RejoinOptions<'_>, directory: &DataDirectory) -> Option<&'static str> {
+/// Why this node could not join again even if its peers agreed. `nodes` are the last known members.
+fn obstacle(
+    options: RejoinOptions<'_>,
+    directory: &DataDirectory,
+    nodes: &[NodeRecord],
+) -> Option<&'static str> {
+    let identity = &directory.identity;
+    let has_moved =
+        nodes.iter().any(|one| one.node == identity.node_id && one.node_addr != options.node_addr);
     if directory.provenance != Provenance::Original {
         Some("the data directory is a copy")
-    } else if options.has_fixed_certificate {
+    } else if options.has_fixed_certificate && identity.cluster_version < ClusterVersion::V3 {
         Some(
-            "without --ca-dir it cannot get a certificate for a new id; create one for an unused id with quorate cert \
+            "before cluster version 3 it needs a certificate for a new id; create one for an unused id with quorate cert \
              create-node, and start the node with it at this address, on an empty directory and with --join",
+        )
+    } else if options.has_fixed_certificate && has_moved {
+        Some(
+            "its certificate is valid for a new id only at its previous node address; start it there",
         )
     } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
         Some("it has done so too often in the last hour; check the disk")
@@ -178,7 +193,7 @@ impl Candidate<'_> {
             return exit;
         }
         let mut refusal = "no peer answers".to_owned();
-        if let Some(obstacle) = obstacle(self.options, self.directory) {
+        if let Some(obstacle) = obstacle(self.options, self.directory, &self.nodes) {
             obstacle.clone_into(&mut refusal);
         } else {
             tracing::warn!(reason = %exit, "asking the other nodes whether this one may join again");

@@ -104,8 +104,11 @@ impl State {
         let mut record_event = |kind, what: &str| {
             changes.push(Change { kind, node: Some(id), description: format!("node {id} {what}") });
         };
-        let is_new = id >= self.next_node;
-        self.next_node = self.next_node.max(id.saturating_add(1));
+        // Successor ids are not assigned in order, so only `nodes` tracks them.
+        let is_new = id >= self.next_node && !protocol::node_id::is_successor(id);
+        if is_new {
+            self.next_node = id.saturating_add(1);
+        }
         if state == NodeState::Gone {
             if self.nodes.remove(&id).is_some() || is_new {
                 record_event("departure", "left the cluster");

@@ -5,7 +5,8 @@
 //! 3. The node stores its identity and fetches a storage snapshot that is newer than step 2.
 //! 4. It opens its journals at the snapshot's positions, catches up, and commits its state as *member*.
 //!
-//! The node id comes from the certificate, if that has one; otherwise the member assigns it. A node that crashes in step 3
+//! The node id comes from the certificate, if that has one; otherwise the member assigns it. A member that returns without
+//! its data gets a [successor id](protocol::node_id) of its certificate. A node that crashes in step 3
 //! repeats the request with the same id and resumes the snapshot.
 
 mod messages;

@@ -9,6 +9,7 @@ pub mod delivery;
 pub mod identity;
 pub mod journal;
 pub mod key;
+pub mod node_id;
 pub mod paging;
 pub mod share;
 pub mod storage;

@@ -17,6 +17,8 @@ const PROCESS_ID_RANGES: u32 = 2_146;
 
 /// The process ids of a node's clients: 3,000,000 to 3,999,999 on node 3.
 pub fn process_ids(node: u32) -> Range<i32> {
+    // A successor takes over the range of its predecessor, which no other node has.
+    let node = protocol::node_id::original(node);
     let range = (node.saturating_sub(1) % PROCESS_ID_RANGES + 1).cast_signed();
     range * PROCESS_IDS_PER_NODE..(range + 1) * PROCESS_IDS_PER_NODE
 }

@@ -25,7 +25,12 @@ const NODE_MAX: u64 = 4_096;
 
 /// The name that a node's certificate carries.
 pub fn node_name(node: u64) -> String {
-    format!("node-{node}.quorate.internal")
+    format!("node-{}.quorate.internal", certified_id(node))
+}
+
+/// The id in the node's certificate. A [successor](protocol::node_id) shares its predecessor's.
+pub fn certified_id(node: u64) -> u64 {
+    u32::try_from(node).map_or(node, |node| protocol::node_id::original(node).into())
 }
 
 pub(crate) fn server_name(node: u64) -> ServerName<'static> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::certificates::CertificateStore;
+use crate::certificates::{CertificateStore, certified_id};
 use crate::hello::Identity;
 
 /// Kinds of traffic that must not wait for each other; each has its own connection.
@@ -118,12 +118,18 @@ pub struct TransportConfig {
 /// first that it speaks to.
 pub struct Dismissals {
     nodes: RwLock<BTreeSet<u64>>,
+    /// Every node that has been given an address, including dismissed ones.
+    known: RwLock<BTreeSet<u64>>,
     own: watch::Sender<bool>,
 }
 
 impl Default for Dismissals {
     fn default() -> Dismissals {
-        Dismissals { nodes: RwLock::default(), own: watch::Sender::new(false) }
+        Dismissals {
+            nodes: RwLock::default(),
+            known: RwLock::default(),
+            own: watch::Sender::new(false),
+        }
     }
 }
 
@@ -135,6 +141,19 @@ impl Dismissals {
 
     pub fn contains(&self, node: u64) -> bool {
         self.nodes.read().contains(&node)
+    }
+
+    pub(crate) fn note_known(&self, node: u64) {
+        self.known.write().insert(node);
+    }
+
+    /// Whether all known ids that share the node's certificate were dismissed. Otherwise a
+    /// decommissioned node could connect again by claiming a successor id.
+    pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
+        let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
+        let (dismissed, known) = (self.nodes.read(), self.known.read());
+        dismissed.iter().any(shares_certificate)
+            && !known.difference(&dismissed).any(shares_certificate)
     }
 
     /// Another node says that this one does not belong to the cluster any more.

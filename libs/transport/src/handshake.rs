@@ -311,6 +311,14 @@ async fn hear(
         let reason = format!("node {} was taken out of the cluster", hello.from);
         answer = Answer::TurnedAway { code: TurnedAway::Dismissed, reason };
     }
+    // Not `Dismissed`, which ends the dialer: this node may be just about to learn of the successor.
+    if matches!(answer, Answer::Welcome { .. })
+        && !hello.is_strangers()
+        && config.dismissals.covers_certificate_of(hello.from)
+    {
+        let reason = format!("the certificate of node {} is that of a removed node", hello.from);
+        answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
+    }
     io.write_all(&answer.encode()).await.map_err(failed)?;
     io.flush().await.map_err(failed)?;
     match answer {

@@ -508,3 +508,25 @@ async fn a_dismissed_node_is_turned_away_and_learns_it() {
     first.close();
     second.close();
 }
+
+#[tokio::test]
+async fn successor_id_needs_the_certificate_of_a_node_that_is_not_removed() {
+    let authority = authority();
+    let [(first, _a), (second, _b), (third, _c)] = [1, 2, 3].map(|node| authority.store(node));
+    let (member, _) = start(config(1, Security::Tls(first))).await;
+    let address = member.address().to_string();
+    let is_accepted = async |node: u64, store: &Arc<CertificateStore>| {
+        let config = config(node, Security::Tls(store.clone()));
+        crate::handshake::dial(&config, None, &address, 1, Class::Control).await.is_ok()
+    };
+    assert!(is_accepted(1_000_002, &second).await);
+    assert!(!is_accepted(1_000_002, &third).await, "another node's certificate");
+    member.set_address(1_000_002, address.clone());
+    member.dismiss(2);
+    assert!(!is_accepted(2, &second).await);
+    assert!(is_accepted(1_000_002, &second).await);
+    assert!(is_accepted(2_000_002, &second).await, "this member may lag behind");
+    member.dismiss(1_000_002);
+    assert!(!is_accepted(2_000_002, &second).await, "no member has the certificate");
+    member.close();
+}

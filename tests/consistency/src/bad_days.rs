@@ -41,7 +41,7 @@ type Course = fn(&mut Day<'_>) -> Result<(), String>;
 const DAYS: [(Nemesis, Course, &str); 15] = [
     (Nemesis::OldData, identity::old_data, "exit 6, `older than`"),
     (Nemesis::Stranger, identity::stranger, "not taken for a member; exit 6, `another cluster`"),
-    (Nemesis::WipedDisk, identity::wiped_disk, "exit 6, `not its own`; replaced"),
+    (Nemesis::WipedDisk, identity::wiped_disk, "it rejoins under a successor id"),
     (Nemesis::Expired, identity::expired, "shut out until renewed; at a start exit 2, `expired`"),
     (Nemesis::OneWay, outages::one_way, "the victim refuses with 57P03 or 08007"),
     (Nemesis::Bridge, outages::bridge, "the node that hears both commits"),

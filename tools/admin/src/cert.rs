@@ -14,6 +14,7 @@ use certificates::issue::{self, Authority, DAY, Kind, Request};
 use certificates::{files, renewal, revocation};
 use clap::{Args, Subcommand};
 use exit::{Code, Exit};
+use transport::certificates::certified_id;
 use units::time_between;
 
 #[cfg(test)]
@@ -116,6 +117,7 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
     match options.command {
         CertCommand::CreateCa { days } => create_ca(&directory, days),
         CertCommand::CreateNode { node_id, hosts, days, lifetime } => {
+            let node_id = certified_id(node_id);
             let request = node_request(node_id, hosts, lifetime.unwrap_or(DAY * days))?;
             create(&directory, &format!("node-{node_id}"), &request)
         }
@@ -140,7 +142,7 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
             revoke(&directory, &file, Kind::Client)
         }
         CertCommand::RevokeNode { node_id, file } => {
-            let folder = directory.join(format!("node-{}", node_id.unwrap_or_default()));
+            let folder = directory.join(format!("node-{}", node_id.map_or(0, certified_id)));
             if file.is_none() && !folder.exists() {
                 let hint = "name the certificate with --file; with --ca-dir it is certs/node.crt in the node's data directory";
                 return Err(usage(format!("{} not found; {hint}", folder.display())));

@@ -86,14 +86,15 @@ fn show_json(entries: &impl serde::Serialize) {
 
 #[expect(clippy::print_stdout, reason = "the list is this command's output")]
 fn show_nodes(document: &StatusDocument) {
+    let width = document.nodes.iter().map(|one| one.node_id.to_string().len()).fold(4, usize::max);
     println!(
-        "{:>4}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  leads",
+        "{:>width$}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  leads",
         "node", "state", "status", "role", "rows", "sql", "locality", "clock"
     );
     for node in &document.nodes {
         let leads: Vec<String> = node.leads.iter().map(u32::to_string).collect();
         println!(
-            "{:>4}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  {}",
+            "{:>width$}  {:<11}  {:<8}  {:<7}  {:<5}  {:<21}  {:<24}  {:<9}  {}",
             node.node_id,
             node.state,
             node.lifecycle.name(),

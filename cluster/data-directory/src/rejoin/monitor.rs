@@ -86,14 +86,13 @@ impl Monitor<'_> {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(damage) = recorded_corruption(self.directory) else { continue };
-            let refusal = match obstacle(self.options, self.directory) {
+            let candidate = self.candidate();
+            let refusal = match obstacle(self.options, self.directory, &candidate.nodes) {
                 Some(obstacle) => obstacle.to_owned(),
-                None => {
-                    match self.candidate().ask(&format!("storage is corrupt: {damage}")).await {
-                        Ok(restart) => return restart,
-                        Err(refusal) => refusal,
-                    }
-                }
+                None => match candidate.ask(&format!("storage is corrupt: {damage}")).await {
+                    Ok(restart) => return restart,
+                    Err(refusal) => refusal,
+                },
             };
             if refusal != last_logged {
                 tracing::warn!(
@@ -123,7 +122,7 @@ impl Monitor<'_> {
             let has_same_role = claim.is_standby || directory.identity.standby_of.is_none();
             if is_new
                 && has_same_role
-                && obstacle(options, directory).is_none()
+                && obstacle(options, directory, &[]).is_none()
                 && (self.forbid_client_writes)()
             {
                 return begin(directory, claim.cluster_id, claim.members, &reason);

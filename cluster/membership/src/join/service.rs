@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use protocol::ClusterVersion;
 use protocol::transaction::Write;
+use protocol::{ClusterVersion, node_id};
 use transport::{Caller, Service};
 
 use super::messages::{JoinRequest, JoinResponse, Reply};
@@ -58,6 +58,9 @@ impl JoinService {
         }
         let assigned = self.changes.transact(|snapshot| {
             check_version(&request, self.versions.prepared())?;
+            let may_succeed = identity.secure && membership.version().allows(ClusterVersion::V3);
+            let address = may_succeed.then_some(request.node_addr.as_str());
+            let wanted = wanted.map(|wanted| id_for_certificate(snapshot, wanted, address));
             assign_id(snapshot, identity.node_id, wanted, &request)
         });
         let node = assigned.await?;
@@ -119,6 +122,23 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
     )))
 }
 
+/// The id for a joining node whose certificate names `certified`.
+///
+/// If the member with that certificate had `address`, where the joining node has just been reached,
+/// it has lost its data and gets a [successor id](node_id). Otherwise the result is the
+/// certificate's latest id, which [`assign_id`] accepts only if it has never voted.
+fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Option<&str>) -> u32 {
+    let original = node_id::original(certified);
+    let holders = || snapshot.nodes.iter().filter(|one| node_id::original(one.node) == original);
+    let Some(latest) = holders().max_by_key(|one| one.node) else { return original };
+    let is_replaced =
+        |one: &NodeRecord| one.state.is_established() && Some(one.node_addr.as_str()) == address;
+    if latest.state != NodeState::Joining && holders().any(is_replaced) {
+        return node_id::successor(latest.node).unwrap_or(latest.node);
+    }
+    latest.node
+}
+
 /// The joining node's row and id. An id that may have voted is never reused: a Raft voter that forgets its log can
 /// lose committed entries.
 fn assign_id(
@@ -128,11 +148,14 @@ fn assign_id(
     request: &JoinRequest,
 ) -> Result<(Vec<Write>, u32), ChangeError> {
     let refused = |reason: String| Err(ChangeError::Refused(reason));
-    let next = snapshot.nodes.iter().map(|known| known.node).max().unwrap_or(0) + 1;
+    let next =
+        snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0) + 1;
     // A retry whose first response was lost must not leave a second row behind: that learner would never answer, and would
     // block trimming, finalization and quorum recovery.
     let is_retried = |known: &&NodeRecord| {
-        known.state == NodeState::Joining && known.node_addr == request.node_addr
+        known.state == NodeState::Joining
+            && known.node_addr == request.node_addr
+            && !node_id::is_successor(known.node)
     };
     let retried = snapshot.nodes.iter().find(is_retried).map(|known| known.node);
     let node = wanted.or(retried).unwrap_or(next);
@@ -244,6 +267,42 @@ mod tests {
             };
             assert!(reason.contains(why) && reason.contains("--node-id 5"), "{reason}");
         }
+    }
+
+    #[test]
+    fn successor_id_is_given_only_at_the_address_of_a_member_with_that_certificate() {
+        use NodeState::{Drained, Gone, Joining, Leaving, Member};
+        let admit = |holders: &[(u32, NodeState)], certified: Option<u32>, address| {
+            let record =
+                |(node, state): &(u32, _)| NodeRecord { state: *state, ..request().record(*node) };
+            let mut nodes = vec![NodeRecord { node: 1, ..NodeRecord::default() }];
+            nodes.extend(holders.iter().map(record));
+            let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
+            let wanted = certified.map(|node| id_for_certificate(&snapshot, node, address));
+            assign_id(&snapshot, 1, wanted, &request()).ok().map(|(_, node)| node)
+        };
+        for (holders, expected) in [
+            (&[][..], Some(2)),
+            (&[(2, Joining)], Some(2)),
+            (&[(2, Member)], Some(1_000_002)),
+            (&[(2, Drained), (1_000_002, Joining)], Some(1_000_002)),
+            (&[(2, Drained), (1_000_002, Gone)], Some(2_000_002)),
+            (&[(2, Gone), (1_000_002, Member)], Some(2_000_002)),
+            (&[(2, Leaving)], None),
+            (&[(2, Gone)], None),
+            (&[(2, Gone), (1_000_002, Gone)], None),
+        ] {
+            for claimed in [2, 7_000_002] {
+                assert_eq!(admit(holders, Some(claimed), Some("a:1")), expected, "{holders:?}");
+            }
+        }
+        assert_eq!(admit(&[(2, Member)], Some(2), Some("b:1")), None, "another address");
+        assert_eq!(admit(&[(2, Member)], Some(2), None), None, "before cluster version 3");
+        assert_eq!(
+            admit(&[(2, Gone), (1_000_002, Joining)], None, None),
+            Some(3),
+            "no certificate"
+        );
     }
 
     #[test]

@@ -17,8 +17,6 @@ use crate::layout::Seat;
 
 const OLD_DATA: Exit = Exit { code: 6, words: &["older than"] };
 const OTHER_CLUSTER: Exit = Exit { code: 6, words: &["belongs to another cluster"] };
-const WIPED: Exit =
-    Exit { code: 6, words: &["a different data directory", "quorate node decommission"] };
 const EXPIRED: Exit = Exit { code: 2, words: &["expired", "quorate cert rotate"] };
 
 /// So many nodes join beyond those that are wanted: enough for the next odd number of voters.
@@ -27,6 +25,10 @@ pub(crate) const SURPLUS: usize = 2;
 const SURPLUS_STAY: Duration = Duration::from_secs(3);
 /// The writes of so long a time are missing in old data.
 const COPY_AGE: Duration = Duration::from_secs(3);
+/// A wiped node has to replace its old id within this time.
+const REJOIN_LIMIT: Duration = Duration::from_secs(60);
+/// The difference between the id of a wiped node and the one under which it rejoins.
+const SUCCESSOR_STEP: u64 = 1_000_000;
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(2);
 /// A certificate is good all through its last second.
 const LAST_SECOND: Duration = Duration::from_secs(1);
@@ -89,7 +91,8 @@ pub(super) fn stranger(day: &mut Day<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The victim comes back with its certificate and an empty directory; then a new node takes its place.
+/// The victim restarts with its certificate and an empty directory, and has to rejoin under a successor id. A new node then
+/// replaces it, because other faults find the certificate of a node by its id.
 pub(super) fn wiped_disk(day: &mut Day<'_>) -> Result<(), String> {
     day.others_go_on(|day| {
         let member = day.cluster.told(day.survivor());
@@ -97,10 +100,19 @@ pub(super) fn wiped_disk(day: &mut Day<'_>) -> Result<(), String> {
         server.kill();
         remove(&server.data_directory());
         join_through(server, member);
-        let refused = WIPED.ends_start(server);
-        day.cluster.succeed(day.victim, day.number)?;
+        server.spawn();
+        let successor = day.number + SUCCESSOR_STEP;
+        let has_replaced_old_id = || {
+            let status = forming::status(&day.survivor().server);
+            let nodes = status["nodes"].as_array()?;
+            let is_member = |id: u64| nodes.iter().any(|node| node["node_id"] == id);
+            (is_member(successor) && !is_member(day.number)).then_some(())
+        };
+        poll(REJOIN_LIMIT, has_replaced_old_id)
+            .ok_or_else(|| format!("the wiped node has not rejoined as node {successor}"))?;
+        day.cluster.succeed(day.victim, successor)?;
         forming::wait_formed(&day.survivor().server, day.cluster.own.len());
-        refused
+        Ok(())
     })
 }
 

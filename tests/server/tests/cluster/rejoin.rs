@@ -2,15 +2,16 @@
 //!
 //! Checks: D1
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use tests::bank::connect_soon;
 use tests::command::run;
 use tests::connect::rows;
-use tests::server::http_get;
-use tests::wait::poll;
+use tests::server::{http_get, program};
+use tests::wait::{poll, poll_async};
 use tests::{Options, Server, forming};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -51,8 +52,7 @@ async fn all_three_nodes_are_wiped_in_turn() {
     let mut servers = three_with_a_row().await;
     let list: Vec<String> = servers.iter().map(|one| one.node_address().to_string()).collect();
     for (server, ids) in servers.iter_mut().zip([[2, 3, 4], [3, 4, 5], [4, 5, 6]]) {
-        server.kill();
-        std::fs::remove_dir_all(server.data_directory()).expect("removed");
+        wipe(server);
         *server.options_mut() = Options::default().with(&["--join", &list.join(",")]);
         server.spawn();
         assert_rejoined(server, ids).await;
@@ -63,8 +63,7 @@ async fn all_three_nodes_are_wiped_in_turn() {
 async fn a_first_node_without_join_returns_after_a_wipe_and_after_a_corrupt_log() {
     let mut servers = three_with_a_row().await;
     let first = &mut servers[0];
-    first.kill();
-    std::fs::remove_dir_all(first.data_directory()).expect("removed");
+    wipe(first);
     first.spawn();
     assert_rejoined(first, [2, 3, 4]).await;
     first.kill();
@@ -118,4 +117,93 @@ fn the_only_voter_keeps_its_corrupt_log_and_exits_with_8() {
     assert!(poll(LIMIT, is_asking).is_some(), "{}", servers[0].log());
     assert_eq!(servers[0].stop().code(), Some(8), "{}", servers[0].log());
     assert!(segment.exists() && !servers[0].data_directory().join("rejoin.json").exists());
+}
+
+fn cert(ca_directory: &Path, arguments: &[&str]) {
+    let mut command = Command::new(program());
+    command.env_clear().args(["cert", "--certs-dir"]).arg(ca_directory).args(arguments);
+    let output = command.output().expect("the command runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Starts nodes 1 to 3 with `--certs-dir`, and creates the table that [`assert_rejoined`] reads.
+async fn three_with_certificates(ca_directory: &Path) -> Vec<Server> {
+    cert(ca_directory, &["create-ca"]);
+    let path = |name: &str| ca_directory.join(name).display().to_string();
+    std::fs::write(path("password"), "the same on every node").expect("written");
+    let options = |node: &str| {
+        cert(ca_directory, &["create-node", "--node-id", node]);
+        Options { secure: true, ..Options::adjudicators(1) }
+            .with(&["--certs-dir", &path(&format!("node-{node}"))])
+            .with(&["--admin-password-file", &path("password")])
+    };
+    let servers = forming::nodes_of(["1", "2", "3"].map(options).to_vec(), None);
+    let client = connect_soon(&servers[0]).await;
+    client.batch_execute("create table t as select 7 as n").await.expect("created");
+    servers
+}
+
+fn wipe(server: &mut Server) {
+    server.kill();
+    std::fs::remove_dir_all(server.data_directory()).expect("removed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certs_dir_nodes_rejoin_under_successor_ids_after_corruption_and_wipes() {
+    let ca_directory = tempfile::tempdir().expect("a temporary directory");
+    let mut servers = three_with_certificates(ca_directory.path()).await;
+    let second = &mut servers[1];
+    second.kill();
+    corrupt_log(second);
+    second.spawn();
+    assert_rejoined(second, [1, 3, 1_000_002]).await;
+    assert!(second.data_directory().join("damaged/node-2/journal").exists());
+    wipe(second);
+    second.spawn();
+    assert_rejoined(second, [1, 3, 2_000_002]).await;
+    let range = rows(&connect_soon(second).await, "select pg_backend_pid() / 1000000").await;
+    assert_eq!(range, ["2"], "a successor keeps its predecessor's process ids");
+    // The first node has no --join.
+    wipe(&mut servers[0]);
+    servers[0].spawn();
+    assert_rejoined(&servers[0], [3, 1_000_001, 2_000_002]).await;
+    // The two successors now form the quorum, one of them after a restart.
+    servers[0].kill();
+    servers[0].restart();
+    servers[2].kill();
+    let has_committed = poll_async(LIMIT, || async {
+        connect_soon(&servers[0]).await.batch_execute("update t set n = 8").await.ok()
+    });
+    assert!(has_committed.await.is_some(), "{}", servers[0].log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certs_dir_rejoin_is_refused_at_another_address_and_after_revocation_or_decommission() {
+    let ca_directory = tempfile::tempdir().expect("a temporary directory");
+    let ca = ca_directory.path();
+    let mut servers = three_with_certificates(ca).await;
+    let assert_refused = |server: &mut Server, reason: &str| {
+        let earlier = server.log().len();
+        server.spawn();
+        assert_eq!(server.wait_exit().code(), Some(6), "{}", server.log());
+        assert!(server.log()[earlier..].contains(reason), "{}", server.log());
+    };
+    let mut third = servers.pop().expect("three nodes");
+    let mut elsewhere = Server::prepare(third.options_mut().clone());
+    assert_refused(&mut elsewhere, "a different data directory");
+
+    let certificate = ca.join("node-3/node.crt");
+    let revoked = std::fs::read(&certificate).expect("readable");
+    cert(ca, &["revoke-node", "--node-id", "3"]);
+    let is_cut_off = || forming::status(&servers[0])["nodes"][2]["state"] == "unreachable";
+    assert!(poll(LIMIT, || is_cut_off().then_some(())).is_some(), "{}", servers[0].log());
+    wipe(&mut third);
+    std::fs::write(&certificate, revoked).expect("written");
+    assert_refused(&mut third, "has been revoked");
+
+    let removed = run(&servers[0].data_directory(), &["node", "decommission", "3", "--force"]);
+    assert_eq!(removed.code, Some(0), "{removed:?}");
+    std::fs::remove_file(&certificate).expect("removed");
+    cert(ca, &["create-node", "--node-id", "3"]);
+    assert_refused(&mut third, "has left the cluster");
 }

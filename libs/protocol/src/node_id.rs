@@ -1,0 +1,42 @@
+//! Successor ids, under which a node that has lost its data rejoins with the same certificate.
+//!
+//! A node id is never reused, and a certificate names one id. So the certificate of node 3 is also
+//! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
+//! Successor ids need cluster version 3.
+
+/// The difference between an id and its successor. All other ids are below this.
+const SUCCESSOR_STEP: u32 = 1_000_000;
+/// SQL shows node ids as `integer`.
+const LARGEST_ID: u32 = i32::MAX.cast_unsigned();
+
+/// The id that the node's certificate names.
+pub fn original(node: u32) -> u32 {
+    match node % SUCCESSOR_STEP {
+        0 => node,
+        original => original,
+    }
+}
+
+pub fn is_successor(node: u32) -> bool {
+    original(node) != node
+}
+
+/// The next id with the same certificate; `None` if there are no more.
+pub fn successor(node: u32) -> Option<u32> {
+    let next = node.checked_add(SUCCESSOR_STEP)?;
+    (next <= LARGEST_ID && original(next) == original(node)).then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn successors_keep_the_original_id_and_fit_an_sql_integer() {
+        let ids: Vec<u32> = std::iter::successors(Some(3), |node| successor(*node)).collect();
+        assert_eq!(ids[..3], [3, 1_000_003, 2_000_003]);
+        assert!(ids.iter().all(|node| original(*node) == 3 && i32::try_from(*node).is_ok()));
+        assert!(!is_successor(3) && is_successor(ids[1]));
+        assert!(!is_successor(1_000_000) && successor(0).is_none(), "0 is not a node id");
+    }
+}
