@@ -1,4 +1,4 @@
-//! The sessions' side of locking: where each one has locks, and the renewal of their leases.
+//! The sessions' side of locking: the nodes at which each session has locks, and the renewal of their leases.
 //!
 //! Leases are renewed by the process that runs the session, so they end when that process dies or hangs.
 
@@ -17,7 +17,7 @@ use crate::message::{Acquire, Entry, Grant, Owner, Request, Response};
 use crate::router::{Router, Target};
 use crate::server::TICK;
 
-/// One for each process that runs sessions.
+/// Creates the sessions' handles and renews their leases. Each process that runs sessions has one.
 pub struct Client {
     router: Arc<dyn Router>,
     handles: Mutex<Vec<Weak<Handle>>>,
@@ -50,7 +50,7 @@ impl Client {
             }
             true
         });
-        // A silent node must not delay the renewals at the others.
+        // An unresponsive node must not delay the renewals at the others.
         for (target, owners) in owners {
             self.runtime.spawn(Arc::clone(&self.router).call(target, Request::Renew(owners)));
         }
@@ -85,11 +85,11 @@ pub struct Handle {
     sequence: AtomicU64,
     /// Where the owner may have locks, each with the last sequence number that was sent there.
     targets: Mutex<Vec<(Target, u64)>>,
-    /// The last of the requests that run in the background. Each waits for the one before.
+    /// The most recent background request. Each one waits for its predecessor.
     background: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// A request that is abandoned before its answer may have reached any node.
+/// Guards a request. If it is dropped before its response, it may have reached any node, so releases must go to all.
 struct InFlight<'a>(Option<(&'a Handle, u64)>);
 
 impl Drop for InFlight<'_> {
@@ -109,7 +109,7 @@ impl Handle {
         self.sequence.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// What [`Handle::new_sequence`] will return next.
+    /// The number that [`Handle::new_sequence`] will return next.
     pub fn next_sequence(&self) -> u64 {
         self.sequence.load(Ordering::Relaxed)
     }
@@ -125,7 +125,7 @@ impl Handle {
         targets.push((target, sequence));
     }
 
-    /// One round of a request. It may be granted only the first of its keys.
+    /// Sends a request once. Only a prefix of its keys may be granted.
     pub async fn acquire(&self, request: Acquire) -> Grant {
         let sequence = request.sequence;
         let mut in_flight = InFlight(Some((self, sequence)));
@@ -139,7 +139,7 @@ impl Handle {
         }
     }
 
-    /// Sends a request whose answer does not matter.
+    /// Sends a request and ignores its response.
     pub fn acquire_in_background(self: &Arc<Self>, request: Acquire) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {
@@ -164,13 +164,13 @@ impl Handle {
         });
     }
 
-    /// Work that involves only this process is finished on return.
+    /// Runs `work` after the earlier background requests. If it needs no RPC and no wait, it is finished on return.
     fn run_in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut background = self.background.lock();
         let previous = background.take();
         let mut work = Box::pin(async move {
             if let Some(previous) = previous {
-                // It fails only while the runtime shuts down.
+                // The join fails only while the runtime shuts down.
                 let _ = previous.await;
             }
             work.await;

@@ -24,7 +24,7 @@ pub enum Verdict {
 
 type Waits<'a> = BTreeMap<i32, (&'a Entry, &'a Waiting)>;
 
-/// `now` is on the scale of [`Waiting::since`]. `other_blockers` names whom a process waits for outside the lock tables.
+/// `now` is on the scale of [`Waiting::since`]. `other_blockers` returns the holders of the advisory lock that a process waits for.
 pub fn check(
     process_id: i32,
     entries: &[Entry],
@@ -153,20 +153,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_may_pass_through_an_advisory_lock() {
+    fn cycle_may_pass_through_an_advisory_lock() {
         let verdict = check(1, &[waits(1, 0, &[2], &[])], LATE, |_| vec![1]);
         assert_eq!(verdict, Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });
     }
 
     #[test]
-    fn a_cycle_through_a_queue_has_no_victim() {
+    fn cycle_through_a_queue_has_no_victim() {
         let entries = [waits(1, 0, &[3], &[]), waits(2, 0, &[1], &[]), waits(3, 0, &[], &[2])];
         assert_eq!(check(3, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
         assert_eq!(check(1, &entries, LATE, none), Verdict::NoCycle);
     }
 
     #[test]
-    fn a_waiter_finds_no_cycle_before_a_timeout_expires() {
+    fn no_cycle_is_reported_before_deadlock_timeout() {
         let hard = [waits(1, 0, &[2], &[]), waits(2, 5, &[1], &[])];
         assert_eq!(check(1, &hard, 9, none), Verdict::NoCycle);
         let soft = [waits(1, 0, &[3], &[]), waits(2, 1, &[1], &[]), waits(3, 2, &[], &[2])];
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn members_in_two_queues_agree_on_who_overtakes() {
+    fn members_in_two_queues_choose_the_same_overtaker() {
         let entries = [
             waits(1, 0, &[3], &[]),
             waits(2, 1, &[4], &[]),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_upgrade_of_a_table_lock_fails_without_a_timeout() {
+    fn second_upgrade_of_a_table_lock_fails_without_a_timeout() {
         let upgrade = |entry| Entry { mode: Mode::AccessExclusive, ..entry };
         let entries = [waits(2, 0, &[1], &[]), waits(1, 5, &[2], &[])].map(upgrade);
         assert_eq!(check(1, &entries, 5, none), Verdict::Deadlock { cycle: vec![1, 2], victim: 1 });

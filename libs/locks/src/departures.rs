@@ -1,6 +1,6 @@
-//! The shards whose row locks this node has handed to another, and what that means for later requests.
+//! The shards whose row locks this node has handed to another, and the handling of later requests for them.
 //!
-//! From the moment that a shard's locks are copied, requests for its keys are turned away. Releases still apply here, because the
+//! From the moment that a shard's locks are copied, requests for its keys are rejected. Releases still apply here, because the
 //! transfer may fail, and are forwarded to the successor, because their sender may not know of it yet.
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ impl Departures {
         self.0.insert(shard, Departure { map, to, owners, is_complete: false });
     }
 
-    /// Returns `false` if the shard has come back meanwhile.
+    /// Returns `false` if the departure was cancelled meanwhile.
     pub fn complete(&mut self, shard: ShardId) -> bool {
         self.0.get_mut(&shard).map(|departure| departure.is_complete = true).is_some()
     }

@@ -18,12 +18,12 @@ pub struct Owner {
     pub database: u32,
 }
 
-/// What to do about a key that another owner has locked.
+/// The policy for a key that another owner has locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wait {
     /// Stop with [`Status::Busy`].
     No,
-    /// Leave it out and go on.
+    /// Skip the key and continue with the next.
     Skip,
     Queue,
     /// As `Queue`, ignoring earlier waiters. It ends a deadlock that only the order of a queue causes.
@@ -48,7 +48,7 @@ pub struct Acquire {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// How many of the keys are done.
+    /// How many leading keys were granted or skipped.
     pub granted: usize,
     /// At or after the commits of all earlier holders of these keys that this table knows of.
     pub horizon: Timestamp,
@@ -63,7 +63,7 @@ pub enum Status {
     Busy,
     /// The table has no room for another lock.
     Full,
-    /// The shard has no leader, or the leader did not answer.
+    /// The shard has no leader, or the leader did not respond.
     Unavailable,
 }
 
@@ -75,7 +75,7 @@ impl Grant {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Acquire(Acquire),
-    /// Ends the locks and the wait with these sequence numbers. `horizon` covers what was committed under them.
+    /// Ends the locks and the wait with these sequence numbers. `horizon` is at or after the commit made under them.
     Release {
         owner: Owner,
         sequences: Range<u64>,
@@ -122,7 +122,7 @@ pub struct Entry {
 pub struct Waiting {
     pub since: i64,
     pub check_at: i64,
-    /// The waiter gives up by itself.
+    /// The wait ends by its own timeout ([`Wait::Optional`]), so it is never part of a deadlock.
     pub is_optional: bool,
     /// Process ids of the conflicting holders.
     pub holders: Vec<i32>,

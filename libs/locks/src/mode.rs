@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// PostgreSQL's row and table lock modes, and two more that stand for its waits on uncommitted index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
-    /// Waits until nobody is inserting or deleting the key. It is not held afterwards.
+    /// Waits until no transaction is inserting or deleting the key. It is not held afterwards.
     Probe,
     KeyShare,
     Share,
@@ -81,7 +81,7 @@ impl Mode {
     }
 }
 
-/// The modes that one owner holds on one key, as the set of modes that they keep out.
+/// The modes that one owner holds on one key, stored as the set of modes that conflict with them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ModeSet(u16);
 
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_mode_covers_exactly_the_weaker_ones() {
+    fn row_mode_covers_exactly_the_weaker_modes() {
         for held in ROWS {
             for wanted in ROWS {
                 assert_eq!(ModeSet::default().with(held).covers(wanted), wanted <= held);

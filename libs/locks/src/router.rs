@@ -25,7 +25,7 @@ pub use self::handover::Departing;
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
 
-/// A request for the locks of a shard that is between leaders is repeated at this interval, so many times.
+/// A request for the locks of a shard that is between leaders is retried at this interval, up to [`LEADER_POLLS`] times.
 const LEADER_POLL: Duration = Duration::from_millis(10);
 const LEADER_POLLS: u32 = 100;
 
@@ -40,13 +40,13 @@ pub trait Network: Send + Sync {
     /// All nodes that may answer, in ascending order. `sql_only` leaves out those without sessions.
     fn nodes(&self, sql_only: bool) -> Vec<u32>;
 
-    /// Has [`NodeRouter::serve`] run on another node. Resolves within a bounded time.
+    /// Runs [`NodeRouter::serve`] on another node. Resolves within a bounded time.
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Target {
-    /// Wherever the request applies: by key for [`Request::Acquire`], otherwise all nodes.
+    /// The nodes that the request concerns: by key for [`Request::Acquire`], otherwise all nodes.
     Cluster,
     Node(u32),
     /// A node that was asked for row locks, and the present leaders of their shards. Shard `n` is bit `n % 64`.
@@ -61,7 +61,7 @@ fn bit(shard: ShardId) -> u64 {
 }
 
 impl Target {
-    /// Extends it to cover `other`, if both are for the same node.
+    /// Extends this target to cover `other`, if both are for the same node.
     pub(crate) fn absorb(&mut self, other: Target) -> bool {
         match (self, other) {
             (Target::Leader { node, shards }, Target::Leader { node: same, shards: more })
@@ -77,12 +77,12 @@ impl Target {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Routed {
-    /// Where the request was sent to.
+    /// The nodes that the request was sent to.
     pub targets: Vec<Target>,
     pub response: Response,
 }
 
-/// The way from a query processor to the lock tables.
+/// Carries a query processor's requests to the lock tables.
 pub trait Router: Send + Sync {
     fn call(self: Arc<Self>, target: Target, request: Request) -> BoxFuture<Routed>;
 }
@@ -144,7 +144,7 @@ impl NodeRouter {
         }
     }
 
-    /// All nodes if one of the shards is between leaders.
+    /// The leaders of these shards; all nodes if one of them has no leader.
     fn leaders(&self, shards: u64) -> SmallVec<[u32; 4]> {
         let mut nodes = SmallVec::new();
         for shard in self.network.shards().shards().filter(|shard| shards & bit(*shard) != 0) {
@@ -252,7 +252,7 @@ impl NodeRouter {
         })
     }
 
-    /// Works on the first key only.
+    /// Takes a strong table lock on every SQL node in turn. Handles only the first key.
     async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
         let mut horizon = Timestamp::ZERO;

@@ -20,7 +20,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// A queued request is answered after this long, and must be repeated.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
-/// Of one shard, counted as [`MAXIMUM_BYTES`] is. It has room for the most locks that a transaction can hold.
+/// The limit on the locks copied for one shard, counted as for [`MAXIMUM_BYTES`]. It has room for the most locks that a transaction can hold.
 const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
 pub struct Server(Mutex<State>);
@@ -45,7 +45,7 @@ impl State {
     fn wake(&mut self) {
         for owner in self.table.take_woken() {
             if let Some((_, waker)) = self.wakers.remove(&owner) {
-                // A requester that has gone releases the lock or loses its lease.
+                // If the request was abandoned, its owner releases the lock or its lease expires.
                 let _ = waker.send(());
             }
         }

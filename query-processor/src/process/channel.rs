@@ -1,14 +1,15 @@
-//! One session's bytes between the node and the query processor: the child's end, which looks like a client's socket.
+//! Carries one session's bytes between the node and a query processor process. The child's end
+//! behaves like a client socket.
 //!
 //! ```text
-//! to the child:  length (4) │ node progress (41) │ what the client sent          (the first one holds the session's state)
-//! to the node:   length (4) │ kind (1)    │ messages for the client       OUTPUT
-//!                                         │ length (4) │ rest │ messages   STATE
-//!                                         │ nothing                        CLOSED
+//! to the child:  length (4) │ node progress │ the client's bytes             (the first frame holds the session's state)
+//! to the node:   length (4) │ kind (1)      │ messages for the client                OUTPUT
+//!                                           │ length (4) │ state update │ messages   STATE
+//!                                           │ nothing                                CLOSED
 //! ```
 //!
-//! The node passes the messages of a STATE on only when it has the whole frame. So the client cannot know that its statement is
-//! done before the node knows the session that the statement left behind.
+//! The node forwards the messages of a STATE frame only when it has the whole frame. So the node
+//! has the session's new state before the client learns that its statement has finished.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -27,12 +28,12 @@ pub const OUTPUT: u8 = 0;
 pub const STATE: u8 = 1;
 pub const CLOSED: u8 = 2;
 
-/// Output that waits for the node; a session that has more waits itself.
+/// A session blocks while more output than this is buffered for the node.
 const WAITING_BYTES: usize = 256 << 10;
 const HEADER_BYTES: usize = 4 + PROGRESS_BYTES;
 const READ_BYTES: usize = 16 << 10;
 
-/// See the file.
+/// The child's end of a session's channel.
 pub struct Channel {
     stream: UnixStream,
     rpc: Arc<RpcClient>,
@@ -45,7 +46,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Reads what the session is.
+    /// Reads the first message, which holds the session's state.
     pub async fn open(
         mut stream: UnixStream,
         rpc: Arc<RpcClient>,
@@ -78,7 +79,8 @@ impl Channel {
         Poll::Ready(Ok(()))
     }
 
-    /// Appends a frame: with what the session has to say, if there is something.
+    /// Appends `bytes` as a frame: a STATE frame if the session has a pending update, otherwise an
+    /// OUTPUT frame.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let update =
             self.slot.take().map(|update| StateUpdate { commits: self.rpc.commits(), ..update });
@@ -150,7 +152,7 @@ impl AsyncWrite for Channel {
             ready!(this.poll_drain(context))?;
         }
         this.append(bytes)?;
-        // What cannot leave now leaves with the flush.
+        // Bytes that the socket does not accept now are sent by the flush.
         if let Poll::Ready(Err(error)) = this.poll_drain(context) {
             return Poll::Ready(Err(error));
         }
@@ -173,20 +175,20 @@ impl AsyncWrite for Channel {
     }
 }
 
-/// A frame of the child, or as much of it as can be used.
+/// A frame from the child, or a piece of an OUTPUT frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Messages for the client, perhaps in pieces.
+    /// Messages for the client. A piece may end in the middle of a message.
     Output(BytesMut),
     StateUpdate(Box<StateUpdate>, BytesMut),
     Closed,
 }
 
-/// The node's side of reading.
+/// The node's decoder of the child's frames.
 #[derive(Default)]
 pub struct Frames {
     pub incoming: BytesMut,
-    /// Bytes left of an OUTPUT that is passed on in pieces.
+    /// Bytes left of an OUTPUT frame that is forwarded in pieces.
     left: usize,
 }
 
@@ -233,7 +235,7 @@ impl Frames {
     }
 }
 
-/// What the node sends: a message of the client's bytes behind the node's node progress.
+/// Appends a frame for the child: the node's progress, then bytes from the client.
 pub fn put_input(outgoing: &mut BytesMut, progress: NodeProgress, bytes: &[u8]) {
     outgoing.reserve(HEADER_BYTES + bytes.len());
     outgoing.put_u32_le((PROGRESS_BYTES + bytes.len()) as u32);
@@ -246,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_comes_in_pieces_and_a_rest_only_whole() {
+    fn frames_yield_output_in_pieces_and_state_updates_whole() {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
         let update = StateUpdate { taken: 7, ..StateUpdate::default() };
@@ -258,7 +260,7 @@ mod tests {
         let mut others = Vec::new();
         for byte in bytes {
             frames.incoming.put_u8(byte);
-            match frames.next().expect("well made") {
+            match frames.next().expect("valid frames") {
                 Some(Frame::Output(piece)) => output.unsplit(piece),
                 Some(other) => others.push(other),
                 None => {}

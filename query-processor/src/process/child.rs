@@ -22,35 +22,37 @@ use crate::processor;
 use crate::services::Services;
 use crate::session::state_sync::StateReporter;
 
-/// Threads for statements that may take long, for each connection thread.
+/// The size of each connection thread's pool for long-running statements.
 const BLOCKING_THREADS: usize = 256;
-/// How often it looks whether the node has newer statistics than it knows.
+/// How often the process checks whether the node has newer planner statistics.
 const STATISTICS_TICK: Duration = Duration::from_secs(1);
 /// How often memory use is exchanged with the node.
 const MEMORY_TICK: Duration = Duration::from_millis(100);
 
-/// Everything that a processor's sessions share.
+/// The state that the sessions of this process share.
 struct Process {
     services: Arc<Services>,
     rpc: Arc<RpcClient>,
     registry: Arc<CancelRegistry>,
-    /// As many as the machine has cores, each with a scheduler of its own, as the gateway's connections have.
+    /// One single-threaded runtime per core, as the gateway has for its connections.
     threads: Vec<Runtime>,
     next_thread: AtomicUsize,
 }
 
-/// Gives up what a query processor does not need.
+/// Ties the process's life to the node, forbids new privileges and core files, and raises the file
+/// limit.
 fn drop_privileges() -> io::Result<()> {
     use rustix::process::{Resource, Rlimit, setrlimit};
-    // The thread that started this process lives as long as the node wants it.
+    // The signal is sent when the parent *thread* ends. The node keeps that thread for the life of
+    // this process.
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     rustix::thread::set_no_new_privs(true)?;
-    // It holds rows and passwords' verifiers: they must not be written to a core file.
+    // Memory holds rows and password verifiers, which must not be written to a core file.
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     raise_file_limit()
 }
 
-/// Serves the node at the other end of standard input. Returns when there is no node any more.
+/// Serves the node at the other end of standard input, until the node closes that socket.
 pub fn run(runtime: &Handle) -> io::Result<()> {
     drop_privileges()?;
     let control = Arc::new(ControlSocket::new(io::stdin().as_fd().try_clone_to_owned()?));
@@ -74,7 +76,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
             |_| crate::process::remote_services::connect(&rpc),
         )
     };
-    // The first session shall not wait for it.
+    // Loads the catalog now, so that the first session does not wait for it.
     services.latest_shared_catalog().map_err(|error| io::Error::other(error.to_string()))?;
     let buffer = MetricsBuffer::default();
     metrics::set_global_recorder(buffer.clone()).map_err(io::Error::other)?;
@@ -112,12 +114,12 @@ fn threads() -> io::Result<Vec<Runtime>> {
 async fn report_memory(control: Arc<ControlSocket>) {
     loop {
         tokio::time::sleep(MEMORY_TICK).await;
-        // The next report replaces one that finds no room.
+        // A report is dropped if the socket is full; the next one supersedes it.
         let _ = control.send(&Report::Memory { heap_bytes: limits::heap_bytes() }, None, false);
     }
 }
 
-/// Statistics that the node has gathered are read again.
+/// Refreshes the statistics cache whenever the node's statistics epoch changes.
 async fn follow_statistics(services: Arc<Services>, rpc: Arc<RpcClient>) {
     let mut seen = rpc.known.statistics();
     loop {
@@ -147,7 +149,7 @@ impl Process {
             }
             Call::Session { process_id, cancel_key } => {
                 let Some(socket) = socket else { return };
-                // One of the same number is over: the node says so by this.
+                // The node reuses a process id only after the earlier session has ended.
                 self.registry.remove(process_id);
                 let Some(handle) = self.registry.register(process_id, CancelKey(cancel_key)) else {
                     return;
@@ -178,7 +180,7 @@ impl Process {
                 let shown: Activities = self.services.activity.shown();
                 let answer = encode(&[], &shown);
                 let mut stream = std::os::unix::net::UnixStream::from(socket);
-                // Whoever asked may have stopped waiting.
+                // The node may have timed out and closed the stream.
                 let _ = answer.and_then(|answer| io::Write::write_all(&mut stream, &answer));
             }
         }
@@ -191,7 +193,7 @@ impl Process {
         let (channel, opening, slot) = Channel::open(stream, Arc::clone(&self.rpc)).await?;
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let greet = if opening.is_new { Greet::NewSession } else { Greet::Resumed };
-        // That is the node's affair: it takes sessions away.
+        // Never set here: the node drains a process by moving its sessions away.
         let draining = Arc::default();
         let services = Arc::clone(&self.services);
         let reporter = Some(StateReporter::new(slot));

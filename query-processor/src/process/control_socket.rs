@@ -13,7 +13,7 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// All messages are short; settings of the configuration are the longest part.
+/// The largest message. The longest real one holds the configuration's settings.
 const MESSAGE_BYTES: usize = 64 << 10;
 
 pub struct ControlSocket {
@@ -21,7 +21,7 @@ pub struct ControlSocket {
 }
 
 impl ControlSocket {
-    /// Two doors that lead to each other; the second is to be inherited.
+    /// A connected pair of sockets. The child process inherits the second.
     pub fn pair() -> io::Result<(ControlSocket, OwnedFd)> {
         let kind = SocketType::SEQPACKET;
         let (ours, theirs) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
@@ -32,12 +32,12 @@ impl ControlSocket {
         ControlSocket { socket }
     }
 
-    /// How long [`ControlSocket::receive`] waits.
-    pub fn set_timeout(&self, patience: Option<Duration>) -> io::Result<()> {
-        Ok(set_socket_timeout(&self.socket, Timeout::Recv, patience)?)
+    /// Sets the timeout of [`ControlSocket::receive`].
+    pub fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+        Ok(set_socket_timeout(&self.socket, Timeout::Recv, timeout)?)
     }
 
-    /// `WouldBlock` only if `waits` is not set.
+    /// If the socket is full, blocks if `waits` is set and otherwise fails with `WouldBlock`.
     pub fn send(
         &self,
         message: &impl Serialize,
@@ -61,7 +61,7 @@ impl ControlSocket {
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         let sockets: Vec<BorrowedFd<'_>> = socket.into_iter().collect();
         if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(&sockets)) {
-            return Err(io::Error::other("there is room for one socket"));
+            return Err(io::Error::other("could not attach a socket to a control message"));
         }
         let flags = match waits {
             true => SendFlags::NOSIGNAL,
@@ -76,7 +76,7 @@ impl ControlSocket {
         }
     }
 
-    /// The next message; `None` when the other side is gone.
+    /// The next message; `None` when the peer has closed the socket.
     pub fn receive_bytes(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
         let mut bytes = vec![0; MESSAGE_BYTES];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -98,7 +98,7 @@ impl ControlSocket {
             }
         }
         bytes.truncate(received);
-        // No message is empty.
+        // Messages are never empty, so zero bytes mean end of file.
         Ok((received > 0).then_some((bytes, socket)))
     }
 
@@ -117,19 +117,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_goes_through_the_door_and_a_closed_door_is_an_end() {
+    fn control_socket_passes_fds_and_reports_eof() {
         let (control, other) = ControlSocket::pair().expect("a pair of sockets");
         let other = ControlSocket::new(other);
         let (mut kept, handed) = UnixStream::pair().expect("a pair of sockets");
         control.send(&7_u32, Some(handed.as_fd()), true).expect("sent");
         drop(handed);
-        let (number, socket) = other.receive::<u32>().expect("whole").expect("open");
+        let (number, socket) = other.receive::<u32>().expect("valid message").expect("open");
         assert_eq!(number, 7);
-        let mut received = UnixStream::from(socket.expect("came along"));
+        let mut received = UnixStream::from(socket.expect("a socket is attached"));
         received.write_all(b"x").expect("connected");
         let mut byte = [0];
         kept.read_exact(&mut byte).expect("connected");
         drop(control);
-        assert!(other.receive::<u32>().expect("an end").is_none());
+        assert!(other.receive::<u32>().expect("end of file").is_none());
     }
 }

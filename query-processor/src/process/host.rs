@@ -31,24 +31,25 @@ use crate::services::Services;
 use crate::services::node::ProcessorConfig;
 use crate::services::peers::SessionSource;
 
-/// How long a new process may take to say who it is, and then to read the catalog.
+/// How long a new process may take to send its hello message, and then to load the catalog.
 const HELLO_LIMIT: Duration = Duration::from_secs(30);
 const READY_LIMIT: Duration = Duration::from_secs(120);
-/// How long all processors together may take to say what their sessions do.
+/// How long all processes together may take to report their sessions' activity.
 const ACTIVITY_LIMIT: Duration = Duration::from_secs(2);
-/// How often a process's memory is looked at: while it is far from its limit, and from half of it on.
+/// How often a process's memory use is sampled: below half of its limit, and above.
 const MEMORY_TICK: Duration = Duration::from_millis(250);
 const SHORT_MEMORY_TICK: Duration = Duration::from_millis(50);
-/// A processor above its limit is replaced. One that goes on to grow by this part of it is killed.
+/// A process above its memory limit is replaced. One that exceeds the limit by `limit / GRACE_PART`
+/// is killed.
 const GRACE_PART: u64 = 4;
 
-/// What a processor is started with.
+/// The command line and the memory limit of a query processor process.
 #[derive(Clone, Debug)]
 pub struct Launch {
     pub program: PathBuf,
-    /// The hidden command and its options.
+    /// The hidden subcommand and its options.
     pub arguments: Vec<String>,
-    /// Bytes that a process may keep in memory.
+    /// The limit on the process's resident memory, in bytes.
     pub memory: Option<u64>,
 }
 
@@ -60,14 +61,14 @@ pub struct Host {
     started: AtomicU64,
 }
 
-/// All processors that run.
+/// The node's running query processor processes.
 #[derive(Default)]
 pub struct ProcessSet {
     children: Mutex<Vec<Weak<Child>>>,
 }
 
 impl ProcessSet {
-    fn living(&self) -> Vec<Arc<Child>> {
+    fn running_children(&self) -> Vec<Arc<Child>> {
         let mut children = self.children.lock();
         children.retain(|child| child.strong_count() > 0);
         children.iter().filter_map(Weak::upgrade).collect()
@@ -77,8 +78,8 @@ impl ProcessSet {
 impl SessionSource for ProcessSet {
     fn sessions(&self) -> Vec<SessionActivity> {
         let deadline = Instant::now() + ACTIVITY_LIMIT;
-        let asked: Vec<(Arc<Child>, UnixStream)> = self
-            .living()
+        let pending: Vec<(Arc<Child>, UnixStream)> = self
+            .running_children()
             .into_iter()
             .filter_map(|child| {
                 let (ours, theirs) = UnixStream::pair().ok()?;
@@ -87,14 +88,14 @@ impl SessionSource for ProcessSet {
             })
             .collect();
         let mut sessions = HashMap::new();
-        for (child, stream) in asked {
+        for (child, stream) in pending {
             let left = deadline.saturating_duration_since(Instant::now());
-            let patience = Some(left.max(Duration::from_millis(1)));
+            let timeout = Some(left.max(Duration::from_millis(1)));
             let answer =
-                stream.set_read_timeout(patience).and_then(|()| RpcSocket::new(stream).receive());
+                stream.set_read_timeout(timeout).and_then(|()| RpcSocket::new(stream).receive());
             let Ok(Some(answer)) = answer else { continue };
             let shown: Activities = postcard::from_bytes(&answer).unwrap_or_default();
-            // One that has moved on may still be known where it was.
+            // A process may still list a session that has moved to another one.
             let own = shown.into_iter().filter(|one| child.sessions.contains_key(&one.process_id));
             sessions.extend(own.map(|one| (one.process_id, one)));
         }
@@ -102,13 +103,13 @@ impl SessionSource for ProcessSet {
     }
 }
 
-/// The last commit that a session tried since it was idle.
+/// The last commit that a session has submitted since it was idle.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
     pub id: TransactionId,
-    /// Among the commits of its processor.
+    /// The commit's sequence number within its query processor process.
     pub number: u64,
-    /// It, or one before it, may have happened.
+    /// This commit, or an earlier one since the session was idle, may have taken effect.
     pub is_open: bool,
 }
 
@@ -118,25 +119,25 @@ pub struct Child {
     pub processes: Arc<ProcessSet>,
     pub control: ControlSocket,
     pub sessions: DashMap<i32, SessionHandle>,
-    /// By session; gone when the session is idle.
+    /// By the session's process id. An entry is removed when the session is idle.
     pub attempts: DashMap<i32, Attempt>,
-    /// Snapshots of the past that it reads, by its own numbers.
+    /// Pins of historical snapshots, by numbers that the child chooses.
     pub pins: DashMap<u64, protocol::storage::HoldGuard>,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
-    /// Set when the process has ended and everything that it ever asked for is answered.
-    pub over: watch::Sender<bool>,
-    /// Set when it is to be replaced because of its memory.
-    large: watch::Sender<bool>,
-    /// That is why it was killed.
+    /// Set when the process has exited and all of its requests have been served.
+    pub requests_done: watch::Sender<bool>,
+    /// Set when the process exceeds its memory limit and should be replaced.
+    exceeds_limit: watch::Sender<bool>,
+    /// The process was killed for exceeding its memory limit.
     pub was_too_large: AtomicBool,
-    /// As it last reported.
+    /// The heap size in the process's last report.
     heap_bytes: AtomicUsize,
     pid: u32,
     version: String,
-    /// Its end is no trouble.
+    /// The node has stopped the process on purpose, so its exit is not a failure.
     is_retired: AtomicBool,
-    /// Not reaped yet, so that its number is nobody else's.
+    /// The process is not reaped yet, so its pid cannot have been reused.
     is_running: Mutex<bool>,
 }
 
@@ -145,21 +146,22 @@ impl Child {
         let running = self.is_running.lock();
         let pid = i32::try_from(self.pid).ok().and_then(rustix::process::Pid::from_raw);
         if *running && let Some(pid) = pid {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
     }
 
-    /// Records the processor's memory use, and tells it the budget and what the rest of the node uses.
+    /// Records the process's memory use, and sends it the budget and the use of the rest of the
+    /// node.
     fn exchange_memory(&self, heap_bytes: usize) {
         self.heap_bytes.store(heap_bytes, Ordering::Relaxed);
-        let running = self.processes.living().into_iter().filter(|child| !*child.ended.borrow());
+        let running = self.processes.running_children().into_iter().filter(|child| !*child.ended.borrow());
         limits::set_other_processes_bytes(
             running.map(|child| child.heap_bytes.load(Ordering::Relaxed)).sum(),
         );
         let limits::Budget { statement_bytes, node_bytes } = limits::Budget::installed();
         let other_bytes = limits::node_bytes().saturating_sub(heap_bytes);
-        // The next exchange replaces a message that finds no room.
+        // A message is dropped if the socket is full; the next one supersedes it.
         let _ = self.control.send(
             &Call::Memory { statement_bytes, node_bytes, other_bytes },
             None,
@@ -167,7 +169,7 @@ impl Child {
         );
     }
 
-    /// Bytes of memory that are its own: not those of its program.
+    /// The process's anonymous resident memory, which excludes the mapped binary.
     fn memory_bytes(&self) -> Option<u64> {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let own = text.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
@@ -176,7 +178,7 @@ impl Child {
     }
 }
 
-/// What the gateway and the supervisor hold. The process ends with it.
+/// The handle that the gateway and the supervisor hold. Dropping it kills the process.
 pub struct IsolatedProcessor {
     child: Arc<Child>,
 }
@@ -196,7 +198,7 @@ impl QueryProcessor for IsolatedProcessor {
         greet: Greet,
     ) -> BoxFuture<Served> {
         let child = Arc::clone(&self.child);
-        // Counted from now on: a drain must not miss it.
+        // Registered before the future runs, so that a drain cannot miss the session.
         child.sessions.insert(handle.process_id, handle.clone());
         Box::pin(relay::serve(child, connection, state, handle, greet))
     }
@@ -224,15 +226,15 @@ impl ManagedProcessor for IsolatedProcessor {
 
     fn trouble(&self) -> BoxFuture<Trouble> {
         let mut ended = self.child.ended.subscribe();
-        let mut large = self.child.large.subscribe();
+        let mut exceeds_limit = self.child.exceeds_limit.subscribe();
         let child = Arc::downgrade(&self.child);
         Box::pin(async move {
             tokio::select! {
                 has_ended = ended.wait_for(|ended| *ended) => drop(has_ended),
-                grown = large.wait_for(|large| *large) => {
+                grown = exceeds_limit.wait_for(|exceeds_limit| *exceeds_limit) => {
                     drop(grown);
                     if let Some(child) = child.upgrade() {
-                        child.large.send_replace(false);
+                        child.exceeds_limit.send_replace(false);
                     }
                     return Trouble::Large;
                 }
@@ -260,13 +262,14 @@ impl Host {
         Host { processes, services, launch, started: AtomicU64::new(0) }
     }
 
-    /// Starts a query processor from the program that is in force.
+    /// Starts a query processor from the current binary.
     pub async fn start(&self) -> Result<Arc<dyn ManagedProcessor>, String> {
         let launch = self.launch.lock().clone();
         self.start_as(launch).await
     }
 
-    /// Starts one from another program, which is in force from then on if it works; the version of that.
+    /// Tries to start a query processor from another binary. On success, later processes use that
+    /// binary. Returns its version.
     pub async fn upgrade(&self, program: PathBuf) -> Result<String, String> {
         let launch = Launch { program, ..self.launch.lock().clone() };
         let tried = self.start_as(launch.clone()).await?;
@@ -277,7 +280,7 @@ impl Host {
     async fn start_as(&self, launch: Launch) -> Result<Arc<dyn ManagedProcessor>, String> {
         let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
         let mut config = self.services.config.clone();
-        // Whatever it leaves there ends with it.
+        // The directory is removed when the process exits.
         config.spill_directory = config.spill_directory.join(format!("processor-{number}"));
         let launcher = Launcher {
             launch,
@@ -286,18 +289,18 @@ impl Host {
             processes: Arc::clone(&self.processes),
             runtime: tokio::runtime::Handle::current(),
         };
-        let (told, ready) = oneshot::channel();
+        let (ready_sender, ready) = oneshot::channel();
         std::thread::Builder::new()
             .name(format!("processor-{number}"))
-            .spawn(move || launcher.run(told))
+            .spawn(move || launcher.run(ready_sender))
             .map_err(|error| format!("could not start a thread: {error}"))?;
         let child = ready.await.unwrap_or_else(|_| Err("the launcher thread exited".to_owned()))?;
         Ok(Arc::new(IsolatedProcessor { child }))
     }
 }
 
-/// A process from before its start to its end, on a thread that does nothing else: Linux tells a process of its parent's
-/// death when the *thread* ends that started it.
+/// Starts one process and serves it until it exits, on a dedicated thread: Linux sends the
+/// parent-death signal when the *thread* that started the process ends.
 struct Launcher {
     launch: Launch,
     config: ProcessorConfig,
@@ -309,22 +312,22 @@ struct Launcher {
 type ReadySender = oneshot::Sender<Result<Arc<Child>, String>>;
 
 impl Launcher {
-    fn run(self, told: ReadySender) {
+    fn run(self, ready_sender: ReadySender) {
         let spill = self.config.spill_directory.clone();
         let program = self.launch.program.display().to_string();
         match self.start() {
             Err(error) => {
-                let _ = told.send(Err(format!("{program}: {error}")));
+                let _ = ready_sender.send(Err(format!("{program}: {error}")));
             }
             Ok((mut process, control)) => {
-                let (asking, asked) = watch::channel(());
-                let child = match self.greet(control, process.id(), &asked) {
+                let (rpc_servers, rpc_guard) = watch::channel(());
+                let child = match self.handshake(control, process.id(), &rpc_guard) {
                     Ok(child) => child,
                     Err(reason) => {
-                        // Already ended, or of no use.
+                        // The process has exited or cannot be used.
                         let _ = process.kill();
                         let _ = process.wait();
-                        let _ = told.send(Err(format!("{program}: {reason}")));
+                        let _ = ready_sender.send(Err(format!("{program}: {reason}")));
                         return;
                     }
                 };
@@ -332,15 +335,17 @@ impl Launcher {
                 let limit = self.launch.memory;
                 let (runtime, watched) = (self.runtime.clone(), Arc::downgrade(&child));
                 let watching = runtime.spawn(watch_memory(watched, limit));
-                // Dropped if nobody waits any more, and the process with it.
-                let unwanted = told.send(Ok(Arc::clone(&child))).is_err();
+                // The caller may have stopped waiting, and then nothing else would stop the
+                // process.
+                let unwanted = ready_sender.send(Ok(Arc::clone(&child))).is_err();
                 if unwanted {
                     child.kill();
                 }
-                self.serve_control(&child, &asked);
-                drop(asked);
+                self.serve_control(&child, &rpc_guard);
+                drop(rpc_guard);
                 watching.abort();
-                // Reaped and marked at once: its number may be given to another process from then on.
+                // Reaping and clearing the flag happen under one lock, because the pid can be
+                // reused from then on.
                 {
                     let mut running = child.is_running.lock();
                     let _ = process.kill();
@@ -348,9 +353,9 @@ impl Launcher {
                     *running = false;
                 }
                 child.ended.send_replace(true);
-                // Whatever it asked for on its sockets is read and answered before its sessions hear of its end.
-                self.runtime.block_on(asking.closed());
-                child.over.send_replace(true);
+                // All requests of the process are served before its sessions are told of the exit.
+                self.runtime.block_on(rpc_servers.closed());
+                child.requests_done.send_replace(true);
             }
         }
         // Best effort: the next start of the node removes what is left.
@@ -369,25 +374,25 @@ impl Launcher {
         Ok((process, control))
     }
 
-    /// Hears who it is, tells it what it needs, and waits until it is ready.
-    fn greet(
+    /// Checks the process's hello message, sends its configuration, and waits until it is ready.
+    fn handshake(
         &self,
         control: ControlSocket,
         pid: u32,
-        asked: &watch::Receiver<()>,
+        rpc_guard: &watch::Receiver<()>,
     ) -> Result<Arc<Child>, String> {
-        let broke = |error: io::Error| match error.kind() {
+        let describe = |error: io::Error| match error.kind() {
             io::ErrorKind::WouldBlock => "timed out waiting for the process".to_owned(),
             _ => error.to_string(),
         };
-        control.set_timeout(Some(HELLO_LIMIT)).map_err(broke)?;
-        let hello = control.receive_bytes().map_err(broke)?;
+        control.set_timeout(Some(HELLO_LIMIT)).map_err(describe)?;
+        let hello = control.receive_bytes().map_err(describe)?;
         let (hello, _) = hello.ok_or("the process exited; is it a quorate binary?")?;
         let version = check_hello(&String::from_utf8_lossy(&hello))?;
         let config = Box::new(self.config.clone());
         let node = self.services.node.number();
         let begin = Call::Begin { node, config, progress: NodeProgress::now(&self.services) };
-        control.send(&begin, None, true).map_err(broke)?;
+        control.send(&begin, None, true).map_err(describe)?;
         let child = Arc::new(Child {
             services: Arc::clone(&self.services),
             processes: Arc::clone(&self.processes),
@@ -397,8 +402,8 @@ impl Launcher {
             pins: DashMap::new(),
             draining: watch::Sender::new(false),
             ended: watch::Sender::new(false),
-            over: watch::Sender::new(false),
-            large: watch::Sender::new(false),
+            requests_done: watch::Sender::new(false),
+            exceeds_limit: watch::Sender::new(false),
             was_too_large: AtomicBool::new(false),
             heap_bytes: AtomicUsize::new(0),
             pid,
@@ -407,23 +412,23 @@ impl Launcher {
             is_running: Mutex::new(true),
         });
         child.exchange_memory(0);
-        child.control.set_timeout(Some(READY_LIMIT)).map_err(broke)?;
+        child.control.set_timeout(Some(READY_LIMIT)).map_err(describe)?;
         loop {
-            match child.control.receive::<Report>().map_err(broke)? {
+            match child.control.receive::<Report>().map_err(describe)? {
                 Some((Report::Ready, _)) => break,
-                Some((report, socket)) => self.handle_report(&child, asked, report, socket),
+                Some((report, socket)) => self.handle_report(&child, rpc_guard, report, socket),
                 None => return Err("the process exited during startup".to_owned()),
             }
         }
-        child.control.set_timeout(None).map_err(broke)?;
+        child.control.set_timeout(None).map_err(describe)?;
         Ok(child)
     }
 
-    /// Takes new sockets until the process ends.
-    fn serve_control(&self, child: &Arc<Child>, asked: &watch::Receiver<()>) {
+    /// Handles the reports on the control socket until the process exits.
+    fn serve_control(&self, child: &Arc<Child>, rpc_guard: &watch::Receiver<()>) {
         loop {
             match child.control.receive::<Report>() {
-                Ok(Some((report, socket))) => self.handle_report(child, asked, report, socket),
+                Ok(Some((report, socket))) => self.handle_report(child, rpc_guard, report, socket),
                 Ok(None) => return,
                 Err(error) => {
                     return tracing::error!(%error, "invalid message from a query processor");
@@ -432,11 +437,11 @@ impl Launcher {
         }
     }
 
-    /// `asked` is held as long as somebody may ask on the socket.
+    /// The server of each RPC socket keeps a clone of `rpc_guard` until that socket closes.
     fn handle_report(
         &self,
         child: &Arc<Child>,
-        asked: &watch::Receiver<()>,
+        rpc_guard: &watch::Receiver<()>,
         report: Report,
         socket: Option<OwnedFd>,
     ) {
@@ -444,17 +449,17 @@ impl Launcher {
             return child.exchange_memory(heap_bytes);
         }
         let Some(stream) = socket.map(UnixStream::from) else { return };
-        let (serving, asked) = (Arc::clone(child), asked.clone());
+        let (serving, rpc_guard) = (Arc::clone(child), rpc_guard.clone());
         match report {
             Report::Ready | Report::Memory { .. } => {}
             Report::BlockingSocket => {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());
                 let spawned = answering.spawn(move || {
-                    // Some answers start tasks.
+                    // Some requests spawn tasks.
                     let _entered = runtime.enter();
                     serve_blocking(&serving, RpcSocket::new(stream));
-                    drop(asked);
+                    drop(rpc_guard);
                 });
                 if let Err(error) = spawned {
                     tracing::warn!(%error, "could not start an RPC thread");
@@ -468,7 +473,7 @@ impl Launcher {
                 match stream {
                     Ok(stream) => drop(self.runtime.spawn(async move {
                         serve_async(serving, stream).await;
-                        drop(asked);
+                        drop(rpc_guard);
                     })),
                     Err(error) => tracing::warn!(%error, "could not register an RPC socket"),
                 }
@@ -477,7 +482,7 @@ impl Launcher {
     }
 }
 
-/// The version of a processor that speaks as this node does.
+/// Returns the version in a hello message, if the process uses the same RPC protocol as this node.
 fn check_hello(hello: &str) -> Result<String, String> {
     let rest = hello.strip_prefix(HELLO).ok_or("not a query processor")?;
     let (theirs, version) = rest.trim_start().split_once(' ').unwrap_or((rest.trim(), "?"));
@@ -491,7 +496,8 @@ fn check_hello(hello: &str) -> Result<String, String> {
     }
 }
 
-/// Each session takes sockets on both sides: as many as the system lets a process have.
+/// Raises the limit on open files to its maximum, because each session needs sockets in both
+/// processes.
 pub fn raise_file_limit() -> io::Result<()> {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut files = getrlimit(Resource::Nofile);
@@ -499,7 +505,8 @@ pub fn raise_file_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, files)?)
 }
 
-/// Has a process replaced that uses more than it may, and kills it if it goes on to grow.
+/// Requests the replacement of a process that exceeds its memory limit, and kills it if it keeps
+/// growing.
 async fn watch_memory(child: Weak<Child>, limit: Option<u64>) {
     let Some(limit) = limit else { return };
     let mut is_told = false;
@@ -537,10 +544,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_processor_of_another_protocol_is_refused_with_its_version() {
+    fn hello_with_another_protocol_is_rejected_and_names_the_version() {
         let hello = |protocol: &str| format!("{HELLO} {protocol} 9.9.9");
         assert_eq!(check_hello(&hello(&protocol())), Ok("9.9.9".to_owned()));
-        let refused = check_hello(&hello("0-0")).expect_err("another");
+        let refused = check_hello(&hello("0-0")).expect_err("another protocol");
         assert!(refused.contains("9.9.9") && refused.contains("restart"), "{refused}");
         assert!(check_hello("hello").is_err());
     }

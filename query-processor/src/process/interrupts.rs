@@ -91,6 +91,6 @@ impl Supervisor for Requester {
         Ok(check_requester(&self.0)?)
     }
 
-    /// Each socket has its own thread.
+    /// Nothing to do: each socket has its own thread.
     fn unblock_thread(&self) {}
 }

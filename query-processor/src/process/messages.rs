@@ -1,7 +1,8 @@
 //! The messages between the node and its query processor processes.
 //!
-//! All of it is postcard behind a length. A running node may start processors of another build, if that has the same
-//! [`protocol`]. Whoever changes a type here raises [`NUMBER`]; changes of types from elsewhere are noticed by themselves.
+//! Each message is a length followed by postcard. A running node may start processes of another
+//! build that has the same [`protocol`]. Raise [`NUMBER`] when a type in this file changes; a
+//! checksum detects changes of imported types.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +26,17 @@ use crate::services::sequences::{OrderedRequest, ValueRange};
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
 
-/// The version of everything in this file.
+/// The version of the messages in this file.
 const NUMBER: u32 = 10;
-/// The longest message: a commit of the largest row fits, and a read of a few.
+/// The longest message. It has room for a commit of the largest row, or a read of several.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
-/// What the first message of a processor begins with, in every version; its protocol and its program's version follow.
+/// The start of a process's first message, in every version. The process's protocol and its
+/// binary's version follow.
 pub const HELLO: &str = "quorate query processor";
 
-/// What both sides must have in common: the number, and a checksum over samples of types that are declared elsewhere and
-/// may get new fields without a thought of this.
+/// The identifier on which both sides must agree: [`NUMBER`], and a checksum over samples of
+/// imported types, which may gain fields without a change to this file.
 pub fn protocol() -> String {
     let mut state = SessionState::new(1, "d".to_owned(), "u".to_owned(), 10);
     let columns = Some(vec![ResultColumn::default()]);
@@ -78,13 +80,13 @@ pub fn protocol() -> String {
     format!("{NUMBER}-{:08x}", crc32c::crc32c(&samples))
 }
 
-/// How far the node is, as of the message that this comes with.
+/// The node's watermark, clock and role at the time that it sent a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProgress {
     pub watermark: Timestamp,
     pub changed_at: Timestamp,
     pub catalog_changed_at: Timestamp,
-    /// Grows when statistics change.
+    /// The epoch of the planner statistics, which rises when they change.
     pub statistics: u64,
     pub clock: runtime::clock::ClockState,
     pub cluster_version: ClusterVersion,
@@ -97,7 +99,7 @@ pub const PROGRESS_BYTES: usize = 105;
 
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
-        // First: what follows is at least as new.
+        // Read first, so that the other values are at least as new.
         let watermark = services.storage.watermark();
         NodeProgress {
             watermark,
@@ -150,7 +152,7 @@ impl NodeProgress {
     }
 }
 
-/// From the node, through the control socket.
+/// A message from the node on the control socket.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Call {
     Begin {
@@ -161,22 +163,22 @@ pub enum Call {
     },
     /// The node's memory limits, and what its other processes use. Follows `Begin` and each [`Report::Memory`].
     Memory { statement_bytes: usize, node_bytes: usize, other_bytes: usize },
-    /// With the session's channel.
+    /// Starts serving a session. Carries the session's channel.
     Session { process_id: i32, cancel_key: Vec<u8> },
-    /// Somebody cancels the session's statement, or asks it to stop ([`session::StopReason`]).
+    /// Cancels the session's statement, or asks the session to stop ([`session::StopReason`]).
     Signal { process_id: i32, cancel: bool, stop: u8 },
-    /// With a stream for the answer: what each session does.
+    /// Asks for the activity of all sessions. Carries a stream for the response.
     Activity,
 }
 
-/// From the query processor, through the control socket.
+/// A message from the query processor on the control socket.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// It has read the catalog and takes sessions.
+    /// The process has loaded the catalog and accepts sessions.
     Ready,
-    /// With a socket for [`Request`]s, each answered by a thread that may wait.
+    /// Carries a socket for [`Request`]s, which the node serves on a thread that may block.
     BlockingSocket,
-    /// With a socket for [`AsyncRequest`]es.
+    /// Carries a socket for [`AsyncRequest`]s.
     AsyncSocket,
     /// Sent periodically, for the node-wide memory budget.
     Memory { heap_bytes: usize },
@@ -189,7 +191,7 @@ pub struct Opening {
     pub is_new: bool,
 }
 
-/// An advisory lock as a session wants it.
+/// A request to take or release an advisory lock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WireLock {
     pub process_id: i32,
@@ -203,7 +205,7 @@ pub struct WireLock {
 /// A lock as `pg_locks` shows it: process id, database, key, mode, since when it is waited for.
 pub type ShownLock = (i32, Oid, AdvisoryKey, String, Option<i64>);
 
-/// What only the node knows or may do. Each says what it is answered with.
+/// A blocking RPC to the node. The comment of each variant begins with the type of its response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// `Result<Option<Bytes>, FarReadError>`
@@ -215,7 +217,7 @@ pub enum Request {
     /// `Result<Page, FarReadError>`: up to `rows` rows from the beginning of the range.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
     /// `Result<Vec<Bytes>, FarReadError>`: keys that cut the range into parts of about the same size, ascending.
-    Cut { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
+    Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
     /// `()`: pins a snapshot until it is unpinned or the process ends.
     Pin { number: u64, tau: Timestamp },
     /// `()`
@@ -230,7 +232,8 @@ pub enum Request {
     Sessions,
     /// `Xid`
     NextXid,
-    /// `Result<bool, WireError>`. With `waits` the asker may send one more byte, which ends the wait.
+    /// `Result<bool, WireError>`. With `waits`, the caller may send one more byte, which cancels
+    /// the wait.
     Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
     /// `bool`
     Unlock { lock: WireLock },
@@ -262,7 +265,7 @@ pub enum Request {
     ChangedRows { table: TableId },
     /// `()`
     ForgetChanges { table: TableId, rows: u64 },
-    /// `BTreeMap<String, Timestamp>`: the channels before.
+    /// `BTreeMap<String, Timestamp>`: the previous channels.
     Listen { process_id: i32, database: Oid, changes: Vec<Listening> },
     /// `()`
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
@@ -270,20 +273,20 @@ pub enum Request {
     Channels { process_id: i32, database: Oid },
     /// `f64`
     NotificationUsage,
-    /// `Result<TableId, WireError>`: a number for a temporary table.
+    /// `Result<TableId, WireError>`: a storage id for a temporary table.
     TemporaryTable,
     /// `bool`
     ReloadConfiguration,
-    /// `()`: [`crate::statistics::usage::Usage::forget_statements`]; none is for the use of tables.
-    ForgetUse { statements: Option<(Oid, Oid, i64)> },
+    /// `()`: resets the statistics of these statements, or with `None` those of tables.
+    ResetUsage { statements: Option<(Oid, Oid, i64)> },
 }
 
 impl Request {
-    /// Whether it may be asked again if nobody answers: it only reads.
+    /// Whether the request has no effects, so that it can be retried after a lost connection.
     pub fn only_reads(&self) -> bool {
         use Request::{
-            Blockers, ChangedKeys, ChangedRows, Channels, Cut, Get, Locks, MultiGet,
-            NotificationUsage, Scan, SequenceStates, Sessions, StoredBytes, SystemRows,
+            Blockers, ChangedKeys, ChangedRows, Channels, Get, Locks, MultiGet,
+            NotificationUsage, Scan, SequenceStates, Sessions, Split, StoredBytes, SystemRows,
         };
         matches!(
             self,
@@ -291,7 +294,7 @@ impl Request {
                 | MultiGet { .. }
                 | ChangedKeys { .. }
                 | Scan { .. }
-                | Cut { .. }
+                | Split { .. }
                 | StoredBytes { .. }
                 | SystemRows { .. }
                 | Sessions
@@ -305,20 +308,20 @@ impl Request {
     }
 }
 
-/// What takes a while and needs no thread to wait for it.
+/// An RPC that may take long and is served by a task, without a blocked thread.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum AsyncRequest {
-    /// [`protocol::transaction::Outcome`]; visible when it is answered.
-    /// `number` counts the processor's.
+    /// [`protocol::transaction::Outcome`]; a commit is visible by the time of the response.
+    /// `number` counts the commits of the process.
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
     /// [`protocol::transaction::TransactionStatus`]
     Status { id: TransactionId },
     /// `Result<(), FarReadError>`
     Reach { tau: Timestamp },
     /// `()`
-    Count { entries: Vec<crate::process::metrics_buffer::Entry> },
+    Metrics { entries: Vec<crate::process::metrics_buffer::Entry> },
     /// `()`
-    Used { counted: Counted },
+    Usage { counted: Counted },
     /// [`crate::services::peers::Replies`]
     AskCluster { request: crate::services::peers::Request },
     /// [`locks::Routed`]
@@ -332,10 +335,10 @@ impl AsyncRequest {
     }
 }
 
-/// What each session does, as the child answers it.
+/// The child's response to [`Call::Activity`].
 pub type Activities = Vec<SessionActivity>;
 
-/// The fields that the node's own errors have.
+/// An [`SqlError`] with the fields that the node's services set.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WireError {
     sqlstate: String,

@@ -16,9 +16,9 @@ use crate::process::messages::AsyncRequest;
 use crate::process::rpc::RpcClient;
 use crate::statistics::usage::Usage;
 
-/// How often it is sent; so much is lost when the process is killed.
+/// How often the buffer is sent. A killed process loses the metrics of at most this period.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Measurements of one kind that are kept until then; more are dropped.
+/// The samples that one histogram buffers per period. Further ones are dropped.
 const MAXIMUM_SAMPLES: usize = 4_096;
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ struct Inner {
 #[derive(Clone, Default)]
 pub struct MetricsBuffer(Arc<Inner>);
 
-/// What was counted or measured under one name.
+/// The buffered increments or samples of one metric.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     name: String,
@@ -61,7 +61,7 @@ impl Recorder for MetricsBuffer {
         Counter::from_arc(Arc::clone(&self.0.counters.entry(key.clone()).or_default()))
     }
 
-    /// Gauges are the node's.
+    /// Only the node sets gauges.
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
         Gauge::noop()
     }
@@ -72,7 +72,7 @@ impl Recorder for MetricsBuffer {
 }
 
 impl MetricsBuffer {
-    /// What came since this was called last.
+    /// Removes and returns the metrics recorded since the last call.
     fn take(&self) -> Vec<Entry> {
         let entry = |key: &Key, count, samples| {
             let label = |label: &Label| (label.key().to_owned(), label.value().to_owned());
@@ -95,12 +95,12 @@ impl MetricsBuffer {
             tokio::time::sleep(PERIOD).await;
             let (entries, counted) = (self.take(), usage.take());
             if !entries.is_empty()
-                && rpc.call_async::<()>(&AsyncRequest::Count { entries }).await.is_err()
+                && rpc.call_async::<()>(&AsyncRequest::Metrics { entries }).await.is_err()
             {
                 return;
             }
             if !counted.is_empty()
-                && rpc.call_async::<()>(&AsyncRequest::Used { counted }).await.is_err()
+                && rpc.call_async::<()>(&AsyncRequest::Usage { counted }).await.is_err()
             {
                 return;
             }
@@ -108,7 +108,7 @@ impl MetricsBuffer {
     }
 }
 
-/// Adds it to what the node has.
+/// Adds a process's metrics to the node's recorder.
 pub fn add(entries: Vec<Entry>) {
     for Entry { name, labels, count, samples } in entries {
         let labels: Vec<Label> =
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_taken_is_not_taken_again() {
+    fn take_empties_the_metrics_buffer() {
         let buffer = MetricsBuffer::default();
         metrics::with_local_recorder(&buffer, || {
             metrics::counter!("a", "kind" => "x").increment(2);

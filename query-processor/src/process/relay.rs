@@ -28,67 +28,69 @@ use crate::session::state_sync::StateUpdate;
 use crate::settings::Settings;
 use crate::wire;
 
-/// Bytes that are kept for another processor; a longer message goes to one only.
+/// Unanswered input that is kept for replay to another process. A longer message cannot be
+/// replayed.
 const KEPT_BYTES: usize = 64 << 10;
-/// Bytes that wait for the processor, and for the client, before no more is read.
+/// Reading pauses while this many bytes are buffered for the process or for the client.
 const WAITING_BYTES: usize = 64 << 10;
-/// What is read from the processor at once.
+/// The size of one read from the process.
 const READ_BYTES: usize = 64 << 10;
-/// How long a full control socket is knocked at.
+/// How long a send to a full control socket is retried.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a process may take to be gone after its sockets are.
+/// How long to wait for the exit of a process after its channel has closed.
 const DEATH_LIMIT: Duration = Duration::from_secs(5);
 const CONTROL_RETRY: Duration = Duration::from_millis(1);
-/// `Z`, its length, `I`: the client may go on, and no transaction is open.
+/// ReadyForQuery with the status `I`: no transaction is open.
 const READY: &[u8] = b"Z\0\0\0\x05I";
 
-/// What the client has sent since the session was idle last.
+/// The client's input since the session was last idle.
 #[derive(Default)]
 struct Unanswered {
-    /// Where `kept` begins, in bytes since the session came to this processor.
+    /// The offset of `kept` in the input that this process has received.
     from: u64,
     sent: u64,
     kept: BytesMut,
-    /// More was sent than is kept.
-    is_cut: bool,
+    /// The input exceeded [`KEPT_BYTES`], so `kept` is incomplete.
+    is_truncated: bool,
 }
 
 impl Unanswered {
     fn sent(&mut self, bytes: &[u8]) {
         self.sent += bytes.len() as u64;
-        self.is_cut |= self.kept.len() + bytes.len() > KEPT_BYTES;
-        if !self.is_cut {
+        self.is_truncated |= self.kept.len() + bytes.len() > KEPT_BYTES;
+        if !self.is_truncated {
             self.kept.extend_from_slice(bytes);
         }
     }
 
-    /// Everything up to `taken` is answered.
+    /// Discards the input up to offset `taken`, which the process has answered.
     fn answered(&mut self, taken: u64) -> io::Result<()> {
         let count = taken.checked_sub(self.from).filter(|_| taken <= self.sent);
         let count = count.ok_or(io::ErrorKind::InvalidData)? as usize;
         self.from = taken;
         if taken == self.sent {
             self.kept.clear();
-            self.is_cut = false;
-        } else if !self.is_cut {
+            self.is_truncated = false;
+        } else if !self.is_truncated {
             self.kept.advance(count);
         }
         Ok(())
     }
 
-    /// Whether no processor has anything to do with it.
+    /// Whether the unanswered input is less than one message, so that the process cannot have acted
+    /// on it.
     fn is_idle(&self) -> bool {
-        !self.is_cut && !is_message(&self.kept)
+        !self.is_truncated && !is_message(&self.kept)
     }
 }
 
-/// How the session left the processor.
+/// Why the relay stopped.
 enum End {
-    /// The client has gone, or was told to go.
+    /// The client has disconnected, or the session was terminated.
     Closed,
-    /// The session goes on elsewhere.
+    /// The session continues in another process.
     Moves,
-    /// The processor has stopped serving it.
+    /// The channel to the process has closed or failed.
     Lost,
 }
 
@@ -102,28 +104,29 @@ struct Relay {
     frames: Frames,
     outgoing: BytesMut,
     unanswered: Unanswered,
-    /// The state is the session's own, and the client was greeted.
+    /// The session has been idle at least once, so `state` is complete and the startup messages
+    /// were sent.
     has_been_idle: bool,
-    /// Versions that its statements may read.
-    hold: Option<HoldGuard>,
+    /// Pins the versions that the session's statements may read. `None` while it is idle.
+    snapshot_pin: Option<HoldGuard>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
-    /// The last stop that the processor was told of.
+    /// The last stop reason that was sent to the process.
     stop: StopReason,
     charset: Charset,
 }
 
-/// Gone from the processor's sessions when dropped.
-struct Counted(Arc<Child>, i32);
+/// Removes the session from its process's maps when dropped.
+struct Registration(Arc<Child>, i32);
 
-impl Drop for Counted {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.0.sessions.remove(&self.1);
         self.0.attempts.remove(&self.1);
     }
 }
 
-/// Serves a session by a query processor in a process of its own.
+/// Serves a session through a query processor process.
 pub async fn serve(
     child: Arc<Child>,
     connection: Box<ClientConnection>,
@@ -132,10 +135,10 @@ pub async fn serve(
     greet: Greet,
 ) -> Served {
     let process_id = handle.process_id;
-    let _counted = Counted(Arc::clone(&child), process_id);
+    let _registration = Registration(Arc::clone(&child), process_id);
     let is_new = greet == Greet::NewSession;
     if is_new {
-        // A session of this number may have ended where nobody saw it.
+        // An earlier session with this process id may have ended without cleanup.
         child.services.session_ended(process_id);
     }
     if *child.ended.borrow() {
@@ -145,7 +148,7 @@ pub async fn serve(
     let (stream, outgoing) = match open(&child, &handle, &opening).await {
         Ok(opened) => opened,
         Err(error) => {
-            // Sessions ask again until another one serves.
+            // The caller retries with another process.
             tracing::debug!(%error, "query processor did not accept a session");
             return Served::Refused(connection, opening.state);
         }
@@ -162,7 +165,7 @@ pub async fn serve(
         outgoing,
         unanswered: Unanswered::default(),
         has_been_idle: !is_new,
-        hold: None,
+        snapshot_pin: None,
         is_terminated: false,
         stop: StopReason::None,
         charset: Charset::UTF8,
@@ -178,7 +181,8 @@ pub async fn serve(
     relay.end(end).await
 }
 
-/// Gives the processor its end of a channel; what is to be sent on ours first.
+/// Sends the process its end of a new channel. Returns the node's end, and the first message to
+/// write to it.
 async fn open(
     child: &Child,
     handle: &SessionHandle,
@@ -193,7 +197,7 @@ async fn open(
     Ok((ours, BytesMut::from(&first[..])))
 }
 
-/// Sends through the control socket, which is full for a moment when many sessions come at once.
+/// Sends on the control socket, and retries while a burst of new sessions has filled it.
 async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
     let sending = async {
         loop {
@@ -218,9 +222,9 @@ impl Relay {
         self.connection.set_keepalive(settings.keepalive);
     }
 
-    /// Whether another processor could go on now without anybody noticing.
+    /// Whether the session could move to another process without an effect on the client.
     fn is_idle(&self) -> bool {
-        self.has_been_idle && self.hold.is_none()
+        self.has_been_idle && self.snapshot_pin.is_none()
     }
 
     async fn run(&mut self) -> io::Result<End> {
@@ -262,7 +266,8 @@ impl Relay {
             tokio::select! {
                 biased;
                 () = &mut signalled => {}
-                // After the socket above has begun to listen: a signal is either heard or seen.
+                // Polled after `signalled` has registered, so a signal either wakes the task or is
+                // seen here.
                 () = std::future::poll_fn(|_| is_signalled(&handle, stop)) => {
                     self.pass_signals().await?;
                 }
@@ -279,7 +284,7 @@ impl Relay {
                 }
                 exchanged = self.connection.exchange(may_read) => {
                     if !matches!(exchanged, Ok(Exchanged::Sent | Exchanged::Received)) {
-                        return self.client_gone().await;
+                        return self.client_disconnected().await;
                     }
                 }
                 _ = draining.changed(), if is_idle => {}
@@ -288,20 +293,22 @@ impl Relay {
         }
     }
 
-    /// What the client has sent goes to the processor, with how far storage is by now.
+    /// Forwards the client's input to the process, together with the node's progress.
     fn forward(&mut self) {
         if self.connection.unread() == 0 || self.outgoing.len() >= WAITING_BYTES {
             return;
         }
         let bytes = self.connection.take_input();
         self.unanswered.sent(&bytes);
-        if self.hold.is_none() && !self.unanswered.is_idle() {
-            // Before the node progress: no snapshot of the statement is older.
+        if self.snapshot_pin.is_none() && !self.unanswered.is_idle() {
+            // Pinned before the progress is read, so that no snapshot of the statement is older
+            // than the pin.
             let storage = &self.child.services.storage;
-            self.hold = Some(storage.hold(storage.watermark()));
+            self.snapshot_pin = Some(storage.hold(storage.watermark()));
         }
         put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
-        // Nearly always there is room, and the processor begins at once.
+        // The socket nearly always has room, so the process can start without another turn of the
+        // loop.
         if let Some(writer) = &self.writer
             && let Ok(count) = writer.try_write(&self.outgoing)
         {
@@ -309,7 +316,8 @@ impl Relay {
         }
     }
 
-    /// The session is idle: this is what it is now, and what its client is told of that.
+    /// Applies the state of a session that has become idle, and queues the end of its response for
+    /// the client.
     fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
         self.unanswered.answered(update.taken)?;
         let commits = update.commits;
@@ -319,11 +327,11 @@ impl Relay {
             self.apply_settings();
         }
         self.has_been_idle = true;
-        // The next one may be under way already.
+        // The session's next commit may already be under way, and its entry must stay.
         let is_answered = |attempt: &Attempt| attempt.number <= commits;
         self.child.attempts.remove_if(&self.handle.process_id, |_, one| is_answered(one));
         if self.unanswered.is_idle() {
-            self.hold = None;
+            self.snapshot_pin = None;
         }
         let output = &mut self.connection.output;
         match bytes.strip_suffix(READY) {
@@ -337,7 +345,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Tells the client what came for the channels that it listens on.
+    /// Queues the session's pending notifications for the client.
     fn notify(&mut self) {
         let listener = self.child.services.shared.notifications.listener(self.handle.process_id);
         let Some(mailbox) = listener else { return };
@@ -363,9 +371,9 @@ impl Relay {
             .await
     }
 
-    /// The statement is cancelled by the end of its client's bytes; when the processor has ended the session too, nothing
-    /// of it goes on.
-    async fn client_gone(&mut self) -> io::Result<End> {
+    /// Closes the channel, which cancels the running statement, and waits until the process has
+    /// ended the session.
+    async fn client_disconnected(&mut self) -> io::Result<End> {
         self.writer = None;
         let mut ignored = BytesMut::with_capacity(READ_BYTES);
         while self.reader.read_buf(&mut ignored).await? > 0 {
@@ -375,23 +383,23 @@ impl Relay {
     }
 
     async fn end(mut self, end: End) -> Served {
-        let goes_on = match end {
+        let can_resume = match end {
             End::Moves => true,
             End::Closed => false,
-            End::Lost => self.hold.is_none(),
+            End::Lost => self.snapshot_pin.is_none(),
         };
-        if goes_on {
+        if can_resume {
             self.connection.put_back(self.unanswered.kept);
             return match self.has_been_idle {
                 true => Served::Detached(self.connection, self.state),
-                // The client was told nothing yet.
+                // Nothing has been sent to the client yet.
                 false => Served::Refused(self.connection, self.state),
             };
         }
         if matches!(end, End::Lost) {
-            let error = explain(&self.child, self.handle.process_id).await;
+            let error = lost_process_error(&self.child, self.handle.process_id).await;
             let error = error.severity(Severity::Fatal);
-            // In the middle of a message nothing can be said.
+            // An error cannot be inserted in the middle of a message.
             if !self.frames.is_halfway() {
                 wire::error(&mut self.connection.output, &error, "", self.charset);
             }
@@ -403,17 +411,19 @@ impl Relay {
     }
 }
 
-/// What became of a session's transaction whose processor is gone.
-async fn explain(child: &Child, process_id: i32) -> SqlError {
+/// The error for a session that has lost its process. It tells whether the transaction may have
+/// committed.
+async fn lost_process_error(child: &Child, process_id: i32) -> SqlError {
     let mut ended = child.ended.subscribe();
-    // The last breath of a process is not the first sign of it.
-    let dying = async { ended.wait_for(|ended| *ended).await.is_ok() };
-    if !tokio::time::timeout(DEATH_LIMIT, dying).await.unwrap_or(false) {
+    // The channel closes before the process's exit is seen. If the process lives on, only the
+    // session has panicked.
+    let exited = async { ended.wait_for(|ended| *ended).await.is_ok() };
+    if !tokio::time::timeout(DEATH_LIMIT, exited).await.unwrap_or(false) {
         return panicked();
     }
-    let mut over = child.over.subscribe();
-    // The sender is held here: it cannot be gone.
-    let _ = over.wait_for(|over| *over).await.is_ok();
+    let mut requests_done = child.requests_done.subscribe();
+    // Cannot fail, because `child` owns the sender.
+    let _ = requests_done.wait_for(|requests_done| *requests_done).await.is_ok();
     let attempt = child.attempts.get(&process_id).map(|attempt| *attempt);
     match attempt {
         Some(attempt) if attempt.is_open => {
@@ -448,9 +458,9 @@ async fn arrived(mailbox: Option<&Mailbox>) {
     }
 }
 
-/// Ready if there is something that the processor was not told.
-fn is_signalled(handle: &SessionHandle, told: StopReason) -> std::task::Poll<()> {
-    match handle.is_cancelled() || handle.stop_reason() != told {
+/// Ready if a cancel or a stop reason has not been sent to the process yet.
+fn is_signalled(handle: &SessionHandle, sent: StopReason) -> std::task::Poll<()> {
+    match handle.is_cancelled() || handle.stop_reason() != sent {
         true => std::task::Poll::Ready(()),
         false => std::task::Poll::Pending,
     }
@@ -461,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_a_message_waits_for_another_processor_and_a_whole_one_is_work() {
+    fn session_is_idle_only_with_less_than_one_unanswered_message() {
         let mut unanswered = Unanswered::default();
         unanswered.sent(b"Q\0\0\0\x06x\0Q\0\0");
         assert!(!unanswered.is_idle());
@@ -469,10 +479,10 @@ mod tests {
         assert!(unanswered.is_idle());
         assert_eq!(&unanswered.kept[..], b"Q\0\0");
         unanswered.sent(&vec![0; KEPT_BYTES]);
-        assert!(!unanswered.is_idle(), "more than is kept");
-        unanswered.answered(7).expect("again");
+        assert!(!unanswered.is_idle(), "input beyond the replay limit");
+        unanswered.answered(7).expect("the same offset is accepted twice");
         assert!(!unanswered.is_idle());
-        unanswered.answered(unanswered.sent).expect("all");
+        unanswered.answered(unanswered.sent).expect("everything was sent");
         assert!(unanswered.is_idle());
         assert!(unanswered.answered(unanswered.sent + 1).is_err(), "never sent");
     }

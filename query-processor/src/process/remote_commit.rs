@@ -27,7 +27,7 @@ impl RemoteCommit {
             if let Ok(Outcome::Refused(Refusal::TooOld { floor })) = &answered {
                 rpc.known.note_floor(*floor);
             }
-            answered.unwrap_or_else(|gone| Outcome::Unknown { reason: gone.to_string() })
+            answered.unwrap_or_else(|error| Outcome::Unknown { reason: error.to_string() })
         })
     }
 }
@@ -97,7 +97,7 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// The node learns of readers by what they wait for.
+    /// The node learns of a reader from its [`AsyncRequest::Reach`] request.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }
@@ -106,15 +106,15 @@ impl NodeView for RemoteNodeView {
     fn refresh_clock(&self) -> BoxFuture<()> {
         let rpc = Arc::clone(&self.rpc);
         Box::pin(async move {
-            // Without the node this process is about to end.
-            let _ = rpc.call_async::<()>(&AsyncRequest::Count { entries: Vec::new() }).await;
+            // If the node is unreachable, this process is about to exit.
+            let _ = rpc.call_async::<()>(&AsyncRequest::Metrics { entries: Vec::new() }).await;
         })
     }
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
-        if let Err(gone) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
-            // The node looks for leftovers when it starts.
-            tracing::warn!(%gone, "could not schedule dropped rows for garbage collection");
+        if let Err(error) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
+            // The node collects leftover rows at its next start.
+            tracing::warn!(%error, "could not schedule dropped rows for garbage collection");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
 use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
 
-/// How often a waiter looks whether it was cancelled.
+/// How often a waiter checks for an interrupt.
 const WAITING_TICK: Duration = Duration::from_millis(50);
 
 /// The node routes this process's requests for row and table locks.
@@ -45,7 +45,7 @@ impl RemoteLocks {
     }
 }
 
-/// If the node is unreachable, its locks are gone too.
+/// Errors of releases are ignored: if the node is unreachable, the locks have ended with it.
 impl LockService for RemoteLocks {
     fn obtain(
         &self,
@@ -113,7 +113,8 @@ fn obtain(
         timeout_millis,
         now,
     };
-    // Nearly always somebody can have it at once.
+    // The lock is nearly always free, so a request without a wait comes first and uses a pooled
+    // socket.
     let taken: bool = requests.call(rpc, &call(false, None, 0)).map_err(with_severity)?;
     let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
     let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -122,7 +123,7 @@ fn obtain(
     match interrupted {
         None => answer.map_err(|error| with_severity(error.into())),
         Some(interrupted) => {
-            // It may have come at the last moment.
+            // The lock may have been granted just before the interrupt arrived.
             if let Ok(true) = answer {
                 rpc.call::<bool>(&Request::Unlock { lock })?;
             }
@@ -131,7 +132,7 @@ fn obtain(
     }
 }
 
-/// An error of the node arrives without its severity.
+/// Restores the FATAL severity, which [`WireError`] does not carry.
 fn with_severity(error: SqlError) -> SqlError {
     let is_fatal = error.sqlstate() == types::sqlstate::ADMIN_SHUTDOWN;
     if is_fatal { error.severity(types::Severity::Fatal) } else { error }
@@ -139,7 +140,7 @@ fn with_severity(error: SqlError) -> SqlError {
 
 type Answer = (Result<bool, WireError>, Option<SqlError>);
 
-/// Waits on a socket of its own, which ends with this.
+/// Waits for a lock on a dedicated socket, which is closed afterwards.
 fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<Answer> {
     let mut socket = rpc.socket()?;
     socket.send(&[], request)?;
@@ -161,7 +162,7 @@ fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<A
     }
 }
 
-/// What `pg_locks` shows.
+/// The advisory lock rows of `pg_locks`.
 fn shown(rpc: &RpcClient) -> Vec<AdvisoryLock> {
     let locks: Vec<ShownLock> = rpc.call(&Request::Locks).unwrap_or_default();
     let lock = |(process_id, database, key, mode, waiting_since): ShownLock| AdvisoryLock {

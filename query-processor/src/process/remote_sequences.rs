@@ -18,9 +18,9 @@ use crate::process::rpc::RpcClient;
 use crate::services::sequences::{BlockPosition, OrderedRequest, SequenceAllocator, ValueRange};
 use crate::services::{Services, interruptible};
 
-/// Most values at a time.
+/// The most values that one request fetches.
 const MAXIMUM_RUN: i64 = 256;
-/// Values left over after this time go back before the next one is drawn.
+/// Fetched values that are older than this are returned to the node before the next one is drawn.
 const FRESH: Duration = Duration::from_millis(5);
 
 /// Values fetched ahead.
@@ -113,7 +113,7 @@ impl SequenceAllocator for RemoteSequences {
 
     fn forget(&self, sequence: Oid) {
         self.runs.remove(&sequence);
-        // Without the node there is no block either.
+        // If the node is unreachable, its block has ended with it.
         let _ = self.rpc.call::<()>(&Request::ForgetSequence { sequence });
     }
 

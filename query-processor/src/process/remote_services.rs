@@ -73,7 +73,7 @@ impl Monitor for RemoteNode {
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
         // Counts that were not forwarded yet are reset too.
         drop(services.usage.take());
-        let _ = self.rpc.call::<()>(&Request::ForgetUse { statements });
+        let _ = self.rpc.call::<()>(&Request::ResetUsage { statements });
     }
 
     fn changed_rows(&self, table: TableId) -> u64 {

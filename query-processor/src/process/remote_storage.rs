@@ -80,12 +80,13 @@ impl ReadStorage for RemoteStorage {
         true
     }
 
-    /// The node holds for each session what it may read, from before its first statement until it is idle.
+    /// Does nothing: the relay in the node pins a snapshot for each session, from before its first
+    /// statement until it is idle.
     fn hold(&self, _tau: Timestamp) -> HoldGuard {
         HoldGuard::new(|| {})
     }
 
-    /// If the node is gone, this process is about to end.
+    /// Errors are ignored: if the node is unreachable, this process is about to exit.
     fn hold_past(&self, tau: Timestamp) -> HoldGuard {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let (rpc, number) = (Arc::clone(&self.rpc), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -94,7 +95,7 @@ impl ReadStorage for RemoteStorage {
     }
 }
 
-/// A scan has no counterpart at the node: each page is a request of its own.
+/// The node keeps no cursor: each page is a separate request.
 impl PageSource for RemoteStorage {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         let request = Request::Scan {
@@ -110,7 +111,7 @@ impl PageSource for RemoteStorage {
 
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
         let ScanRequest { start, end, tau, .. } = rest.clone();
-        let request = Request::Cut { start, end, tau, parts };
+        let request = Request::Split { start, end, tau, parts };
         let cuts: Result<Vec<Bytes>, FarReadError> = self.rpc.call(&request)?;
         Ok(cuts?)
     }

@@ -28,29 +28,29 @@ use crate::process::messages::{
     AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
 
-/// Lines that are kept while nobody uses them, of each kind.
+/// The most idle sockets in each of the two pools.
 const IDLE_SOCKETS_MAX: usize = 128;
-/// What is read at once; nearly all messages are shorter.
+/// The size of one read. Nearly all messages are shorter.
 const READ_BYTES: usize = 16 << 10;
 
-/// The node does not answer: it has ended, or is about to.
+/// An RPC failed, because the node has exited or is about to.
 #[derive(Debug, thiserror::Error)]
 #[error("lost connection to the node: {0}")]
 pub struct NodeUnreachable(#[from] io::Error);
 
 impl From<NodeUnreachable> for ReadError {
-    fn from(gone: NodeUnreachable) -> ReadError {
-        ReadError::Engine(gone.to_string())
+    fn from(error: NodeUnreachable) -> ReadError {
+        ReadError::Engine(error.to_string())
     }
 }
 
 impl From<NodeUnreachable> for SqlError {
-    fn from(gone: NodeUnreachable) -> SqlError {
-        SqlError::new(sqlstate::ADMIN_SHUTDOWN, gone.to_string())
+    fn from(error: NodeUnreachable) -> SqlError {
+        SqlError::new(sqlstate::ADMIN_SHUTDOWN, error.to_string())
     }
 }
 
-/// One end of a socket, for threads that may wait.
+/// One end of a blocking RPC socket.
 pub struct RpcSocket {
     stream: UnixStream,
     buffer: Box<[u8]>,
@@ -70,7 +70,7 @@ impl RpcSocket {
         self.stream.write_all(&encode(head, message)?)
     }
 
-    /// The next message, with its head; `None` at the end.
+    /// The next message, including its head; `None` at end of file.
     pub fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut filled = 0;
         while filled < 4 {
@@ -105,7 +105,7 @@ fn length(bytes: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// A message behind its length.
+/// Encodes a frame: the length, `head`, then the message.
 pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; 4];
     bytes.extend_from_slice(head);
@@ -118,7 +118,7 @@ pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// As [`RpcSocket::receive`], for tasks.
+/// The async form of [`RpcSocket::receive`].
 pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<Vec<u8>>> {
     let mut head = [0; 4];
     match stream.read_exact(&mut head).await {
@@ -126,7 +126,7 @@ pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<V
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(error) => return Err(error),
     }
-    // Memory grows only as bytes come.
+    // The buffer grows as bytes arrive, so a wrong length allocates nothing.
     let length = length(&head)?;
     let mut message = Vec::with_capacity(length.min(READ_BYTES));
     if stream.take(length as u64).read_to_end(&mut message).await? != length {
@@ -135,7 +135,7 @@ pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<V
     Ok(Some(message))
 }
 
-/// How far the node is, as the newest of its messages said.
+/// The newest [`NodeProgress`] that this process has received.
 pub struct KnownProgress {
     watermark: AtomicU64,
     changed_at: AtomicU64,
@@ -145,7 +145,7 @@ pub struct KnownProgress {
     is_standby: AtomicBool,
     commits_are_paused: AtomicBool,
     cluster_version: ActiveVersion,
-    /// The highest floor that a commit was refused for.
+    /// The highest floor for which a commit was rejected.
     floor: AtomicU64,
     pub clock: Arc<SystemClock>,
 }
@@ -184,7 +184,8 @@ impl KnownProgress {
         self.commits_are_paused.store(progress.commits_are_paused, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
         self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
-        // Before the watermark: who sees that sees these.
+        // Stored before the watermark, so that a reader of the watermark sees values that are at
+        // least as new.
         self.catalog_changed_at.fetch_max(progress.catalog_changed_at.0, Ordering::Release);
         self.changed_at.fetch_max(progress.changed_at.0, Ordering::Release);
         self.watermark.fetch_max(progress.watermark.0, Ordering::Release);
@@ -223,7 +224,7 @@ impl KnownProgress {
     }
 }
 
-/// All sockets of a query processor.
+/// The RPC client of a query processor process, with its socket pools.
 pub struct RpcClient {
     pub known: KnownProgress,
     control: Arc<ControlSocket>,
@@ -243,7 +244,7 @@ impl RpcClient {
         }
     }
 
-    /// Commits that were asked for.
+    /// The number of commits submitted so far.
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::SeqCst)
     }
@@ -253,7 +254,7 @@ impl RpcClient {
         self.commits.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// A new socket; the node gets its other end.
+    /// Creates a socket pair and sends one end to the node.
     fn open(&self, kind: &Report) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
@@ -261,8 +262,9 @@ impl RpcClient {
         Ok(ours)
     }
 
-    /// Asks, and waits for the answer, which must be of the type that the request says. A socket may end alone, with whoever
-    /// answered it: what only reads is asked once more on another.
+    /// Sends a request and blocks for the response, whose type `T` must be the one documented on
+    /// the request. A single socket can fail with the thread that serves it, so a read-only request
+    /// is retried once on another.
     pub fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, NodeUnreachable> {
         let answered = self.try_call(request).or_else(|error| {
             tracing::warn!(%error, "lost an RPC connection to the node");
@@ -288,7 +290,7 @@ impl RpcClient {
         Ok(answer)
     }
 
-    /// A socket that is not used for anything else.
+    /// A new socket outside the pool.
     pub fn socket(&self) -> io::Result<RpcSocket> {
         self.open(&Report::BlockingSocket).map(RpcSocket::new)
     }
@@ -303,7 +305,7 @@ impl RpcClient {
         self.read(&answer)
     }
 
-    /// Takes note of the node progress and reads what is behind them.
+    /// Records the node progress in a response's header, and decodes the body.
     pub fn read<T: DeserializeOwned>(&self, answer: &[u8]) -> io::Result<T> {
         let (progress, answer) = answer
             .split_first_chunk::<PROGRESS_BYTES>()
@@ -312,7 +314,8 @@ impl RpcClient {
         postcard::from_bytes(answer).map_err(io::Error::other)
     }
 
-    /// As [`RpcClient::call`], without a thread that waits. What is dropped half-way may have happened.
+    /// The async form of [`RpcClient::call`]. If the future is dropped, the request may still take
+    /// effect.
     pub async fn call_async<T: DeserializeOwned>(
         &self,
         request: &AsyncRequest,

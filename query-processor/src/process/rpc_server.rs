@@ -26,7 +26,7 @@ use crate::services::advisory::{LockRequest, Mode, Waiter};
 use crate::services::commit::CommitFailure;
 use crate::services::peers::SessionSource;
 
-/// Answers one socket until it ends.
+/// Serves the blocking requests of one socket until it closes.
 pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
     let account = match interrupts::account_of(socket.stream()) {
         Ok(account) => account,
@@ -84,8 +84,8 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
             respond(services, &to_wire(Page::read(&**storage, request, rows as usize)))
         }
-        Request::Cut { start, end, tau, parts } => {
-            respond(services, &to_wire(cut(&**storage, (start, end), tau, parts as usize)))
+        Request::Split { start, end, tau, parts } => {
+            respond(services, &to_wire(split_points(&**storage, (start, end), tau, parts as usize)))
         }
         Request::Pin { number, tau } => {
             respond(services, &drop(child.pins.insert(number, storage.hold(tau))))
@@ -108,7 +108,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &rows)
         }
         Request::ReloadConfiguration => respond(services, &services.node.reload_configuration()),
-        Request::ForgetUse { statements } => {
+        Request::ResetUsage { statements } => {
             respond(services, &services.shared.monitor.reset_usage(services, statements))
         }
         Request::RowsDropped { prefixes } => {
@@ -219,8 +219,9 @@ fn from_wire(lock: &WireLock) -> LockRequest {
     }
 }
 
-/// Where the parts begin that storage would cut the range into, the first part left out.
-fn cut(
+/// Splits the range as storage would for a parallel scan, and returns the first key of each part
+/// but the first.
+fn split_points(
     storage: &dyn ReadStorage,
     (start, end): (Bytes, Bytes),
     tau: Timestamp,
@@ -237,17 +238,17 @@ fn cut(
     Ok(bounds)
 }
 
-/// Grants the async requests of one socket until it ends.
+/// Serves the async requests of one socket until it closes.
 pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) {
     loop {
-        let granted = async {
+        let served = async {
             let Some(request) = receive(&mut stream).await? else { return Ok(false) };
             let request = postcard::from_bytes(&request).map_err(io::Error::other)?;
             let answer = answer_async(&child, request).await?;
             tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await?;
             io::Result::Ok(true)
         };
-        match granted.await {
+        match served.await {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {
@@ -281,8 +282,8 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
         AsyncRequest::Locks { target, request } => {
             respond(services, &services.node.lock_router().call(target, request).await)
         }
-        AsyncRequest::Count { entries } => respond(services, &metrics_buffer::add(entries)),
-        AsyncRequest::Used { counted } => respond(services, &services.usage.add_counted(counted)),
+        AsyncRequest::Metrics { entries } => respond(services, &metrics_buffer::add(entries)),
+        AsyncRequest::Usage { counted } => respond(services, &services.usage.add_counted(counted)),
         AsyncRequest::Reach { tau } => {
             services.node.reader_begins();
             let reached = services.storage.wait_for(tau).await;
@@ -291,7 +292,7 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
     }
 }
 
-/// Commits, waits until reads see it, and delivers its notifications.
+/// Commits, waits until the commit is visible, and delivers its notifications.
 async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitRequest) -> Outcome {
     let table = NOTIFICATION_TABLE.0.to_be_bytes();
     let is_notification = |write: &&protocol::transaction::Write| {
@@ -311,7 +312,7 @@ async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitR
             if !notified.is_empty()
                 && let Err(error) = Arc::clone(notifications).deliver(Arc::clone(services)).await
             {
-                // The commit stands; the next pump delivers.
+                // The commit has succeeded, and the next delivery pass finds its notifications.
                 tracing::warn!(%error, "could not read notifications");
             }
             Outcome::Committed { tau_commit }

@@ -20,16 +20,17 @@ use self::changes::DescriptorChanges;
 use crate::errors;
 use crate::services::Services;
 
-/// Centres by the index's oid and the number of its keys.
+/// The centroids of vector indexes, by the index's OID and its index number in storage.
 pub type CentroidCache = DashMap<(Oid, u16), Arc<Lists>>;
 
-/// Snapshots of a database's catalog kept: the newest and those that open transactions may still read.
+/// Cached snapshots of one database's catalog: the newest, and older ones that open transactions
+/// may still read.
 const KEPT_CATALOGS: Threshold = Threshold::new(4, 1..=2);
 
-/// Those of all databases together.
+/// Cached snapshots of all databases together.
 const MAXIMUM_KEPT_CATALOGS: Threshold = Threshold::new(256, 4..=8);
 
-/// A catalog with the descriptor rows that it was made of.
+/// A catalog with the descriptor rows that it was built from.
 struct Source {
     catalog: Arc<Catalog>,
     rows: BTreeMap<Bytes, Bytes>,
@@ -57,7 +58,7 @@ impl Services {
         self.catalog_of(BOOTSTRAP_DATABASE, tau)
     }
 
-    /// As [`Services::latest_catalog`], for what all databases share.
+    /// As [`Services::latest_catalog`], for the objects that all databases share.
     pub fn latest_shared_catalog(&self) -> SqlResult<Arc<Catalog>> {
         self.latest_catalog(BOOTSTRAP_DATABASE)
     }
@@ -99,7 +100,7 @@ impl Services {
         Ok(loaded)
     }
 
-    /// The catalogs of all databases, for work that goes on for the whole cluster.
+    /// The catalogs of all databases, for cluster-wide background work.
     pub fn all_catalogs(&self, tau: Timestamp) -> SqlResult<Vec<Arc<Catalog>>> {
         let first = self.catalog_at(tau)?;
         let others = first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE);
@@ -159,7 +160,7 @@ impl Services {
         Ok(catalog)
     }
 
-    /// What is defined in one database, as it is stored.
+    /// The stored descriptors of one database, without the shared objects.
     pub fn own_descriptors(&self, database: Oid, tau: Timestamp) -> SqlResult<Vec<Descriptor>> {
         self.catalog_of(database, tau)?.check_complete()?;
         if database != BOOTSTRAP_DATABASE {

@@ -11,7 +11,7 @@ use protocol::transaction::ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpd
 use protocol::transaction::{CommitRequest, ConflictClass, Refusal};
 use protocol::{TableId, TransactionId};
 
-/// By their stored numbers.
+/// The conflict classes, indexed by their stored numbers.
 const CLASSES: [Option<ConflictClass>; 6] =
     [None, Some(Exclusive), Some(NonKeyUpdate), Some(Delta), Some(KeyShare), Some(Read)];
 const LOCK: u8 = 0;
@@ -47,7 +47,7 @@ impl Claim {
         Claim { key, class: Some(class), write: None }
     }
 
-    /// All claims of a request, in key order. An addition counts as a write.
+    /// All claims of a request, in key order. A delta counts as a write.
     pub fn all_of(request: &CommitRequest) -> Vec<Claim> {
         let written = |key: &Bytes, class| Claim { key: key.clone(), class, write: Some(None) };
         let writes = request.writes.iter().map(|write| written(&write.key, write.class));
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_survive_encoding_and_truncated_ones_are_refused() {
+    fn claim_encoding_round_trips_and_rejects_truncation() {
         for class in CLASSES {
             for write in [None, Some(None), Some(Some(Bytes::new())), Some(Some("value".into()))] {
                 let (claim, mut bytes) = (Claim { key: "key".into(), class, write }, Vec::new());

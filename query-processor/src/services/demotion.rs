@@ -1,10 +1,12 @@
-//! Ends the sessions whose LISTEN or advisory locks mean nothing once the cluster is no longer the primary.
+//! Ends the sessions that use LISTEN or advisory locks when the cluster stops being the primary.
 //!
-//! Both are each cluster's own. A listener on the former primary would hear nothing, and a lock there would have a second
-//! holder on the new primary. The node keeps listeners and locks, so it does not matter where a session's query processor runs.
+//! Neither is replicated. A listener on the former primary would receive no notifications, and a
+//! lock there could have a second holder on the new primary. The node keeps listeners and locks, so
+//! it does not matter where a session's query processor runs.
 //!
-//! The role changes first, then the sessions are marked, then listeners and locks are read. A session registers as a listener
-//! or takes a lock first, and then looks at the role and its mark. One of the two therefore sees the other.
+//! The role changes first, then the sessions are marked, then listeners and locks are read. A
+//! session registers as a listener or takes a lock first, and then checks the role and its mark. So
+//! at least one side sees the other.
 
 use std::collections::HashSet;
 

@@ -14,10 +14,10 @@ use crate::services::Services;
 
 /// How long a login waits for commits of other nodes: longer than an election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same, while storage has not advanced since such a wait failed.
+/// The shorter timeout that applies while storage has not advanced since such a wait failed.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Answers from the newest catalog.
+/// A [`Directory`] that reads the newest catalog.
 pub struct CatalogDirectory {
     services: Arc<Services>,
     /// The watermark after the last wait, if that failed.

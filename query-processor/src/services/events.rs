@@ -41,13 +41,13 @@ pub struct Event {
     /// Microseconds since 2000-01-01 UTC.
     pub happened_at: i64,
     pub kind: String,
-    /// The node that it is about, or that ran the statement.
+    /// The node that the event concerns, or that ran the statement.
     pub node: Option<u32>,
     pub author: Option<Author>,
     pub description: String,
 }
 
-/// Who ran a statement, with the names of that time.
+/// The role that ran a statement, with the names as they were then.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     pub role: Oid,
@@ -72,7 +72,8 @@ impl Log {
         key.into()
     }
 
-    /// `unique` tells apart, and orders, the events of one microsecond.
+    /// The write that stores an event. `unique` distinguishes and orders the events of one
+    /// microsecond.
     pub fn insertion(self, mut event: Event, unique: u64) -> Write {
         if event.description.len() > DESCRIPTION_BYTES {
             event.description.truncate(event.description.floor_char_boundary(DESCRIPTION_BYTES));
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_bounded_in_number_age_and_size() {
+    fn event_log_is_bounded_in_count_age_and_size() {
         let row = |time| StoredRow { key: Log::Cluster.key(time, 0), value: Bytes::new() };
         let rows: Vec<StoredRow> = (1..=12_000).rev().map(row).collect();
         assert_eq!(kept(&rows, 12_000), KEPT_EVENTS);

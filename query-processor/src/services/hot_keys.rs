@@ -14,7 +14,7 @@ use protocol::threshold::Threshold;
 
 /// How long a key stays hot after its last conflict or wait.
 const HOT_FOR: Duration = Duration::from_secs(2);
-/// Conflicts on further keys are settled at COMMIT alone.
+/// Further keys get no hot-key queue; their conflicts are detected only at COMMIT.
 const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_hot_for_a_while_after_a_conflict() {
+    fn key_is_hot_until_its_last_conflict_expires() {
         let (hot_keys, key) = (HotKeys::default(), Bytes::from_static(b"key"));
         assert!(!hot_keys.any() && !hot_keys.is_hot(&key));
         hot_keys.note_contention(&key);

@@ -1,5 +1,6 @@
 //! Allocates OIDs, row ids, transaction ids and temporary table ids. OIDs are reserved in blocks from a stored counter.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,23 +18,23 @@ use crate::services::outcome::{self, Xid, XidAllocator};
 use crate::services::temporary_tables::TemporaryTables;
 use crate::services::{Services, interruptible};
 
-/// Numbers reserved at a time; what is left when the process ends is lost.
+/// OIDs reserved at a time. The unused ones are lost when the process exits.
 const BLOCK: Threshold = Threshold::new(1_024, 4..=64);
 
-/// The block in hand.
+/// The reserved block of OIDs.
 #[derive(Default)]
 pub struct ObjectIdentifiers {
-    block: Mutex<(Oid, Oid)>,
+    block: Mutex<Range<Oid>>,
 }
 
-/// Where the counter is stored: below every sequence's own.
+/// The key of the OID counter. It sorts before the counters of all sequences.
 fn key() -> Bytes {
     let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
     key.push(0);
     Bytes::from(key)
 }
 
-/// A new place for the rows of a table, in the home that it has.
+/// Allocates a new storage id for a table's rows, in the same home region.
 pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> {
     renumbered(table, allocate(services)?).ok_or_else(|| {
         let message = "out of storage ids for tables with a home region";
@@ -41,10 +42,10 @@ pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> 
     })
 }
 
-/// A number that no object has, had or will have.
+/// Allocates an OID. OIDs are never reused.
 pub fn allocate(services: &Services) -> SqlResult<Oid> {
     let mut block = interruptible::lock(&services.identifiers.block)?;
-    if block.0 == block.1 {
+    if block.is_empty() {
         let first = interruptible::block_on(
             services,
             services.run_small(|tau| {
@@ -70,10 +71,10 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
                 Ok((vec![write], next))
             }),
         )?;
-        *block = (first, first + BLOCK.get() as u32);
+        *block = first..first + BLOCK.get() as u32;
     }
-    let oid = block.0;
-    block.0 += 1;
+    let oid = block.start;
+    block.start += 1;
     Ok(oid)
 }
 
@@ -115,7 +116,8 @@ impl Default for RowIds {
 }
 
 impl Services {
-    /// The key of a row without primary key: time first, so that rows of one node stay in order of insertion.
+    /// A key for a row without a primary key. It begins with the time, so that one node's rows sort
+    /// in insertion order.
     pub fn new_row_id(&self) -> [u8; 16] {
         let now = self.clock.now().latest.0;
         let last = self.row_ids.last.fetch_max(now, Ordering::Relaxed).max(now);

@@ -1,4 +1,5 @@
-//! Waits for other nodes that cancel and `statement_timeout` can end. Without a quorum they would last many seconds.
+//! Makes waits for other nodes interruptible by a cancel or `statement_timeout`. Without a quorum
+//! they would last many seconds.
 //!
 //! | wait | an interrupt ends it with |
 //! | --- | --- |
@@ -85,7 +86,8 @@ pub fn block_on<T>(
     services.block_on(wait(pin!(future), check_thread))?
 }
 
-/// Locks a mutex whose holder may be waiting for a commit. That needs the runtime's workers, so none of them waits here.
+/// Locks a mutex whose holder may be waiting for a commit. The commit needs the runtime's workers,
+/// so this never blocks one.
 pub fn lock<T>(mutex: &Mutex<T>) -> SqlResult<MutexGuard<'_, T>> {
     if let Some(guard) = mutex.try_lock() {
         return Ok(guard);

@@ -112,7 +112,7 @@ impl SharedServices {
 
 impl Services {
     /// # Panics
-    /// Outside of a tokio runtime: statements that must wait for a commit of their own use it.
+    /// Outside of a tokio runtime, which background tasks and internal commits run on.
     pub fn new(
         storage: Arc<dyn ReadStorage>,
         commit: Arc<dyn Commit>,
@@ -187,14 +187,14 @@ impl Services {
         micros_of(self.clock.time_of_day())
     }
 
-    /// Nothing of a session that is over stays behind.
+    /// Removes an ended session's activity entry, advisory locks and LISTEN registrations.
     pub fn session_ended(&self, process_id: i32) {
         self.activity.remove(process_id);
         self.shared.locks.end_session(process_id);
         self.shared.notifications.forget(process_id);
     }
 
-    /// Reads all of the system's own rows whose keys begin with `start`, which are few.
+    /// Reads all system rows whose keys begin with `start` into memory. Use it only for small ranges.
     pub fn rows_below(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
         let end = prefix_end(&start).expect("not the last key");
         let request = ScanRequest {
@@ -211,7 +211,7 @@ impl Services {
         Ok(rows)
     }
 
-    /// Reads one of the system's own rows.
+    /// Reads one system row.
     pub fn read_row(&self, key: &[u8], tau: Timestamp) -> SqlResult<Option<Bytes>> {
         self.storage.get(key, tau).map_err(errors::from_read)
     }
@@ -228,7 +228,7 @@ pub fn micros_of(timestamp: Timestamp) -> i64 {
     i64::try_from(timestamp.0 / 1_000).unwrap_or(i64::MAX) - EPOCH_DIFFERENCE
 }
 
-/// The other way; what is before 1970 is the beginning of time.
+/// The inverse of [`micros_of`]. Times before 1970 give the zero timestamp.
 pub fn timestamp_of(micros: i64) -> Timestamp {
     let since_epoch = u64::try_from(micros.saturating_add(EPOCH_DIFFERENCE)).unwrap_or(0);
     Timestamp(since_epoch.saturating_mul(1_000))

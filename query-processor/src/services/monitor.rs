@@ -13,7 +13,7 @@ use crate::statistics::changes::ChangeCounts;
 /// Selects entries of `pg_stat_statements` by user, database and query id; 0 matches all.
 pub type StatementFilter = (Oid, Oid, i64);
 
-/// What the node records about all of its sessions.
+/// The node's statistics about all of its sessions.
 pub trait Monitor: Send + Sync {
     fn sessions(&self, services: &Services) -> Vec<SessionActivity>;
 
@@ -29,7 +29,7 @@ pub trait Monitor: Send + Sync {
     /// Subtracts the changes that an ANALYZE has seen.
     fn forget_changed_rows(&self, table: TableId, rows: u64);
 
-    /// Counts the rows of a commit. A result must be passed to [`Monitor::commit_decided`].
+    /// Counts the rows of a commit. If it returns `Some`, pass that to [`Monitor::commit_decided`].
     fn commit_submitted(
         &self,
         services: &Services,

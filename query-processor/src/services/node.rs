@@ -8,7 +8,7 @@ use protocol::journal::BoxFuture;
 use protocol::{ClusterVersion, TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What an operator may set.
+/// The operator's configuration of a query processor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProcessorConfig {
     /// Bytes a statement may hold before it spills.
@@ -25,7 +25,7 @@ pub struct ProcessorConfig {
     pub table_lock_lease: Duration,
     /// How long the node's lease on its advisory locks lasts after a renewal.
     pub advisory_lock_lease: Duration,
-    /// Values of settings that the configuration overrides, by name.
+    /// Names and values of the settings whose defaults the configuration overrides.
     pub settings: Vec<(String, String)>,
 }
 
@@ -45,22 +45,22 @@ impl Default for ProcessorConfig {
     }
 }
 
-/// One run of a node's process.
+/// One incarnation of a node: its process from a start to the next exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
     pub node: u32,
-    /// No other start of the node has it.
+    /// Unique among the node's incarnations.
     pub number: u64,
 }
 
-/// Answers about the node that only the node knows.
+/// The query processor's interface to its node.
 pub trait NodeView: Send + Sync {
-    /// Which run of the node this is. Only its own process is asked.
+    /// The node's incarnation. Called only in the node's own process.
     fn start(&self) -> Start {
         Start { node: self.number(), number: 0 }
     }
 
-    /// The way to the cluster's row and table locks.
+    /// Routes requests for row and table locks to the cluster's lock tables.
     fn lock_router(&self) -> Arc<dyn locks::Router>;
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64;
@@ -68,7 +68,7 @@ pub trait NodeView: Send + Sync {
     /// Rows of a view of `sys` that the node fills; `None` if it does not know the view.
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<types::Datum>>>;
 
-    /// Reads the certificates and `pg_hba.conf` again: whether they are in force now.
+    /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
     fn reload_configuration(&self) -> bool {
         false
     }
@@ -83,8 +83,8 @@ pub trait NodeView: Send + Sync {
         ClusterVersion::LATEST
     }
 
-    /// Whether other nodes commit too. Then storage here may lack what they have acknowledged, and a transaction that
-    /// begins waits for it.
+    /// Whether other nodes commit too. Then local storage may lack commits that they have acknowledged, and a new
+    /// transaction waits for those.
     fn others_commit(&self) -> bool {
         false
     }
@@ -99,13 +99,13 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// Rises with each switchover or failover. Only the node's own process is asked.
+    /// Rises with each switchover or failover. Called only in the node's own process.
     fn epoch(&self) -> u64 {
         1
     }
 
-    /// A transaction begins that wants to see what others have committed: their promises had better be here before the
-    /// next one. With a snapshot below the answer it could not commit.
+    /// Announces a transaction that needs a fresh snapshot, so that the node requests closed timestamps ahead of the next
+    /// one. Returns the floor: a transaction with an older snapshot could not commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }
@@ -115,7 +115,7 @@ pub trait NodeView: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// Prefixes whose rows nobody will read again once storage's watermark has passed the transaction that dropped them.
+    /// Schedules the rows under these prefixes for deletion, once the watermark has passed the transaction that dropped them.
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>);
 }
 

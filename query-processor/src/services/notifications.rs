@@ -35,19 +35,20 @@ use crate::errors;
 use crate::services::Services;
 use crate::wire::Notification;
 
-/// How often other nodes' notifications are looked for.
+/// How often storage is polled for the notifications of other nodes.
 const POLL: Duration = Duration::from_millis(50);
-/// A commit is visible this long after its notifications' key was made, or not at all.
+/// A commit becomes visible within this time after its notification key was generated, or never.
 const WINDOW: Duration = Duration::from_secs(60);
-/// How long rows stay.
+/// How long notification rows are retained.
 const KEPT: Duration = Duration::from_secs(180);
-/// How often old rows are looked for, and how many go at once.
+/// How often expired rows are deleted, and how many in one transaction.
 const CLEANING_PERIOD: Duration = Duration::from_secs(10);
 const CLEANED_ROWS: usize = 10_000;
-/// Notifications that wait for one session, and their bytes; a session that takes none of them ends.
+/// Limits on the undelivered notifications of one session. A session that exceeds them is
+/// terminated.
 const MAXIMUM_WAITING: usize = 100_000;
 const MAXIMUM_WAITING_BYTES: usize = 64 << 20;
-/// A transaction's identity, a process id and a database.
+/// A row's header: the transaction id, a process id and a database OID.
 const HEADER_BYTES: usize = 24;
 /// Rows read at once.
 const BATCH: Threshold = Threshold::new(256, 1..=8);
@@ -63,19 +64,19 @@ pub enum Listening {
 }
 
 #[derive(Default)]
-struct Waiting {
-    /// With the timestamp after which commits are told.
+struct MailboxState {
+    /// Each channel with the timestamp after which its notifications are delivered.
     channels: BTreeMap<String, Timestamp>,
     queue: VecDeque<Notification>,
     bytes: usize,
     overflowed: bool,
 }
 
-/// What one session listens on, and what waits for it.
+/// One session's channels and undelivered notifications.
 pub struct Mailbox {
     process_id: i32,
     database: Oid,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<MailboxState>,
     wake: Notify,
 }
 
@@ -96,17 +97,18 @@ impl Mailbox {
         self.waiting.lock().channels.keys().cloned().collect()
     }
 
-    /// Whether anything can come. Only the session itself changes that, between its transactions.
+    /// Whether the session listens on any channel. Only the session itself changes that, between
+    /// its transactions.
     pub fn listens(&self) -> bool {
         !self.waiting.lock().channels.is_empty()
     }
 
-    /// Resolves when something has come; at once if it came before.
+    /// Resolves when a notification has arrived; at once if one arrived before the call.
     pub async fn arrived(&self) {
         self.wake.notified().await;
     }
 
-    /// Everything that waits; an error if more came than is kept.
+    /// Removes and returns the undelivered notifications. Fails if the mailbox has overflowed.
     pub fn take(&self) -> SqlResult<VecDeque<Notification>> {
         let mut waiting = self.waiting.lock();
         if waiting.overflowed {
@@ -152,7 +154,7 @@ struct Pump {
     cleaned: Option<Instant>,
 }
 
-/// Who listens on this node, and how far the pump has come.
+/// The node's listeners, and the state of delivery.
 #[derive(Default)]
 pub struct Notifications {
     listeners: DashMap<i32, Arc<Mailbox>>,
@@ -179,14 +181,14 @@ pub fn new_key(services: &Services) -> Bytes {
     key.into()
 }
 
-/// Where keys begin that are younger than `age`.
+/// The smallest key of the rows that are younger than `age`.
 fn younger_than(services: &Services, age: Duration) -> Bytes {
     let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
     key_at(services.clock.now().earliest.0.saturating_sub(age))
 }
 
-/// A row's transaction, database and notifications; `None` if it is not one of ours.
-fn read(mut row: &[u8]) -> Option<(TransactionId, Oid, Vec<Notification>)> {
+/// Decodes a row into its transaction id, database and notifications; `None` if it is malformed.
+fn decode_row(mut row: &[u8]) -> Option<(TransactionId, Oid, Vec<Notification>)> {
     let (header, rest) = row.split_at_checked(HEADER_BYTES)?;
     row = rest;
     let id = TransactionId(Uuid::from_slice(&header[..16]).ok()?);
@@ -337,7 +339,7 @@ impl NotificationService for Notifications {
 }
 
 impl Notifications {
-    /// Looks for what other nodes commit, as long as somebody listens here.
+    /// Starts a task that polls for the commits of other nodes while this node has listeners.
     fn poll(self: Arc<Self>, services: &Arc<Services>) {
         if self.polls.swap(true, Ordering::SeqCst) {
             return;
@@ -350,7 +352,7 @@ impl Notifications {
                 let own = &self;
                 if own.listeners.is_empty() {
                     own.polls.store(false, Ordering::SeqCst);
-                    // Somebody may have begun to listen in between, and have relied on this task.
+                    // A session may have started to listen in between, and relied on this task.
                     if own.listeners.is_empty() || own.polls.swap(true, Ordering::SeqCst) {
                         return;
                     }
@@ -364,12 +366,12 @@ impl Notifications {
         });
     }
 
-    /// Delivers what storage has and nobody was told yet.
+    /// Delivers the notifications in storage that have not been delivered yet.
     async fn pump(&self, services: &Arc<Services>) -> SqlResult<()> {
         let mut pump = self.pump.lock().await;
         self.clean(services, &mut pump);
         self.listeners.retain(|process_id, _| services.registry.contains(*process_id));
-        // Who is told of a commit and looks for it must find it.
+        // A client that queries after a notification must see the notifying commit.
         let tau = services.readable_up_to();
         let oldest = younger_than(services, WINDOW);
         pump.handled = pump.handled.split_off(&oldest);
@@ -383,12 +385,12 @@ impl Notifications {
             if pump.handled.contains(&key) {
                 continue;
             }
-            let Some((id, database, notifications)) = read(&row) else {
+            let Some((id, database, notifications)) = decode_row(&row) else {
                 tracing::error!("could not decode a notification row");
                 pump.handled.insert(key);
                 continue;
             };
-            // Of a committed row the transaction is known for longer than the row is looked at.
+            // A commit's status is retained for longer than its row stays in the window.
             let at = match services.commit.status(id).await {
                 TransactionStatus::Committed { tau_commit } => tau_commit,
                 _ => tau,
@@ -410,14 +412,14 @@ impl Notifications {
         Ok(())
     }
 
-    /// The rows of this node's own commits that are visible by now.
+    /// The notification rows of this node's own commits that are visible at `tau`.
     fn pending_rows(&self, services: &Services, tau: Timestamp) -> SqlResult<Vec<(Bytes, Bytes)>> {
         let keys: Vec<Bytes> = self.pending.lock().iter().cloned().collect();
         let rows = services.storage.multi_get(&keys, tau).map_err(errors::from_read)?;
         Ok(keys.into_iter().zip(rows).filter_map(|(key, row)| Some((key, row?))).collect())
     }
 
-    /// Removes old rows, now and then.
+    /// Deletes expired rows in the background, at most once per [`CLEANING_PERIOD`].
     fn clean(&self, services: &Arc<Services>, pump: &mut Pump) {
         if pump.cleaned.is_some_and(|cleaned| cleaned.elapsed() < CLEANING_PERIOD) {
             return;
@@ -471,7 +473,7 @@ mod tests {
     fn mailbox(channels: &[(&str, u64)]) -> Mailbox {
         let channels =
             channels.iter().map(|(name, since)| ((*name).to_owned(), Timestamp(*since))).collect();
-        let waiting = Mutex::new(Waiting { channels, ..Waiting::default() });
+        let waiting = Mutex::new(MailboxState { channels, ..MailboxState::default() });
         Mailbox { process_id: 1, database: 5, waiting, wake: Notify::new() }
     }
 
@@ -481,18 +483,18 @@ mod tests {
     }
 
     #[test]
-    fn a_session_gets_its_channels_of_its_database_from_when_it_listened_on() {
+    fn mailbox_filters_by_channel_database_and_listen_time() {
         let mailbox = mailbox(&[("a", 10)]);
         mailbox.put(5, &notification("a", "early"), Timestamp(10));
         mailbox.put(5, &notification("b", "other channel"), Timestamp(11));
         mailbox.put(6, &notification("a", "other database"), Timestamp(11));
         mailbox.put(5, &notification("a", "mine"), Timestamp(11));
-        assert_eq!(mailbox.take().expect("few"), [notification("a", "mine")]);
-        assert!(mailbox.take().expect("few").is_empty());
+        assert_eq!(mailbox.take().expect("no overflow"), [notification("a", "mine")]);
+        assert!(mailbox.take().expect("no overflow").is_empty());
     }
 
     #[test]
-    fn a_session_that_takes_nothing_ends() {
+    fn mailbox_overflow_is_an_error() {
         let mailbox = mailbox(&[("a", 0)]);
         for _ in 0..=MAXIMUM_WAITING {
             mailbox.put(5, &notification("a", ""), Timestamp(1));
@@ -502,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_read_as_it_was_written_and_a_broken_one_is_not() {
+    fn notification_row_round_trips_and_rejects_truncation() {
         let id = TransactionId(Uuid::from_u128(7));
         let mut row = BytesMut::new();
         row.put_slice(id.0.as_bytes());
@@ -513,8 +515,8 @@ mod tests {
         put_text(&mut row, "ä");
         put_text(&mut row, "x");
         let expected = vec![notification("a", ""), notification("ä", "x")];
-        assert_eq!(read(&row), Some((id, 5, expected)));
-        assert_eq!(read(&row[..HEADER_BYTES - 1]), None);
-        assert_eq!(read(&row[..row.len() - 5]), None, "a channel without payload");
+        assert_eq!(decode_row(&row), Some((id, 5, expected)));
+        assert_eq!(decode_row(&row[..HEADER_BYTES - 1]), None);
+        assert_eq!(decode_row(&row[..row.len() - 5]), None, "a channel without payload");
     }
 }

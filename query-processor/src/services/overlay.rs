@@ -34,13 +34,14 @@ pub fn scan_order(direction: Direction, left: &[u8], right: &[u8]) -> Ordering {
     }
 }
 
-/// The request for the rows below an overlay, which may hide any number of them.
+/// The request for the stored rows under an overlay. It has no row limit, because the changes may
+/// hide any number of them.
 pub fn underlying(request: &ScanRequest) -> ScanRequest {
     // A scan with a limit does not fill the row cache.
     ScanRequest { limit: request.limit.map(|_| u64::MAX), ..request.clone() }
 }
 
-/// A scan under changes: where both have a key, the change counts.
+/// A storage scan merged with changes. A change replaces the stored row with the same key.
 pub struct Overlay {
     stored: Box<dyn ScanCursor>,
     /// Rows read from storage and not yet yielded, last one first.
@@ -126,7 +127,7 @@ impl ScanCursor for Overlay {
         Ok(true)
     }
 
-    /// The changes are one stream, so the scan stays whole.
+    /// The changes are a single stream, so the scan cannot be split.
     fn split(self: Box<Self>, _: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
         Ok(vec![self])
     }

@@ -13,7 +13,8 @@ pub fn verifier(password: &str) -> SqlResult<String> {
     verifier_with(password, DEFAULT_ITERATIONS.into())
 }
 
-/// Refuses a hash that could not be checked at login. Taking it for the password would lock the role out.
+/// Rejects an MD5 hash, which login cannot check. Treating it as the plain password would lock the
+/// role out.
 fn refuse_unusable_hash(password: &str) -> SqlResult<()> {
     let is_digest = |hex: &str| {
         hex.len() == 32 && hex.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verifier_survives_being_stored_and_never_shows_the_password() {
+    fn verifier_is_salted_parseable_and_kept_as_is() {
         let stored = verifier("s3cret").expect("valid password");
         assert!(ScramVerifier::parse(&stored).is_some() && !stored.contains("s3cret"));
         assert_eq!(verifier(&stored).expect("kept"), stored);

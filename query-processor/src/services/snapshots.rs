@@ -13,13 +13,14 @@ use crate::errors;
 use crate::services::interruptible::POLL_INTERVAL;
 use crate::services::{Services, micros_of};
 
-/// How long a transaction waits at its start for what other nodes have committed.
+/// How long a transaction waits at its start for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a wait for the clock checks whether it was calibrated again.
 const CLOCK_RECHECK: Duration = Duration::from_millis(50);
 
-/// Of when a transaction's snapshot is.
+/// The time that a transaction's snapshot should have: the present, a bounded staleness or a fixed
+/// timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Age {
     #[default]
@@ -29,17 +30,20 @@ pub enum Age {
 }
 
 impl Services {
-    /// A snapshot of the age that was asked for, and not less than what the session has committed.
+    /// Chooses a snapshot of the requested age. Unless its timestamp is fixed, it includes the
+    /// session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         let snapshot = self.choose_snapshot(age, last_commit).await?;
-        // A lone primary knows its role. One of several nodes may have been cut off while the role changed.
+        // A single-node primary cannot be seeding. A cluster node may have been partitioned while
+        // the role changed.
         if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
             self.check_not_seeding(snapshot)?;
         }
         Ok(snapshot)
     }
 
-    /// While a standby copies its primary's rows they are inconsistent, and the replication table has a row with no name.
+    /// Fails if a standby was seeding at `snapshot`, when its rows are inconsistent. A row with an
+    /// empty name in the replication table marks that time.
     fn check_not_seeding(&self, snapshot: Timestamp) -> SqlResult<()> {
         match self.storage.get(&prefix(REPLICATION_TABLE, PRIMARY_INDEX), snapshot) {
             // The caller has a better message for a snapshot that is too old.
@@ -61,7 +65,8 @@ impl Services {
                 Ok(at)
             }
             Age::AtMost(allowed) => {
-                // As long as somebody reads, storage here keeps up, and has something to show when others are gone.
+                // Announcing the read keeps the watermark advancing, so a recent snapshot is
+                // available if other nodes fail.
                 self.node.reader_begins();
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
@@ -90,7 +95,8 @@ impl Services {
         Ok(())
     }
 
-    /// Fails if versions that a read as of `at` needs are gone. The caller holds them from now on.
+    /// Fails if the versions that a read at `at` needs have been garbage collected. The caller has
+    /// pinned the snapshot.
     pub fn still_kept(&self, at: Timestamp) -> SqlResult<()> {
         match self.storage.get(&[], at) {
             Err(ReadError::TooOld { oldest }) => {
@@ -101,22 +107,23 @@ impl Services {
         }
     }
 
-    /// A snapshot that has everything that was acknowledged before, on whatever node, and not less than `least`.
+    /// A snapshot at or after `least` that includes every commit acknowledged so far, on any node.
     ///
-    /// Where this node alone commits, storage has everything acknowledged. Otherwise the true time is at most the clock's
-    /// latest now, and whatever was acknowledged was certainly in the past then: storage that has reached
-    /// that has it. The snapshot is not later than that: storage may have commits that lie in the future.
+    /// On a single node, storage has every acknowledged commit. In a cluster, the true time is at
+    /// most the clock's upper bound, and an acknowledged commit's timestamp is in the past, so
+    /// storage has it once it reaches that bound. The snapshot is no later than the bound, because
+    /// storage may have commits with future timestamps.
     pub async fn fresh_snapshot(&self, least: Timestamp) -> SqlResult<Timestamp> {
-        let several = self.node.others_commit();
-        if several && !self.clock.is_synchronized() {
+        let is_cluster = self.node.others_commit();
+        if is_cluster && !self.clock.is_synchronized() {
             Box::pin(self.until_synchronized()).await?;
         }
-        let least = match several {
+        let least = match is_cluster {
             true => least.max(self.clock.now().latest).max(self.node.reader_begins()),
             false => least,
         };
         self.reached(least).await?;
-        let snapshot = if several { least } else { self.storage.watermark() };
+        let snapshot = if is_cluster { least } else { self.storage.watermark() };
         self.until_certain(snapshot).await;
         Ok(snapshot)
     }
@@ -132,7 +139,8 @@ impl Services {
         tokio::time::timeout(SNAPSHOT_TIMEOUT, wait).await.map_err(|_| errors::no_fresh_snapshot())
     }
 
-    /// Waits until storage here has everything up to `tau`; not for ever.
+    /// Waits until local storage has applied all commits up to `tau`, for at most
+    /// [`SNAPSHOT_TIMEOUT`].
     pub async fn reached(&self, tau: Timestamp) -> SqlResult<()> {
         if self.storage.watermark() >= tau {
             return Ok(());
@@ -147,11 +155,12 @@ impl Services {
         Err(errors::no_fresh_snapshot())
     }
 
-    /// Waits until everything in a snapshot is certainly past, before a client is told of it.
+    /// Waits until every commit in a snapshot is certainly in the past. This must precede any
+    /// result from the snapshot.
     ///
-    /// The watermark of several nodes is the promise of some clock and may be ahead of the true time, and so may be a
-    /// commit below it that nobody was told of yet. Who reads it and tells of it must not be followed by somebody whose
-    /// clock is behind, and whose snapshot does not have it.
+    /// A cluster's watermark comes from closed timestamps and may be ahead of the true time, as may
+    /// an unacknowledged commit below it. If a client saw such a commit, a later transaction on a
+    /// node with a slower clock could get a snapshot without it.
     pub async fn until_certain(&self, snapshot: Timestamp) {
         if !self.node.others_commit() {
             return;
@@ -169,7 +178,8 @@ impl Services {
         }
     }
 
-    /// Up to where storage has everything and clients may be told of it at once.
+    /// The latest timestamp that storage has reached and that is certainly in the past, so reads at
+    /// it need no wait.
     pub fn readable_up_to(&self) -> Timestamp {
         let watermark = self.storage.watermark();
         match self.node.others_commit() {
@@ -179,7 +189,8 @@ impl Services {
     }
 }
 
-/// What `pg_export_snapshot()` returns: the timestamp, in the form of PostgreSQL's names.
+/// The result of `pg_export_snapshot()`: the timestamp, in the format of PostgreSQL's snapshot
+/// names.
 pub fn snapshot_name(tau: Timestamp) -> String {
     format!("{:08X}-{:08X}-1", tau.0 >> 32, tau.0 as u32)
 }

@@ -25,15 +25,15 @@ use crate::services::Services;
 use crate::statistics::analyzed::{Analyzed, decode, encode};
 use crate::statistics::growth::TableGrowth;
 
-/// Other nodes' statistics are known after this.
+/// Statistics that another node has gathered are used here after at most this time.
 pub const AGE: Duration = Duration::from_secs(10);
 
 const STAMPS: u16 = 2;
 
-/// What this node knows of statistics.
+/// This process's cache of planner statistics.
 #[derive(Default)]
 pub struct StatisticsCache {
-    /// Nothing for a relation that has none.
+    /// `None` for a relation without statistics.
     known: DashMap<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
     pub growth: TableGrowth,
@@ -46,7 +46,7 @@ fn key(index: u16, relation: Oid) -> Bytes {
 }
 
 impl StatisticsCache {
-    /// Changes with every change of any statistics.
+    /// Rises whenever cached statistics change.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
@@ -67,7 +67,7 @@ impl StatisticsCache {
         found
     }
 
-    /// Stores what an ANALYZE found. Has waited for the commit when it returns.
+    /// Stores the result of an ANALYZE, and waits for the commit.
     pub async fn keep(
         &self,
         services: &Services,
@@ -108,7 +108,8 @@ impl StatisticsCache {
         Ok(())
     }
 
-    /// Forgets what is not what storage has any more; returns the relations that have statistics there.
+    /// Evicts the entries whose stamps differ from storage. Returns the relations that have stored
+    /// statistics.
     pub fn compare(&self, services: &Services) -> SqlResult<Vec<Oid>> {
         let mut stored = std::collections::HashMap::new();
         for row in rows(services, STAMPS, services.storage.watermark())? {
@@ -131,7 +132,7 @@ impl StatisticsCache {
         Ok(stored.into_keys().collect())
     }
 
-    /// Removes the statistics of relations that are no more.
+    /// Deletes the statistics of dropped relations.
     pub async fn remove(&self, services: &Services, relations: &[Oid]) -> SqlResult<()> {
         let remove =
             |index, relation| Write { key: key(index, relation), value: None, class: None };

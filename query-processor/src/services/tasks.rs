@@ -6,7 +6,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::services::Services;
 
-/// Wakes the node's worker, and who waits for it.
+/// Wakes the node's job worker, and the sessions that wait for a job.
 #[derive(Default)]
 pub struct JobSignals {
     wanted: Notify,
@@ -35,7 +35,7 @@ impl JobSignals {
 /// The runtime for background work, and the budget of parallel scan workers.
 pub struct Tasks {
     runtime: tokio::runtime::Handle,
-    helpers: Arc<Semaphore>,
+    scan_workers: Arc<Semaphore>,
 }
 
 impl Tasks {
@@ -43,15 +43,16 @@ impl Tasks {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Tasks {
             runtime: tokio::runtime::Handle::current(),
-            helpers: Arc::new(Semaphore::new(cores)),
+            scan_workers: Arc::new(Semaphore::new(cores)),
         }
     }
 }
 
 impl Services {
-    /// Has another thread run something, unless as many are at that as the machine has cores.
+    /// Runs `task` on a parallel worker thread. Returns `false` without running it if one worker
+    /// per core is busy.
     pub fn help(&self, task: impl FnOnce() + Send + 'static) -> bool {
-        let Ok(permit) = Arc::clone(&self.tasks.helpers).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.tasks.scan_workers).try_acquire_owned() else {
             return false;
         };
         self.tasks.runtime.spawn_blocking(move || {
@@ -61,14 +62,14 @@ impl Services {
         true
     }
 
-    /// Runs something beside the sessions.
+    /// Spawns a background task.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         // Boxed, so that tokio's task code is compiled once for all callers.
         self.tasks.runtime.spawn(Box::pin(work) as futures::future::BoxFuture<'static, ()>);
     }
 
-    /// Waits for a future from code that runs a statement on a thread. Statements run on threads that may block, or on
-    /// a worker of the runtime that others then take over from.
+    /// Blocks a statement's thread on a future. If the thread is a runtime worker, its other tasks
+    /// move to another thread first.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         tokio::task::block_in_place(|| self.tasks.runtime.block_on(future))
     }

@@ -8,6 +8,8 @@
 //! Temporary tables are stored like others, but the shared catalog does not list them. A node reserves a range of ids before it
 //! creates its first one. Sessions end with their node, so all rows in the range of an earlier incarnation are garbage.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::TableId;
@@ -18,19 +20,19 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::services::node::Start;
 use crate::services::{Services, interruptible};
 
-/// Tables of one range.
+/// Table ids in one range.
 const RANGE: u32 = 1 << 16;
 const RANGES: u32 = (u32::MAX - FIRST_TEMPORARY_TABLE) / RANGE + 1;
 /// After the keys of the object counter (0) and of sequences (1).
 const TAG: u8 = 2;
 
-/// Numbers in hand: the next one and the end.
+/// The unused table ids of the node's current range.
 #[derive(Default)]
 pub struct TemporaryTables {
-    range: Mutex<(u32, u32)>,
+    range: Mutex<Range<u32>>,
 }
 
-/// A range of a start of this node that is over.
+/// A range that an earlier incarnation of this node reserved.
 pub struct Abandoned {
     key: Bytes,
     /// All keys of the range's tables start with it.
@@ -61,10 +63,10 @@ fn owner(start: Start) -> Bytes {
 }
 
 impl TemporaryTables {
-    /// A number that no table with rows has. Runs on a thread that may wait for a commit.
+    /// Allocates an id under which no rows are stored. May block on a commit.
     pub fn allocate(&self, services: &Services) -> SqlResult<TableId> {
         let mut range = interruptible::lock(&self.range)?;
-        if range.0 == range.1 {
+        if range.is_empty() {
             let number = interruptible::block_on(
                 services,
                 services.run_small(|tau| {
@@ -87,16 +89,17 @@ impl TemporaryTables {
                 }),
             )?;
             let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
-            // The very last number of all has no end that a scan could name.
-            *range = (first, first + (RANGE - 1));
+            // The last id of a range is unused: for the last range, its keys would have no upper
+            // bound for a scan.
+            *range = first..first + (RANGE - 1);
         }
-        let table = range.0;
-        range.0 += 1;
+        let table = range.start;
+        range.start += 1;
         Ok(TableId(table))
     }
 }
 
-/// What earlier starts of this node have left.
+/// The ranges that earlier incarnations of this node have left.
 pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
     let start = services.node.start();
     let (own, of_node) = (owner(start), start.node.to_be_bytes());
@@ -111,7 +114,7 @@ pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
         .collect())
 }
 
-/// The range is empty: its numbers may be given out again.
+/// Frees a range whose rows have been deleted, so that its ids can be reused.
 pub async fn give_back(services: &Services, range: &Abandoned) -> SqlResult<()> {
     let class = Some(ConflictClass::Exclusive);
     let write = || Write { key: range.key.clone(), value: None, class };

@@ -9,7 +9,8 @@ use protocol::transaction::{ConflictClass, Delta};
 pub struct BufferedWrite {
     pub value: Option<Bytes>,
     pub class: Option<ConflictClass>,
-    /// Not empty if the transaction did nothing to the row but add to its counters; `value` is what it sees itself then.
+    /// Not empty if the transaction has only incremented the row's counters. `value` is then the
+    /// row as the transaction itself reads it.
     pub deltas: Vec<Delta>,
 }
 
@@ -18,7 +19,7 @@ impl BufferedWrite {
         BufferedWrite { value, class, deltas: Vec::new() }
     }
 
-    /// This write after another one of the same transaction to the same key.
+    /// Merges this write with the transaction's earlier write of the same key.
     pub fn after(self, before: Option<&BufferedWrite>) -> BufferedWrite {
         let Some(before) = before else { return self };
         if let Some(deltas) = sum(&before.deltas, &self.deltas) {
@@ -33,7 +34,7 @@ impl BufferedWrite {
     }
 }
 
-/// Both additions as one; `None` if one is none, or if it would be too large for one.
+/// Sums two lists of deltas; `None` if either is empty or a sum exceeds [`MAXIMUM_DELTA`].
 fn sum(before: &[Delta], after: &[Delta]) -> Option<Vec<Delta>> {
     if before.is_empty() || after.is_empty() {
         return None;
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn additions_are_summed() {
+    fn deltas_of_one_row_are_summed() {
         let both = added(1, 5).after(Some(&added(1, -7)));
         assert_eq!(both.deltas, [Delta { column: 1, amount: -2 }]);
         assert_eq!(both.class, Some(ConflictClass::Delta));
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn an_addition_to_a_row_written_whole_is_a_whole_write() {
+    fn delta_merged_with_a_whole_write_is_a_whole_write() {
         for class in [ConflictClass::Exclusive, ConflictClass::NonKeyUpdate] {
             let whole = BufferedWrite::whole(None, Some(class));
             for both in [added(1, 1).after(Some(&whole)), whole.clone().after(Some(&added(1, 1)))] {
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_for_one_addition_conflicts() {
+    fn oversized_delta_sum_becomes_a_non_key_update() {
         let both = added(1, 1).after(Some(&added(1, MAXIMUM_DELTA)));
         assert!(both.deltas.is_empty());
         assert_eq!(both.class, Some(ConflictClass::NonKeyUpdate));

@@ -1,4 +1,4 @@
-//! Turns a transaction into what the adjudicators decide on.
+//! Builds a transaction's commit request.
 
 use protocol::TransactionId;
 use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, SchemaUse, Write};
@@ -7,7 +7,7 @@ use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
 
 impl Transaction {
-    /// The relations that it has written or defined.
+    /// The relations that the transaction has written or defined.
     pub fn schema_uses(&self) -> Vec<SchemaUse> {
         self.inner.lock().schema.clone()
     }
@@ -22,7 +22,8 @@ impl Transaction {
         self.inner.lock().probes.clone()
     }
 
-    /// Takes everything that is not staged. No statement is running.
+    /// Moves all writes and checks that are not staged into a commit request. No statement may be
+    /// running.
     pub fn commit_request(&self) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
@@ -50,7 +51,8 @@ impl Transaction {
             request.writes.insert(position, marker);
         }
         let read = |key| Check { key, class: ConflictClass::Read };
-        // Either this commit or the deletion of its rows, as those of a dead session, must fail.
+        // Conflicts with a garbage collector that takes the rows committed ahead for those of a
+        // dead session.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
             // A share lock includes the read, and must not conflict with other share locks.

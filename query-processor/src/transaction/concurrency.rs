@@ -1,4 +1,4 @@
-//! What `quorate.concurrency` changes in a transaction: its locks, and under READ COMMITTED its moving snapshot.
+//! The effects of `quorate.concurrency` on a transaction: its locks, and under READ COMMITTED its moving snapshot.
 
 use std::path::Path;
 
@@ -72,7 +72,7 @@ impl Transaction {
     }
 
     /// Under READ COMMITTED, moves the snapshot forward to `tau`, which storage has reached. Each move adds work to COMMIT,
-    /// so it stays if nothing was committed in between.
+    /// so the snapshot stays if nothing was committed in between.
     pub(crate) fn read_up_to(&self, tau: Timestamp) {
         if self.timestamps().is_some_and(|timestamps| !timestamps.is_sealed())
             && self.storage.changed_at() > self.tau_start()
@@ -93,7 +93,7 @@ impl Transaction {
         self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }
 
-    /// Refuses the commit if another transaction writes to the table from now on. Others may guard it too.
+    /// Makes the commit fail if another transaction writes to the table from now on. Guards do not conflict with each other.
     pub(crate) fn guard_table(&self, table: TableId) {
         if self.is_fresh_table(table) {
             return;

@@ -1,7 +1,8 @@
 //! Tables and indexes that the transaction has created, whose rows may be committed ahead of it.
 //!
-//! Nobody else can see them, so their new rows go to the journal in *batches*, each a commit of its own. A batch cannot be taken
-//! back, and storage does not know the step that wrote it. These rules make it behave like the write set:
+//! No other transaction can see them, so their new rows go to the journal in *batches*, each a
+//! commit of its own. A batch cannot be undone, and storage does not know the step that wrote it.
+//! These rules make it behave like the write set:
 //!
 //! 1. A read is made just before the first batch of a step that it must not see, and otherwise at the last batch.
 //! 2. Batches hold only inserted rows. So a statement has written a row there if the row appeared during its batches.
@@ -143,8 +144,8 @@ fn handler_position(inner: &Inner) -> usize {
 }
 
 impl Transaction {
-    /// Takes what the running statement has inserted into fresh tables, if it is worth a commit of its own. Keys that the
-    /// transaction has written before stay.
+    /// Takes the running statement's inserts into fresh tables, if they amount to `at_least` bytes.
+    /// Keys that the transaction has written before stay in the write set.
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
@@ -175,7 +176,7 @@ impl Transaction {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
         // To wait for a hot key, the statement would have to be undone.
-        inner.queues = None;
+        inner.hot_keys = None;
         for key in one_per_index(&writes) {
             let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
             if let Some(prefix) = prefix
@@ -187,7 +188,7 @@ impl Transaction {
         request_at(TransactionId(uuid::Uuid::now_v7()), self.storage.watermark(), writes)
     }
 
-    /// A batch of the present step became visible at `tau`.
+    /// Records that a batch of the current step became visible at `tau`.
     pub fn bulk_committed(&self, tau: Timestamp) {
         let inner = &mut *self.inner.lock();
         let (step, depth) = (inner.step, inner.frames.depth());
@@ -208,12 +209,12 @@ impl Transaction {
         (since < tau_start && !probe.checks.is_empty()).then_some(probe)
     }
 
-    /// Declares a table that nobody else can see before this transaction commits.
+    /// Declares a table that no other transaction can see before this one commits.
     pub fn add_fresh_table(&self, table: TableId) {
         self.add_fresh(table.0.to_be_bytes().to_vec());
     }
 
-    /// Declares an index that nobody else can see before this transaction commits.
+    /// Declares an index that no other transaction can see before this one commits.
     pub fn add_fresh_index(&self, table: TableId, number: u16) {
         self.add_fresh(protocol::key::prefix(table, number).to_vec());
     }
@@ -236,7 +237,8 @@ impl Transaction {
         self.inner.lock().fresh.flushed.clone()
     }
 
-    /// Those of them whose creation an exception handler has rolled back; garbage in any case.
+    /// The flushed prefixes whose creation an exception handler has rolled back; garbage even if
+    /// the transaction commits.
     pub fn abandoned_prefixes(&self) -> Vec<Vec<u8>> {
         let inner = self.inner.lock();
         let Fresh { created, flushed, .. } = &inner.fresh;

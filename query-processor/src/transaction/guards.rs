@@ -37,7 +37,7 @@ pub struct Guards {
 }
 
 impl Guards {
-    /// Keeps about `limit` ranges, by making them wider.
+    /// Adds a range. Beyond about `limit` ranges, they are merged and widened.
     pub fn add(&mut self, range: RangeCheck, floor: Option<Bytes>, limit: usize) {
         let guard = Guard { range, floor };
         if self.known.contains(&guard.key()) {
@@ -99,7 +99,8 @@ impl Guards {
 }
 
 impl Transaction {
-    /// Refuses the commit if another transaction has written a key of this range since the snapshot.
+    /// Makes the commit fail if another transaction has written a key of this range since the
+    /// snapshot.
     pub fn guard(&self, start: Bytes, end: Bytes) {
         let (mut inner, range) = (self.inner.lock(), RangeCheck { start, end });
         if is_fresh(&inner, &range.start) {

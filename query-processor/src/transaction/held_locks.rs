@@ -11,7 +11,7 @@ use protocol::threshold::Threshold;
 
 /// Further rows are not locked, only validated at COMMIT.
 pub const MAXIMUM_LOCKS: usize = 100_000;
-/// The same limit for long keys.
+/// The limit on the total size of the locked keys.
 const MAXIMUM_KEY_BYTES: usize = 8 << 20;
 /// Keys in one request.
 pub const BATCH_KEYS: Threshold = Threshold::new(256, 1..=8);
@@ -48,9 +48,9 @@ struct State {
     /// Set from the first request on.
     handle: Option<Arc<Handle>>,
     held: HashMap<Bytes, ModeSet>,
-    /// Each granted key, with what was held on it before.
+    /// Each granted key, with the modes that were held on it before.
     log: Vec<(Bytes, ModeSet)>,
-    /// Locks on hot keys, with their sequence numbers. They may be given up early.
+    /// Locks on hot keys, with their sequence numbers. They may be released early.
     permits: Vec<(u64, Bytes)>,
     /// Locks that are taken at the end of the statement, if they are free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
@@ -118,7 +118,7 @@ impl HeldLocks {
         }
     }
 
-    /// Takes the lock in the background if it is free, before the client hears of the statement's end.
+    /// Takes the lock in the background if it is free, before the statement's result is sent.
     pub fn add_if_free(&self, key: &Bytes, mode: Mode) {
         let state = &mut *self.0.lock();
         if !state.usage.has_room() || state.held.get(key).is_some_and(|held| held.covers(mode)) {

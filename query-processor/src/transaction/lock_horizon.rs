@@ -13,7 +13,7 @@ pub struct LockHorizon {
     wanted: AtomicU64,
     /// The horizon that statements have caught up with.
     enforced: AtomicU64,
-    /// AS OF SYSTEM TIME asks for the past, whatever is locked.
+    /// Set under AS OF SYSTEM TIME, which reads the past regardless of locks.
     is_ignored: AtomicBool,
 }
 

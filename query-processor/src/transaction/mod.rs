@@ -1,12 +1,15 @@
 //! An open MVCC transaction: its snapshot, its buffered writes and the conflict checks for its commit.
 //!
-//! Writes stay here until COMMIT, in a [`WriteSet`] that spills to disk. A statement reads the snapshot under the writes of
-//! earlier steps, so that it never sees its own effects; uniqueness checks read all steps. A statement that fails, and a
-//! rollback to a savepoint, drop the later steps. A transaction that is too large for one commit is [`staging`] first.
+//! Writes stay here until COMMIT, in a [`WriteSet`] that spills to disk. Each statement writes in a
+//! new *step*. It reads the snapshot overlaid with the writes of earlier steps, so that it never
+//! sees its own effects; uniqueness checks read all steps. A failed statement and a rollback to a
+//! savepoint drop the later steps. A transaction that is too large for one commit goes through
+//! [`staging`] first.
 //!
-//! *Fresh* tables and indexes are those that this transaction created: nobody else can see them before it commits, so
-//! large amounts of their rows go straight to the journal in commits of their own, under the rules of [`fresh`]. If the
-//! transaction rolls back, the garbage collector removes them.
+//! *Fresh* tables and indexes are those that this transaction created. No other transaction can see
+//! them before it commits, so large amounts of their rows go straight to the journal in commits of
+//! their own, under the rules of [`fresh`]. If the transaction rolls back, the garbage collector
+//! removes them.
 //!
 //! Upholds: S1 (nothing here is durable), I1 (every write and check carries its class to the adjudicator).
 
@@ -62,12 +65,13 @@ use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 
-/// What a buffered write costs beyond its key and value.
+/// The memory of a buffered write beyond its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
-/// Rows of a fresh table gather up to this before they are committed ahead.
+/// Rows of a fresh table are buffered up to this size before they are committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// What one journal entry may hold: all writes of a transaction that cannot spill, and the system rows of any.
+/// The limits of one journal entry. They bound all writes of a transaction that cannot spill, and
+/// the system rows of any.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
 /// The largest row, with its stamp, that nodes of cluster version 1 can send to each other.
@@ -105,13 +109,13 @@ struct Inner {
     reads: ReadSet,
     /// Prefetched keys that storage does not have at these timestamps.
     absent: HashMap<Bytes, Timestamp>,
-    /// Advisory locks until its end.
+    /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
-    /// The snapshot is to move behind the transactions that were waited for.
+    /// The snapshot should move past the commits of the lock holders that were waited for.
     refreshes: bool,
-    /// Set while a statement may stop before a contended key to wait for its permit.
-    queues: Option<Arc<HotKeys>>,
-    /// The key that the statement stopped before.
+    /// Set while a statement may stop before writing a hot key, to wait in its hot-key queue.
+    hot_keys: Option<Arc<HotKeys>>,
+    /// The hot key at which the statement stopped.
     contended: Option<Bytes>,
 }
 
@@ -172,7 +176,7 @@ enum Source {
     Storage(Timestamp),
 }
 
-/// A place in the transaction that it can go back to.
+/// A position that the transaction can roll back to.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     step: Step,
@@ -187,11 +191,12 @@ pub struct Mark {
 
 /// An open transaction.
 pub struct Transaction {
-    /// Most only read, and are never asked for it.
+    /// Generated on first use: most transactions only read and need no id.
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
-    /// Was active before its first snapshot, so no node of an older version commits after that.
+    /// The cluster version before the first snapshot, so no node of an older version commits after
+    /// that snapshot.
     pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
@@ -202,7 +207,7 @@ pub struct Transaction {
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
     inner: Mutex<Inner>,
-    hold: Mutex<HoldGuard>,
+    snapshot_pin: Mutex<HoldGuard>,
 }
 
 impl Transaction {
@@ -216,7 +221,7 @@ impl Transaction {
         storage: Arc<dyn ReadStorage>,
         limits: TransactionLimits,
     ) -> Transaction {
-        let hold = storage.hold(tau_start);
+        let snapshot_pin = storage.hold(tau_start);
         Transaction {
             id: id.map(OnceLock::from).unwrap_or_default(),
             tau_start: AtomicU64::new(tau_start.0),
@@ -255,10 +260,10 @@ impl Transaction {
                 absent: HashMap::new(),
                 locks: Vec::new(),
                 refreshes: false,
-                queues: None,
+                hot_keys: None,
                 contended: None,
             }),
-            hold: Mutex::new(hold),
+            snapshot_pin: Mutex::new(snapshot_pin),
         }
     }
 
@@ -272,7 +277,7 @@ impl Transaction {
         *self.id.get_or_init(|| new_commit_id(now))
     }
 
-    /// Whether it may spill, be staged and be revalidated.
+    /// Whether the transaction may spill, be staged and be revalidated.
     pub fn may_spill(&self) -> bool {
         self.limits.may_spill
     }
@@ -282,7 +287,8 @@ impl Transaction {
         Timestamp(self.tau_start.load(Ordering::Relaxed))
     }
 
-    /// Takes back the writes under `prefix`. Returns the values of system rows, in the order of keys.
+    /// Removes the writes under `prefix`. Returns the values of the system rows among them, in key
+    /// order.
     pub fn take_written(&self, prefix: &[u8]) -> Vec<Bytes> {
         self.inner.lock().writes.remove_prefix(prefix)
     }
@@ -298,29 +304,30 @@ impl Transaction {
         self.inner.lock().writes.class_in_memory(key).is_some()
     }
 
-    /// Whether `key` has changed since the snapshot: to write it now would lose at commit.
+    /// Whether `key` has changed since the snapshot, so that a write of it would conflict at
+    /// COMMIT.
     pub fn is_stale(&self, key: &[u8]) -> SqlResult<bool> {
         let at = |tau| self.storage.get(key, tau).map_err(errors::from_read);
         Ok(at(self.tau_start())? != at(self.storage.watermark())?)
     }
 
-    /// From now on a statement that is about to write a contended key stops before it, without effect, to be run again in
-    /// its permit.
-    pub fn queue_on_hot_keys(&self, queues: &Arc<HotKeys>) {
-        self.inner.lock().queues = Some(Arc::clone(queues));
+    /// From now on a statement that is about to write a hot key fails without effect, so that it
+    /// can run again with the key's permit.
+    pub fn queue_on_hot_keys(&self, hot_keys: &Arc<HotKeys>) {
+        self.inner.lock().hot_keys = Some(Arc::clone(hot_keys));
     }
 
-    /// From now on contended keys are written at once.
+    /// From now on hot keys are written without queueing.
     pub fn do_not_wait(&self) {
-        self.inner.lock().queues = None;
+        self.inner.lock().hot_keys = None;
     }
 
-    /// The contended key that the statement stopped before.
+    /// The hot key at which the last statement stopped.
     pub fn take_contended(&self) -> Option<Bytes> {
         self.inner.lock().contended.take()
     }
 
-    /// The transaction has ended: whoever waits for it may go on.
+    /// Releases all locks at the end of the transaction.
     pub fn release_locks(&self) {
         self.tables.release();
         let advisory = std::mem::take(&mut self.inner.lock().locks);
@@ -365,7 +372,7 @@ impl Transaction {
         }
     }
 
-    /// Records a read, and finds out where its value is.
+    /// Records a read, and returns the buffered value or the timestamp at which to read storage.
     fn begin_read(
         &self,
         inner: &mut Inner,
@@ -390,7 +397,7 @@ impl Transaction {
         Ok(Source::Storage(tau))
     }
 
-    /// Reads all that the transaction has not written with one request to storage.
+    /// Reads several keys. Those without a buffered write take one storage request per timestamp.
     pub fn multi_get(&self, view: View<'_>, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let mut inner = self.inner.lock();
         if inner.writes.is_empty()
@@ -426,8 +433,9 @@ impl Transaction {
         self.read(self.current_view(), key, true)
     }
 
-    /// A statement asks this before it updates or deletes a row. From then on none of its writes is committed ahead, because
-    /// storage could not tell an update that keeps the row's value from none.
+    /// Whether the running statement has written `key`; called before it updates or deletes a row.
+    /// From then on none of its writes is committed ahead, because storage could not tell an update
+    /// that keeps the row's value from no update.
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
@@ -465,7 +473,7 @@ impl Transaction {
         let mut request = ScanRequest { start, end, tau, direction, filter, limit };
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;
-            // This node does not learn of every change to rows that are elsewhere.
+            // A node that reads rows remotely does not learn of every change to them.
             let is_same = |other: Timestamp| {
                 other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
             };
@@ -510,7 +518,7 @@ impl Transaction {
             inner.ranges.push(RangeCheck { start: start.clone(), end: end.clone() });
             return;
         }
-        // Too many to keep apart: the whole tables they are in count as read.
+        // Too many ranges: their whole tables count as read instead.
         let mut tables: Vec<Vec<u8>> = inner
             .ranges
             .iter()
@@ -546,15 +554,15 @@ impl Transaction {
         let size =
             write.key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_OVERHEAD_BYTES;
         if !inner.fresh.is_empty() && write.value.is_some() && is_fresh(inner, &write.key) {
-            // Invisible to everybody else: may be committed ahead in bulk.
+            // No other transaction can see the row, so it may be committed ahead in bulk.
             inner.bulk_bytes += size;
             let version = inner.version(BufferedWrite::whole(write.value, write.class));
             inner.writes.insert(write.key, version);
             return Ok(());
         }
-        if let Some(queues) = &inner.queues
+        if let Some(hot_keys) = &inner.hot_keys
             && matches!(write.class, Some(ConflictClass::Exclusive | ConflictClass::NonKeyUpdate))
-            && queues.is_hot(&write.key)
+            && hot_keys.is_hot(&write.key)
             && !self.locks.has_permit(&write.key)
         {
             inner.contended = Some(write.key);
@@ -563,13 +571,15 @@ impl Transaction {
         self.buffer(inner, write.key, BufferedWrite::whole(write.value, write.class), size)
     }
 
-    /// Buffers an addition of the running statement; `value` is the row with it. Nobody queues for one.
+    /// Buffers a delta of the running statement; `value` is the row with the delta applied. Deltas
+    /// bypass hot-key queues.
     pub fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
         let Addition { key, deltas } = addition;
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {
-            // Under SERIALIZABLE what was read must hold, and the row was read. A fresh row is nobody else's.
+            // Under SERIALIZABLE the row was read and must not change. A fresh row has no other
+            // writers.
             drop(guard);
             let class = Some(ConflictClass::NonKeyUpdate);
             return self.write(Write { key, value: Some(value), class });
@@ -678,7 +688,7 @@ impl Transaction {
         self.locks.finish_statement();
     }
 
-    /// The running statement failed: it leaves no trace.
+    /// The running statement failed: discards its writes, checks and reads.
     pub fn abandon_statement(&self) {
         let inner = &mut *self.inner.lock();
         inner.reads.abandon_statement();
@@ -707,7 +717,7 @@ impl Transaction {
         }
     }
 
-    /// Goes back to a mark: everything after it never happened.
+    /// Undoes all writes and releases all locks since a mark.
     pub fn roll_back_to(&self, mark: Mark) {
         self.undo_writes(mark);
         self.tables.roll_back_to(mark.table_locks);
@@ -752,7 +762,7 @@ impl Transaction {
         inner.newest_mark = mark.undo;
     }
 
-    /// Whether there is anything to commit; read-only transactions ask nobody.
+    /// Whether there is anything to commit. A read-only transaction sends no commit request.
     pub fn has_effects(&self) -> bool {
         let inner = self.inner.lock();
         !inner.writes.is_empty() || !inner.checks.is_empty() || !inner.schema.is_empty()
@@ -770,9 +780,9 @@ impl Transaction {
     }
 }
 
-/// All rows of the table, if the key is one of a secondary index. Entries of such an index are not adjudicated (the key of
-/// their row is), so that a row that comes into a range of the index is noticed by its own key alone, which can be
-/// anywhere in the table.
+/// The range of all rows of the table, if `key` is in a secondary index. Adjudicators check only
+/// row keys, not index entries. So a row that enters a range of the index is detected only by its
+/// row key, which can be anywhere in the table.
 fn rows_behind_index(key: &[u8]) -> Option<(Bytes, Bytes)> {
     let prefix = key.get(..PREFIX_BYTES)?;
     let table = TableId(u32::from_be_bytes(prefix.get(..4)?.try_into().ok()?));
@@ -784,7 +794,7 @@ fn rows_behind_index(key: &[u8]) -> Option<(Bytes, Bytes)> {
     Some((Bytes::copy_from_slice(&rows), end.into()))
 }
 
-/// Refuses what a read-only transaction may not do.
+/// The error (25006) for a statement that a read-only transaction may not run.
 pub fn read_only_error(statement: &str) -> SqlError {
     SqlError::new(
         sqlstate::READ_ONLY_SQL_TRANSACTION,

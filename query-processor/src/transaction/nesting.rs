@@ -19,7 +19,7 @@ struct Frame {
     start: Step,
     /// The tables that the statement writes to.
     targets: Vec<Oid>,
-    /// It updates or deletes rows.
+    /// The statement updates or deletes rows.
     changes_rows: bool,
 }
 
@@ -82,7 +82,7 @@ impl Transaction {
     /// Suspends the running statement. It can no longer be restarted to wait for a hot key.
     pub fn suspend_statement(self: &Arc<Self>) -> Suspension {
         let mut inner = self.inner.lock();
-        inner.queues = None;
+        inner.hot_keys = None;
         inner.flush_statement();
         let nested = Frame { start: inner.step, ..Frame::default() };
         let caller = std::mem::replace(&mut inner.frames.running, nested);
@@ -93,7 +93,7 @@ impl Transaction {
     pub fn written_by_nested_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         let own = inner.frames.depth();
-        // Most statements call nothing.
+        // Most statements run no nested ones.
         inner.step > inner.frames.start()
             && inner.written_since_start(&*self.storage, key, |depth| depth > own)
     }

@@ -11,7 +11,8 @@ use crate::services::Services;
 use crate::services::notifications::{new_key, put_text};
 use crate::transaction::Transaction;
 
-/// Gathers a notification in its transaction; savepoints and failing statements take it back.
+/// Buffers a notification as a write, which a failed statement or a rollback to a savepoint
+/// discards.
 pub fn gather(
     services: &Services,
     transaction: &Transaction,
@@ -25,7 +26,7 @@ pub fn gather(
     transaction.write(Write { key, value, class: None })
 }
 
-/// Makes one row of what the transaction has gathered, each notification once; the row's key.
+/// Replaces the buffered notifications with one row, without duplicates. Returns the row's key.
 pub fn fold(
     services: &Services,
     transaction: &Transaction,

@@ -8,7 +8,7 @@ use crate::transaction::Transaction;
 use crate::transaction::write_set::Step;
 
 impl Transaction {
-    /// Replaces what was prefetched before. It does not count as a read.
+    /// Looks up `keys` and replaces the previous batch. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {
         if keys.len() < 2 {
             return Ok(());

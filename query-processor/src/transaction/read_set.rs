@@ -1,7 +1,8 @@
 //! The read set, kept to decide whether the snapshot can be refreshed.
 //!
-//! A snapshot may move to a later timestamp if everything that the client has been told is the same there: then the
-//! transaction is one that began later. This is CockroachDB's read refresh, under snapshot isolation and by value.
+//! A snapshot may move to a later timestamp if all that the transaction has read is the same there:
+//! it is then equivalent to a transaction that began later. This is CockroachDB's read refresh,
+//! under snapshot isolation and by value.
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -13,13 +14,13 @@ const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
 /// Rows of ranges compared; ranges that hold more keep the snapshot where it is.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 
-/// What moving a snapshot would mean.
+/// The result of comparing the reads at two timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Same,
-    /// This key was read and reads differently.
+    /// This key was read and has a different value.
     Changed(Bytes),
-    /// A range reads differently, or not everything is remembered.
+    /// A range has different rows, or not all reads were recorded.
     Unknown,
 }
 
@@ -27,9 +28,9 @@ pub enum Comparison {
 pub struct ReadSet {
     keys: Vec<Bytes>,
     ranges: Vec<(Bytes, Bytes)>,
-    /// How many of them finished statements made.
+    /// The numbers of keys and of ranges that finished statements have read.
     finished: (usize, usize),
-    /// Every read of a finished statement is here.
+    /// All reads of finished statements are recorded.
     complete: bool,
     /// Reads are being recorded.
     tracks: bool,
@@ -65,7 +66,8 @@ impl ReadSet {
         self.tracks |= !self.has_missed;
     }
 
-    /// What others read is unknown, so no comparison can succeed.
+    /// Fixes a snapshot that other transactions share. Their reads are unknown, so no comparison
+    /// can succeed.
     pub fn fix(&mut self) {
         (self.is_fixed, self.has_missed, self.complete, self.tracks) = (true, true, false, false);
     }
@@ -86,13 +88,13 @@ impl ReadSet {
         }
     }
 
-    /// The running statement succeeded: the client knows its reads.
+    /// The running statement succeeded, so its reads count from now on.
     pub fn finish_statement(&mut self) {
         self.finished = (self.keys.len(), self.ranges.len());
         self.complete &= !self.has_missed;
     }
 
-    /// The running statement is undone: nobody has seen its reads.
+    /// The running statement is undone, and the client has seen none of its reads.
     pub fn abandon_statement(&mut self) {
         self.keys.truncate(self.finished.0);
         self.ranges.truncate(self.finished.1);

@@ -49,7 +49,7 @@ pub struct ReadTimestamps {
     barriers: Vec<Timestamp>,
     /// The snapshot of the client's running statement.
     statement: Timestamp,
-    /// The catalog in use is known to be current as of this.
+    /// The catalog in use is known to be current as of this timestamp.
     catalog: Timestamp,
     has_own_ddl: bool,
     refreshed: Instant,
@@ -135,7 +135,8 @@ impl ReadTimestamps {
         if is_system_key(key) { self.catalog.min(self.statement) } else { self.statement }
     }
 
-    /// Every checked write and lock passes here, so a key that nobody locked is validated too.
+    /// Called for every checked write and lock, so a key is validated even if no row lock was taken
+    /// on it.
     pub fn note_claim(&mut self, key: &Bytes, class: ConflictClass) {
         self.note_key(key, class, self.earliest_read(key));
     }

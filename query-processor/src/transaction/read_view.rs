@@ -11,7 +11,8 @@ use crate::transaction::write_set::Step;
 
 pub struct ReadView(Step);
 
-/// What a read sees: storage at a snapshot, under the writes that its cursor does not hide.
+/// The state that a read sees: storage at a snapshot, overlaid with the writes that its cursor does
+/// not hide.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     pub cursor: Option<&'a ReadView>,

@@ -14,7 +14,8 @@ use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::read_set::Comparison;
 
 impl Transaction {
-    /// Moves the snapshot to now, if nothing that the client has been told differs there. No statement runs meanwhile.
+    /// Moves the snapshot to the watermark, if the reads of all finished statements are the same
+    /// there. No statement may be running.
     pub fn refresh(&self) -> SqlResult<Comparison> {
         let inner = self.inner.lock();
         let (before, after) = (self.tau_start(), self.storage.watermark());
@@ -24,11 +25,11 @@ impl Transaction {
         if !inner.fresh.is_empty() || self.storage.catalog_changed_at() > before {
             return Ok(Comparison::Unknown);
         }
-        let hold = self.storage.hold(after);
+        let snapshot_pin = self.storage.hold(after);
         let result =
             inner.reads.compare(&*self.storage, before, after).map_err(errors::from_read)?;
         if result == Comparison::Same {
-            *self.hold.lock() = hold;
+            *self.snapshot_pin.lock() = snapshot_pin;
             self.tau_start.store(after.0, Ordering::Relaxed);
         }
         Ok(result)
@@ -58,9 +59,9 @@ impl Transaction {
         written.map(check).collect()
     }
 
-    /// The snapshot is older than the transaction.
+    /// Pins a snapshot that is older than the transaction.
     pub(crate) fn pin_past(&self) {
-        *self.hold.lock() = self.storage.hold_past(self.tau_start());
+        *self.snapshot_pin.lock() = self.storage.hold_past(self.tau_start());
     }
 
     /// The snapshot is shared with other transactions, and never moves from now on.
@@ -92,18 +93,20 @@ impl Transaction {
         Ok(is_same)
     }
 
-    /// An advisory lock was taken, for this transaction if `held`. Storage here has all commits of its earlier holders.
+    /// Records that an advisory lock was taken; `held` is its guard if it is transaction-level.
+    /// Local storage has all commits of its earlier holders.
     pub(crate) fn advisory_locked(&self, held: Option<HeldLock>) {
         self.inner.lock().locks.extend(held);
         self.lock_horizon.raise(self.storage.watermark());
     }
 
-    /// LOCK TABLE has its lock: the snapshot moves behind earlier holders if it can.
+    /// Called when LOCK TABLE has its lock: the snapshot should move past the commits of earlier
+    /// holders, if it can.
     pub fn request_refresh(&self) {
         self.inner.lock().refreshes = true;
     }
 
-    /// Whether a refresh was requested since this was asked last.
+    /// Whether a refresh was requested since the last call.
     pub fn take_refreshes(&self) -> bool {
         std::mem::take(&mut self.inner.lock().refreshes)
     }

@@ -56,7 +56,7 @@ pub struct StagedCommit {
     state: State,
     /// When the state row was last written; `None` before the first time.
     renewed: Option<Instant>,
-    /// Whether it writes or locks rows of other than temporary tables. If not, nothing is staged.
+    /// Whether the transaction writes or locks rows of permanent tables. If not, nothing is staged.
     is_shared: bool,
     temporary: Mutex<Option<Claims>>,
 }
@@ -179,7 +179,7 @@ impl StagedCommit {
         Ok(tau.expect("the state is always written"))
     }
 
-    /// Notices interrupts, and renews the lease in time.
+    /// Checks for interrupts, and renews the lease when a quarter of it has passed.
     fn keep_alive(&mut self) -> SqlResult<()> {
         interruptible::check_thread()?;
         let period = self.services.config.staged_commit_lease / 4;
@@ -276,7 +276,8 @@ impl StagedCommit {
         self.temporary.get_mut().take()
     }
 
-    /// Aborts a transaction that lost a conflict, before its client can retry and meet it still prepared. Blocks.
+    /// Aborts a transaction that lost a conflict, so that its client's retry does not conflict with
+    /// its prepared state. Blocks.
     pub fn abort(self) {
         if self.is_shared
             && let Err(error) = abort(&self.services, self.state.id)

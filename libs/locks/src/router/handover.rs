@@ -1,6 +1,6 @@
 //! Moves a shard's row locks to the successor in a planned leader transfer.
 //!
-//! A lost message loses locks or leaves them to their lease, as a crash does. It cannot make a commit wrong.
+//! A lost message loses locks or leaves them to their lease, as a crash does. COMMIT still validates every key.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::NodeRouter;
 use crate::message::{Owner, Request, Response};
 use crate::table::RowLocks;
 
-/// A release follows at most so many transfers. Shards can move in opposite directions, so it could otherwise circle.
+/// A release follows at most this many transfers. Shards can move in opposite directions, so it could otherwise loop.
 const MAXIMUM_HOPS: u8 = 4;
 
 /// A transfer under way. Drop it when another node leads the shard or the transfer has failed.
@@ -39,7 +39,7 @@ impl Drop for Departing {
 }
 
 impl NodeRouter {
-    /// Copies the shard's row locks to `to`, and turns requests for them away from now on. Needs cluster version 3.
+    /// Copies the shard's row locks to `to`, and rejects requests for them from now on. Needs cluster version 3.
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);

@@ -11,13 +11,13 @@ use crate::{Client, Handle, LockTable, Mode, Owner};
 const SHARD: ShardId = ShardId(0);
 
 #[derive(Default)]
-struct Wires {
+struct SharedNetwork {
     routers: OnceLock<Vec<Weak<NodeRouter>>>,
     leader: Mutex<u32>,
     stopped: Mutex<Vec<u32>>,
 }
 
-struct View(u32, Arc<Wires>);
+struct View(u32, Arc<SharedNetwork>);
 
 impl Network for View {
     fn own_node(&self) -> u32 {
@@ -53,22 +53,22 @@ impl runtime::Clock for FixedClock {
 
 /// Node 0 leads, and the sessions are on node 2.
 struct Cluster {
-    wires: Arc<Wires>,
+    network: Arc<SharedNetwork>,
     routers: Vec<Arc<NodeRouter>>,
     client: Arc<Client>,
 }
 
 impl Cluster {
     fn start() -> Cluster {
-        let wires = Arc::new(Wires::default());
+        let network = Arc::new(SharedNetwork::default());
         let router = |node| {
             let server = Server::start(Arc::new(FixedClock), Duration::from_secs(3_600));
-            Arc::new(NodeRouter::new(server, Box::new(View(node, wires.clone()))))
+            Arc::new(NodeRouter::new(server, Box::new(View(node, network.clone()))))
         };
         let routers: Vec<_> = (0..3).map(router).collect();
-        wires.routers.get_or_init(|| routers.iter().map(Arc::downgrade).collect());
+        network.routers.get_or_init(|| routers.iter().map(Arc::downgrade).collect());
         let client = Client::start(routers[2].clone());
-        Cluster { wires, routers, client }
+        Cluster { network, routers, client }
     }
 
     fn session(&self, process_id: i32) -> Arc<Handle> {
@@ -76,13 +76,13 @@ impl Cluster {
     }
 
     async fn begin_transfer(&self, to: u32) -> Departing {
-        let from = *self.wires.leader.lock();
+        let from = *self.network.leader.lock();
         self.routers[from as usize].clone().hand_over(SHARD, to).await
     }
 
     async fn transfer(&self, to: u32) {
         let departing = self.begin_transfer(to).await;
-        *self.wires.leader.lock() = to;
+        *self.network.leader.lock() = to;
         drop(departing);
     }
 }
@@ -106,7 +106,7 @@ async fn commit(session: &Arc<Handle>, horizon: u64) {
 }
 
 #[tokio::test]
-async fn holders_queues_and_horizons_follow_the_leader_past_a_stopped_node() {
+async fn transfer_moves_holders_queues_and_horizons() {
     let cluster = Cluster::start();
     let [earlier, holder, first, second] = [1, 2, 4, 3].map(|id| cluster.session(id));
     ask(&earlier, "z", Wait::No).await;
@@ -119,7 +119,7 @@ async fn holders_queues_and_horizons_follow_the_leader_past_a_stopped_node() {
         cluster.transfer(to).await;
     }
     assert_eq!(cluster.routers[0].server.list(false), [], "a former leader keeps no waits");
-    cluster.wires.stopped.lock().push(0);
+    cluster.network.stopped.lock().push(0);
     assert_eq!(ask(&earlier, "a", Wait::No).await.status, Status::Busy);
     assert_eq!(ask(&earlier, "z", Wait::No).await.horizon, Timestamp(5));
     commit(&holder, 9).await;
@@ -129,7 +129,7 @@ async fn holders_queues_and_horizons_follow_the_leader_past_a_stopped_node() {
 }
 
 #[tokio::test]
-async fn a_release_during_the_transfer_is_forwarded_and_a_request_waits_for_the_successor() {
+async fn transfer_forwards_releases_and_delays_requests() {
     let cluster = Cluster::start();
     let [holder, next] = [1, 2].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
@@ -137,25 +137,25 @@ async fn a_release_during_the_transfer_is_forwarded_and_a_request_waits_for_the_
     commit(&holder, 9).await;
     let mut asking = Box::pin(ask(&next, "a", Wait::No));
     assert_eq!(asking.as_mut().now_or_never(), None, "the old leader grants nothing");
-    *cluster.wires.leader.lock() = 1;
+    *cluster.network.leader.lock() = 1;
     drop(departing);
     assert_eq!(asking.await, Grant { granted: 1, horizon: Timestamp(9), status: Status::Granted });
 }
 
 #[tokio::test]
-async fn a_failed_transfer_keeps_the_locks_and_an_election_reopens_a_departed_shard() {
+async fn failed_transfer_keeps_locks_and_reelection_reopens_the_shard() {
     let cluster = Cluster::start();
     let [holder, other] = [1, 2].map(|id| cluster.session(id));
     ask(&holder, "a", Wait::No).await;
     drop(cluster.begin_transfer(1).await);
     assert_eq!(ask(&other, "a", Wait::No).await.status, Status::Busy);
     cluster.transfer(2).await;
-    *cluster.wires.leader.lock() = 0;
+    *cluster.network.leader.lock() = 0;
     assert_eq!(ask(&other, "b", Wait::No).await.status, Status::Granted);
 }
 
 #[test]
-fn a_copy_that_is_too_large_leaves_out_the_largest_holders() {
+fn oversized_export_omits_the_largest_holders() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));
     old.acquire(&request(owner(1), "abcdefgh", Wait::No));
     old.acquire(&request(owner(2), "xy", Wait::No));

@@ -21,7 +21,7 @@ fn ask(table: &mut LockTable, process_id: i32, mode: Mode, keys: &str, wait: Wai
 }
 
 #[test]
-fn a_released_lock_passes_to_the_first_waiter_with_the_commit_timestamp() {
+fn release_grants_the_first_waiter_with_the_commit_timestamp() {
     let mut table = LockTable::new(1 << 20);
     assert_eq!(ask(&mut table, 1, Mode::Update, "b", Wait::No), Status::Granted);
     let batch = request(2, 1, Mode::Update, "abc", Wait::Queue);
@@ -36,7 +36,7 @@ fn a_released_lock_passes_to_the_first_waiter_with_the_commit_timestamp() {
 }
 
 #[test]
-fn a_release_ends_only_its_own_sequence_numbers() {
+fn release_ends_only_its_own_sequence_numbers() {
     let mut table = LockTable::new(1 << 20);
     for (sequence, mode) in [(1, Mode::KeyShare), (2, Mode::Update), (3, Mode::NoKeyUpdate)] {
         table.acquire(&request(1, sequence, mode, "a", Wait::No));
@@ -60,7 +60,7 @@ fn table_locks_queue_in_order_except_for_holders_and_overtakers() {
 }
 
 #[test]
-fn an_optional_wait_never_closes_a_cycle() {
+fn optional_wait_never_closes_a_cycle() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::Update, "a", Wait::No);
     ask(&mut table, 2, Mode::Update, "b", Wait::No);
@@ -69,7 +69,7 @@ fn an_optional_wait_never_closes_a_cycle() {
 }
 
 #[test]
-fn a_configured_lease_replaces_the_default() {
+fn configured_lease_replaces_the_default() {
     for ticks in [LEASE_TICKS - 2, LEASE_TICKS + 2] {
         let mut table = LockTable::new(1 << 20).with_lease_ticks(ticks);
         ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);
@@ -78,7 +78,7 @@ fn a_configured_lease_replaces_the_default() {
 }
 
 #[test]
-fn a_lease_ends_unless_it_is_renewed() {
+fn lease_expires_unless_renewed() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::KeyWrite, "a", Wait::No);
     ask(&mut table, 2, Mode::Probe, "a", Wait::Queue);
@@ -91,9 +91,9 @@ fn a_lease_ends_unless_it_is_renewed() {
     assert!(table.locks.is_empty() && table.leases.is_empty());
 }
 
-/// Requests are repeated and reordered at will.
+/// Requests are repeated and reordered at random.
 #[test]
-fn random_requests_keep_holders_compatible_and_leave_nothing_behind() {
+fn random_requests_keep_holders_compatible_and_leak_nothing() {
     const MODES: [[Mode; 4]; 2] = [
         [Mode::Probe, Mode::KeyShare, Mode::Share, Mode::KeyWrite],
         [Mode::AccessShare, Mode::RowExclusive, Mode::TableShare, Mode::AccessExclusive],

@@ -1,4 +1,4 @@
-//! Which descriptors have changed recently, so that a catalog refresh reads only those.
+//! Tracks recently changed descriptors, so that a catalog refresh reads only those.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ pub struct DescriptorChanges {
     watch: Option<Arc<dyn ChangeWatch>>,
     /// Keys, each with a timestamp at or after its change; ascending.
     log: VecDeque<(Timestamp, Bytes)>,
-    /// The log has all changes after this.
+    /// `log` has all changes after this timestamp.
     complete_after: Timestamp,
 }
 
 impl DescriptorChanges {
-    /// Takes note of the changes up to the watermark.
+    /// Appends the changes up to the watermark.
     pub fn update(&mut self, storage: &dyn ReadStorage) {
         let watermark = storage.watermark();
         let Some(keys) = self.watch.as_ref().and_then(|watch| watch.take(watermark)) else {
@@ -39,7 +39,8 @@ impl DescriptorChanges {
             forgotten.map(|(tau, _)| tau).fold(self.complete_after, Timestamp::max);
     }
 
-    /// At least the keys that changed after `tau` and up to the last update, if they are known.
+    /// A superset of the keys that changed between `tau` and the last update; `None` if the log
+    /// does not reach back that far.
     pub fn since(&self, tau: Timestamp) -> Option<BTreeSet<&Bytes>> {
         let later = self.log.iter().rev().take_while(|(changed_by, _)| *changed_by > tau);
         (self.watch.is_some() && self.complete_after <= tau)

@@ -16,57 +16,59 @@ use protocol::storage::{ReadError, ReadStorage};
 use crate::services::commit::CommitFailure;
 
 enum State {
-    /// Not decided; who is to be woken, if anybody has asked.
-    Deciding(Option<Waker>),
+    /// The outcome is not known yet. Holds the waker, once the future has been polled.
+    Undecided(Option<Waker>),
     /// Committed, and perhaps not visible yet.
-    Appearing(Timestamp, BoxFuture<Result<(), ReadError>>),
+    AwaitingVisibility(Timestamp, BoxFuture<Result<(), ReadError>>),
     Refused(CommitFailure),
-    /// Told.
-    Over,
+    /// The outcome has been returned.
+    Done,
 }
 
-/// The connection's side: resolves when the commit is visible, or refused, or its outcome unknown.
+/// The connection's side: resolves when the commit is visible or rejected, or its outcome is
+/// unknown.
 pub struct Acknowledgement {
     state: Arc<Mutex<State>>,
 }
 
-/// The other side: says what was decided.
+/// The committing task's side, which reports the outcome.
 pub struct Decision {
-    /// `None` once it is said.
+    /// `None` once the outcome is reported.
     state: Option<Arc<Mutex<State>>>,
 }
 
 pub fn channel() -> (Decision, Acknowledgement) {
-    let state = Arc::new(Mutex::new(State::Deciding(None)));
+    let state = Arc::new(Mutex::new(State::Undecided(None)));
     (Decision { state: Some(Arc::clone(&state)) }, Acknowledgement { state })
 }
 
 impl Decision {
-    /// With `patience`, a commit is told after so long even if storage here does not have it.
-    pub fn tell(
+    /// Reports the outcome. With a `visibility_timeout`, a commit is acknowledged after that time
+    /// even if local storage has not applied it.
+    pub fn report(
         mut self,
         result: Result<Timestamp, CommitFailure>,
         storage: &dyn ReadStorage,
-        patience: Option<Duration>,
+        visibility_timeout: Option<Duration>,
     ) {
         if let Some(state) = self.state.take() {
             let visible = |tau| -> BoxFuture<_> {
                 let visible = storage.wait_for(tau);
-                let Some(patience) = patience else { return visible };
+                let Some(limit) = visibility_timeout else { return visible };
                 Box::pin(
-                    async move { tokio::time::timeout(patience, visible).await.unwrap_or(Ok(())) },
+                    async move { tokio::time::timeout(limit, visible).await.unwrap_or(Ok(())) },
                 )
             };
-            tell(&state, result.map(|tau| (tau, visible(tau))));
+            report(&state, result.map(|tau| (tau, visible(tau))));
         }
     }
 }
 
 type Visible = (Timestamp, BoxFuture<Result<(), ReadError>>);
 
-fn tell(state: &Mutex<State>, result: Result<Visible, CommitFailure>) {
+fn report(state: &Mutex<State>, result: Result<Visible, CommitFailure>) {
     let mut state = state.lock();
-    let State::Deciding(waker) = std::mem::replace(&mut *state, State::Over) else { return };
+    let State::Undecided(waker) = std::mem::replace(&mut *state, State::Done) else { return };
     let (next, is_ready) = match result {
         Err(failure) => (State::Refused(failure), true),
         Ok((tau, mut visible)) => {
@@ -74,9 +76,9 @@ fn tell(state: &Mutex<State>, result: Result<Visible, CommitFailure>) {
                 visible.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
             });
             match is_ready {
-                // Polled to its end: it must not be polled again.
-                true => (State::Appearing(tau, Box::pin(std::future::ready(Ok(())))), true),
-                false => (State::Appearing(tau, visible), false),
+                // A completed future must not be polled again.
+                true => (State::AwaitingVisibility(tau, Box::pin(std::future::ready(Ok(())))), true),
+                false => (State::AwaitingVisibility(tau, visible), false),
             }
         }
     };
@@ -91,7 +93,7 @@ impl Drop for Decision {
     fn drop(&mut self) {
         if let Some(state) = self.state.take() {
             let reason = "the commit coordinator has stopped".to_owned();
-            tell(&state, Err(CommitFailure::Unknown { attempt: None, reason }));
+            report(&state, Err(CommitFailure::Unknown { attempt: None, reason }));
         }
     }
 }
@@ -101,23 +103,23 @@ impl Future for Acknowledgement {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut state = self.state.lock();
-        if let State::Deciding(waker) = &mut *state {
+        if let State::Undecided(waker) = &mut *state {
             match waker {
                 Some(waker) => waker.clone_from(context.waker()),
                 None => *waker = Some(context.waker().clone()),
             }
             return Poll::Pending;
         }
-        // The commit is durable: a storage that cannot follow is a problem of reads, told by them.
-        if let State::Appearing(_, visible) = &mut *state
+        // The commit is durable, so a storage error is ignored here. Later reads report it.
+        if let State::AwaitingVisibility(_, visible) = &mut *state
             && visible.as_mut().poll(context).is_pending()
         {
             return Poll::Pending;
         }
-        match std::mem::replace(&mut *state, State::Over) {
-            State::Appearing(tau, _) => Poll::Ready(Ok(tau)),
+        match std::mem::replace(&mut *state, State::Done) {
+            State::AwaitingVisibility(tau, _) => Poll::Ready(Ok(tau)),
             State::Refused(failure) => Poll::Ready(Err(failure)),
-            State::Deciding(_) | State::Over => Poll::Pending,
+            State::Undecided(_) | State::Done => Poll::Pending,
         }
     }
 }
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_is_woken_once() {
+    fn acknowledgement_wakes_once_when_the_commit_is_visible() {
         let count = Arc::new(Count::default());
         let (decision, mut acknowledgement) = channel();
         assert!(poll(&mut acknowledgement, &count).is_pending());
@@ -157,30 +159,30 @@ mod tests {
             Ok(())
         });
         let mut decision = decision;
-        tell(&decision.state.take().expect("not told"), Ok((Timestamp(7), visible)));
+        report(&decision.state.take().expect("not reported yet"), Ok((Timestamp(7), visible)));
         assert_eq!(count.0.load(Ordering::Relaxed), 0, "decided, but not visible");
-        sender.send(()).expect("somebody waits");
+        sender.send(()).expect("the receiver is alive");
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         assert!(matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7)))));
     }
 
     #[test]
-    fn a_decision_before_the_first_question_is_not_lost() {
+    fn decision_before_the_first_poll_is_kept() {
         let count = Arc::new(Count::default());
         let (mut decision, mut acknowledgement) = channel();
         let visible = Box::pin(std::future::ready(Ok(())));
-        tell(&decision.state.take().expect("not told"), Ok((Timestamp(7), visible)));
+        report(&decision.state.take().expect("not reported yet"), Ok((Timestamp(7), visible)));
         assert!(matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7)))));
     }
 
     #[test]
-    fn a_coordinator_that_ends_leaves_the_outcome_unknown() {
+    fn dropped_decision_gives_an_unknown_outcome() {
         let count = Arc::new(Count::default());
         let (decision, mut acknowledgement) = channel();
         assert!(poll(&mut acknowledgement, &count).is_pending());
         drop(decision);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        let told = poll(&mut acknowledgement, &count);
-        assert!(matches!(told, Poll::Ready(Err(CommitFailure::Unknown { .. }))));
+        let outcome = poll(&mut acknowledgement, &count);
+        assert!(matches!(outcome, Poll::Ready(Err(CommitFailure::Unknown { .. }))));
     }
 }

@@ -1,4 +1,5 @@
-//! What a commit says about itself for the export of lost commits, beyond its rows and descriptors. Since cluster version 3.
+//! Markers that a commit carries for the export of lost commits, beside its rows and descriptors.
+//! Written from cluster version 3 on.
 //!
 //! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is neither replicated nor archived.
 
@@ -20,7 +21,8 @@ fn arguments(commit: &DecidedTransaction, index: u16) -> impl Iterator<Item = &[
     commit.writes.iter().filter_map(move |write| write.key.strip_prefix(&start[..]))
 }
 
-/// TRUNCATE and a rewrite both give a table new storage, and their descriptors can be the same.
+/// Marks a TRUNCATE. Descriptors cannot tell it from a rewrite, because both give the table new
+/// storage.
 pub fn truncated(table: Oid) -> Write {
     marker(TRUNCATED, &table.to_be_bytes())
 }
@@ -30,7 +32,8 @@ pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
     tables.map(|oid| Oid::from_be_bytes(*oid)).collect()
 }
 
-/// The transaction committed its first rows ahead at `tau`. Under READ COMMITTED its last snapshot is later than that.
+/// Marks that the transaction committed its first rows ahead at `tau`. Under READ COMMITTED its
+/// last snapshot is later than that.
 pub fn loaded_since(tau: Timestamp) -> Write {
     marker(LOADED_SINCE, &tau.0.to_be_bytes())
 }

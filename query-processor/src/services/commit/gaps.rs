@@ -1,4 +1,5 @@
-//! Validates in storage what an exclusion check has read: entries may have gone since, but none may have come.
+//! Validates in storage the gap that an exclusion check has read: entries may have been deleted
+//! since, but none may have been added.
 //!
 //! The check stops at the nearest entry below the new range, its neighbour, because no range that begins earlier reaches past
 //! that. Once the neighbour is deleted, one can. So the gap then grows down to the next entry:
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_refuses_new_entries_and_grows_past_a_deleted_neighbour() {
+    fn gap_rejects_new_entries_and_grows_past_a_deleted_neighbour() {
         for (before, after, start, expected) in [
             ("bdf", "bdf", 'd', Some('d')),
             ("bdf", "cd", 'd', Some('d')),

@@ -10,11 +10,11 @@ use types::{Datum, Oid, Row};
 
 use crate::services::commit::CommitFailure;
 
-/// Transactions, and conflicts, that are remembered.
-const REMEMBERED: usize = 1_000;
+/// The number of transactions, and of conflicts, that are kept.
+const CAPACITY: usize = 1_000;
 
-/// A transaction that had something to commit.
-struct Ended {
+/// A transaction whose commit has been decided, or has an unknown outcome.
+struct TransactionRecord {
     id: TransactionId,
     process_id: i32,
     database: Oid,
@@ -37,14 +37,14 @@ struct Conflict {
     key: Bytes,
 }
 
-/// What is remembered.
+/// Ring buffers of recent transactions and conflicts.
 #[derive(Default)]
 pub struct History {
-    ended: Mutex<VecDeque<Ended>>,
+    transactions: Mutex<VecDeque<TransactionRecord>>,
     conflicts: Mutex<VecDeque<Conflict>>,
 }
 
-/// What is known of a transaction before it is decided.
+/// The facts that are recorded when a commit is submitted.
 #[derive(Clone, Copy)]
 pub struct SubmittedCommit {
     pub id: TransactionId,
@@ -55,9 +55,9 @@ pub struct SubmittedCommit {
     pub reads: usize,
 }
 
-fn remember<T>(all: &Mutex<VecDeque<T>>, one: T) {
+fn push_bounded<T>(all: &Mutex<VecDeque<T>>, one: T) {
     let mut all = all.lock();
-    if all.len() == REMEMBERED {
+    if all.len() == CAPACITY {
         all.pop_front();
     }
     all.push_back(one);
@@ -80,8 +80,8 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
 }
 
 impl History {
-    pub fn decided<T>(&self, asked: SubmittedCommit, at: i64, result: &Result<T, CommitFailure>) {
-        let SubmittedCommit { id, process_id, database, began_at, writes, reads } = asked;
+    pub fn decided<T>(&self, submitted: SubmittedCommit, at: i64, result: &Result<T, CommitFailure>) {
+        let SubmittedCommit { id, process_id, database, began_at, writes, reads } = submitted;
         let state = match result {
             Ok(_) => "committed",
             Err(CommitFailure::Refused(_)) => "not committed",
@@ -92,22 +92,23 @@ impl History {
         {
             let conflict =
                 Conflict { at, process_id, database, loser: id, winner, kind, table, key };
-            remember(&self.conflicts, conflict);
+            push_bounded(&self.conflicts, conflict);
         }
-        remember(
-            &self.ended,
-            Ended { id, process_id, database, began_at, at, state, writes, reads },
+        push_bounded(
+            &self.transactions,
+            TransactionRecord { id, process_id, database, began_at, at, state, writes, reads },
         );
     }
 
-    /// What is remembered as plain values with the database last; `None` for other views.
+    /// The rows of `sys.transactions` or `sys.conflicts`, newest first, each with its database's
+    /// OID appended. `None` for other views.
     pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
         let id = |id: TransactionId| Datum::Uuid(id.0.into());
         let count = |count: usize| Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX));
         Some(match relation {
             "transactions" => {
-                let ended = self.ended.lock();
-                let row = |one: &Ended| {
+                let transactions = self.transactions.lock();
+                let row = |one: &TransactionRecord| {
                     vec![
                         id(one.id),
                         Datum::Int4(one.process_id),
@@ -119,7 +120,7 @@ impl History {
                         Datum::Oid(one.database),
                     ]
                 };
-                ended.iter().rev().map(row).collect()
+                transactions.iter().rev().map(row).collect()
             }
             "conflicts" => {
                 let conflicts = self.conflicts.lock();
@@ -150,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflicts_name_both_and_only_the_last_are_remembered() {
+    fn history_is_bounded_and_records_loser_and_winner() {
         let history = History::default();
         let id = |number| TransactionId(Uuid::from_u128(number));
-        for number in 0..REMEMBERED as u128 + 5 {
-            let asked = SubmittedCommit {
+        for number in 0..CAPACITY as u128 + 5 {
+            let submitted = SubmittedCommit {
                 id: id(number),
                 process_id: 1,
                 database: 5,
@@ -168,14 +169,14 @@ mod tests {
                 0 => Ok(()),
                 _ => Err(CommitFailure::Refused(refusal)),
             };
-            history.decided(asked, 9, &result);
+            history.decided(submitted, 9, &result);
         }
-        let ended = history.rows("transactions").expect("known");
-        assert_eq!(ended.len(), REMEMBERED);
-        assert!(matches!(&ended[0][4], Datum::Text(outcome) if **outcome == *"committed"));
+        let transactions = history.rows("transactions").expect("known");
+        assert_eq!(transactions.len(), CAPACITY);
+        assert!(matches!(&transactions[0][4], Datum::Text(outcome) if **outcome == *"committed"));
         let conflicts = history.rows("conflicts").expect("known");
         let is = |datum: &Datum, number| matches!(datum, Datum::Uuid(found) if *found == id(number).0.into());
-        assert!(is(&conflicts[0][2], REMEMBERED as u128 + 3));
+        assert!(is(&conflicts[0][2], CAPACITY as u128 + 3));
         assert!(is(&conflicts[0][3], 7));
         assert!(history.rows("jobs").is_none());
     }

@@ -88,7 +88,8 @@ pub fn visit<E: From<ReadError>>(
             }
         }
     }
-    // The rows are collected without a trace once `before` is below the horizon.
+    // Garbage collection may have removed log rows during the scan. This read fails if `before` is
+    // below the horizon.
     storage.get(&[], before)?;
     Ok(())
 }

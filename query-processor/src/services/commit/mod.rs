@@ -38,25 +38,25 @@ pub fn relation_of(id: TableId) -> Oid {
 /// Why a commit did not succeed.
 #[derive(Debug)]
 pub enum CommitFailure {
-    /// Nothing happened.
+    /// The commit was rejected and had no effect.
     Refused(Refusal),
-    /// It may have happened.
+    /// The commit may have taken effect.
     Unknown {
-        /// Under which identifier to ask, if it is not the request's.
+        /// The id for a status query, if it differs from the request's.
         attempt: Option<TransactionId>,
         reason: String,
     },
 }
 
 impl Services {
-    /// Commits and waits until the commit is visible to reads on this node. It is decided on the node's own threads: what
-    /// drops the future does not stop the commit.
+    /// Commits, and waits until the commit is visible to reads on this node. The commit runs in a
+    /// background task, so dropping the future does not cancel it.
     pub fn commit_visibly(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, None)
     }
 
-    /// As [`Services::commit_visibly`], for the client of a session. With a `scope`, a snapshot that the adjudicators cannot
-    /// judge is revalidated.
+    /// As [`Services::commit_visibly`], for a session's transaction. With a `scope`, a snapshot
+    /// that is too old for the adjudicators is revalidated in storage.
     pub(crate) fn commit_for(
         &self,
         session: i32,
@@ -73,7 +73,8 @@ impl Services {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
 
-    /// As [`Services::commit_visibly`], for a query processor that asks again by itself where that helps.
+    /// As [`Services::commit_visibly`] without retries, for a query processor process that does its
+    /// own.
     pub fn commit_once(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
         self.commit_with(1, session, request, None)
     }
@@ -91,7 +92,7 @@ impl Services {
         let lock_holder = match fenced {
             Ok(is_fenced) => session.zip(is_fenced.then(|| Arc::clone(&self.shared.locks))),
             Err(refusal) => {
-                decision.tell(Err(CommitFailure::Refused(refusal)), &*self.storage, None);
+                decision.report(Err(CommitFailure::Refused(refusal)), &*self.storage, None);
                 return acknowledgement;
             }
         };
@@ -100,12 +101,13 @@ impl Services {
         let tracked = monitor
             .commit_submitted(self, session, &request)
             .map(|submitted| (submitted, Arc::clone(monitor), Arc::clone(&self.clock)));
-        // One of several nodes may be cut off just after a commit. A session's next snapshot waits for it anyway; the
-        // system's own work, jobs among it, goes on from the watermark.
+        // A cluster node may be partitioned just after a commit, so a session waits only a bounded
+        // time for visibility: its next snapshot waits for the commit anyway. Internal work and
+        // jobs read at the watermark, so their commits must be visible.
         let is_job = |write: &Write| table_of(&write.key) == Some(JOB_TABLE);
         let may_be_unseen =
             session.is_some() && self.node.others_commit() && !request.writes.iter().any(is_job);
-        let patience = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
+        let visibility_timeout = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
         let revalidation = scope.map(|scope| Revalidation {
             storage: Arc::clone(&storage),
             clock: Arc::clone(&self.clock),
@@ -123,19 +125,20 @@ impl Services {
             if let Some((submitted, monitor, clock)) = tracked {
                 monitor.commit_decided(submitted, micros_of(clock.now().latest), &result);
             }
-            decision.tell(result, &*storage, patience);
+            decision.report(result, &*storage, visibility_timeout);
         });
         acknowledgement
     }
 
-    /// A small transaction of the system's own, repeated while it loses conflicts: counters of sequences and
-    /// identifiers. `make` reads as of the given snapshot and returns the writes with a result.
+    /// Runs a small internal transaction, such as a counter update, and retries it while it is
+    /// rejected. `make` reads at the given snapshot and returns the writes with a result.
     pub async fn run_small<T>(
         &self,
         make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,
     ) -> SqlResult<T> {
         const TRIES: usize = 200;
-        /// After these, the winner is waited for: its commit may not be applied here yet.
+        /// Later attempts first wait for storage to catch up, since the conflicting commit may not
+        /// be applied here yet.
         const QUICK_TRIES: usize = 8;
         let mut last = None;
         for attempt in 0..TRIES {

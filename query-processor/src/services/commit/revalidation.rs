@@ -1,4 +1,5 @@
-//! Finds a transaction's conflicts in storage, for the time that the adjudicators cannot judge.
+//! Finds a transaction's conflicts in storage, for an interval that the adjudicators can no longer
+//! check.
 //!
 //! An adjudicator refuses a snapshot that is older than its conflict memory, its leadership or the fence of a large transaction.
 //! The snapshot pins all later versions, so storage can answer instead. If nothing conflicts up to some recent timestamp, the
@@ -62,13 +63,14 @@ fn conflict<T>(key: &Bytes, winner: Option<TransactionId>) -> Result<T, Invalid>
     Err(Invalid::Refused(data_conflict(key, winner)))
 }
 
-/// Waits until storage has reached `tau`, but not for ever.
+/// Waits until storage has reached `tau`, for at most [`SNAPSHOT_TIMEOUT`].
 pub async fn catch_up(storage: &dyn ReadStorage, tau: Timestamp) -> Result<(), ReadError> {
     let reached = tokio::time::timeout(SNAPSHOT_TIMEOUT, storage.wait_for(tau)).await;
     reached.unwrap_or_else(|_| Err(ReadError::NotYet { watermark: storage.watermark() }))
 }
 
-/// The large transaction that the commit at `tau` published, if `lock` is on its decision.
+/// The large transaction that the commit at `tau` published, if `lock` is on that transaction's
+/// decision key.
 pub fn published_by(
     storage: &Arc<dyn ReadStorage>,
     lock: &Claim,
@@ -78,13 +80,13 @@ pub fn published_by(
     Ok(State::read(&**storage, large, tau)?.filter(|state| state.phase == Phase::Published))
 }
 
-/// Checks claims against what was committed in one interval. [`Validator::check_locks`] comes first.
+/// Checks claims against the commits of one interval. Call [`Validator::check_locks`] first.
 pub struct Validator<'a> {
     storage: &'a Arc<dyn ReadStorage>,
     interval: (Timestamp, Timestamp),
     /// Prefixes that only the transaction itself has written.
     private: &'a [Vec<u8>],
-    /// Large transactions that it must not conflict with.
+    /// The large transactions whose claims are checked too.
     others: Vec<BlockReader>,
 }
 
@@ -117,8 +119,9 @@ impl<'a> Validator<'a> {
         self.others.push(BlockReader::new(self.storage, state, tau));
     }
 
-    /// Locks and definitions are logged only on the primary, so this cluster must have been that throughout. Each change of role
-    /// leaves a different `state` row; the other rows of its table change with the standbys' nodes and settings.
+    /// Fails unless this cluster was the primary throughout the interval, because only the primary
+    /// writes the lock log. Each change of role leaves a different `state` row; the other rows of
+    /// its table change with the standbys' nodes and settings.
     pub fn check_stayed_primary(&self) -> Result<(), Invalid> {
         let role = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
         let end = prefix_end(&role).expect("not the last key").into();
@@ -222,18 +225,20 @@ pub(super) fn rows_of(
     })
 }
 
-/// What revalidation needs to know of a session's transaction, beyond its request.
+/// The facts about a session's transaction that revalidation needs beyond its commit request.
 #[derive(Clone, Default)]
 pub struct Scope {
-    /// It has locked its keys, so a fence on one is left over from the previous holder.
+    /// The transaction has locked its keys, so a fence on one of them is left over from the
+    /// previous holder.
     pub is_locking: bool,
-    /// Ascending prefixes of the tables and indexes that it has created.
+    /// Ascending prefixes of the tables and indexes that the transaction has created.
     pub private: Vec<Vec<u8>>,
     /// The tables whose rows its [`SchemaUse::DefinitionAndRows`] claims may depend on.
     pub tables: Vec<TableId>,
-    /// For those of its ranges that are gaps, the floor by the range's end.
+    /// The floor of each range that is a gap, by the range's end.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
-    /// The requests without writes that it has submitted at an old snapshot. Their votes may still be held.
+    /// The ids of requests without writes that the transaction has submitted at an old snapshot.
+    /// Their votes may still be held.
     pub probes: Vec<TransactionId>,
 }
 
@@ -248,7 +253,7 @@ pub struct Revalidation {
 impl Revalidation {
     /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for, and
     /// adjudicators do not know whether an entry in a gap was added or removed.
-    pub fn may_cure(&self, refusal: &Refusal) -> bool {
+    pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
             Refusal::Schema { table } => is_fence(*table),
@@ -284,8 +289,9 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Storage does not know who has read a table. So claims that conflict with all users of one are committed on their own,
-    /// if the adjudicators still remember enough. Returns that commit.
+    /// Storage does not record the readers of a table. So claims that conflict with all users of a
+    /// table are committed separately, which works if the adjudicators' history reaches back to the
+    /// snapshot. Returns that commit's id and timestamp.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

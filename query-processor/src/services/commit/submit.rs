@@ -14,17 +14,19 @@ use uuid::Uuid;
 use crate::services::commit::CommitFailure;
 use crate::services::commit::revalidation::Revalidation;
 
-/// How often a commit is submitted, unless the last refusal was for want of a leader.
+/// The most attempts of a commit, unless the last one was rejected because a shard had no leader.
 pub const TRIES: usize = 6;
 /// Applications in locking mode have no retry loop, so their commits outlast the elections of several shards.
 pub const LOCKING_TRIES: usize = 8;
-/// A shard refuses its vote at once until its new leader has synced an entry. The pauses between these tries add up to six seconds.
+/// The most attempts during an election. A shard rejects at once until its new leader has synced an
+/// entry. The pauses add up to six seconds.
 const LEADER_TRIES: usize = 8;
-/// Larger ones are not kept for another try, unless they may have to be revalidated.
+/// A request with more writes is not copied for a retry, unless it may have to be revalidated.
 const WRITES_MAX: usize = 10_000;
-/// Before the second try without a leader; longer before each later one.
+/// The pause before the second attempt without a leader. It doubles for each later one.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Before a try that follows one which met an earlier try's vote. A vote lasts a little over a second.
+/// The pause after an attempt has conflicted with the vote of an earlier attempt. A vote lasts a
+/// little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
 /// A commit waits for leaders until it has taken this long in all. One slow refusal does not mean that the quorum is lost: a leader
 /// with a slow disk may hand over while it holds the request.
@@ -65,7 +67,7 @@ fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     attempt_ids(id).any(|own| own == *other)
 }
 
-/// How long to wait before asking again; `None` if that is of no use.
+/// The pause before the next attempt; `None` if a retry cannot help.
 fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duration> {
     match refusal {
         Refusal::Expired => Some(Duration::ZERO),
@@ -75,7 +77,8 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
     }
 }
 
-/// For the client of a session, if there is one. If `tries` is one, the caller does all retries.
+/// Submits a commit, on behalf of `session` if given, and returns its outcome. If `tries` is one,
+/// the caller does all retries.
 pub async fn decide(
     commit: &dyn Commit,
     tries: usize,
@@ -109,7 +112,7 @@ pub async fn decide(
             Outcome::Refused(refusal) => refusal,
         };
         let is_own_vote = probes.iter().chain([&id]).any(|own| meets_own_vote(&refusal, *own));
-        let revalidation = revalidation.filter(|known| is_own_vote || known.may_cure(&refusal));
+        let revalidation = revalidation.filter(|known| is_own_vote || known.may_be_spurious(&refusal));
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
             Some(_) if is_own_vote => Some(OWN_VOTE_PAUSE),
@@ -145,20 +148,20 @@ mod tests {
 
     use super::*;
 
-    /// Refuses the first transactions, then ends as told.
-    struct Busy {
+    /// Rejects the first `refused` requests, then returns the outcome `then`.
+    struct RefusingCommit {
         refused: usize,
         with: Refusal,
         then: Outcome,
-        /// How long each answer takes.
+        /// The latency of each response.
         delay: Duration,
-        asked: Mutex<Vec<TransactionId>>,
+        attempts: Mutex<Vec<TransactionId>>,
         calls: AtomicUsize,
     }
 
-    impl Commit for Busy {
+    impl Commit for RefusingCommit {
         fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
-            self.asked.lock().push(request.id);
+            self.attempts.lock().push(request.id);
             let outcome = match self.calls.fetch_add(1, Ordering::Relaxed) < self.refused {
                 true => Outcome::Refused(self.with.clone()),
                 false => self.then.clone(),
@@ -189,8 +192,8 @@ mod tests {
         then: Outcome,
         delay: Duration,
     ) -> (Result<Timestamp, CommitFailure>, Vec<TransactionId>) {
-        let asked = Mutex::default();
-        let busy = Busy { refused, with, then, delay, asked, calls: AtomicUsize::new(0) };
+        let attempts = Mutex::default();
+        let commit = RefusingCommit { refused, with, then, delay, attempts, calls: AtomicUsize::new(0) };
         let request = CommitRequest {
             id: TransactionId(Uuid::now_v7()),
             tau_start: Timestamp(1),
@@ -200,38 +203,38 @@ mod tests {
             ranges: Vec::new(),
             schema: Vec::new(),
         };
-        let result = decide(&busy, TRIES, None, request, None).await;
-        (result, busy.asked.into_inner())
+        let result = decide(&commit, TRIES, None, request, None).await;
+        (result, commit.attempts.into_inner())
     }
 
     #[tokio::test]
-    async fn a_transaction_whose_votes_ran_out_is_asked_again_under_another_name() {
-        let (result, asked) =
+    async fn expired_votes_are_retried_under_a_new_id() {
+        let (result, attempts) =
             run(2, Refusal::Expired, Outcome::Committed { tau_commit: Timestamp(7) }).await;
         assert!(matches!(result, Ok(Timestamp(7))));
-        assert!(asked.len() == 3 && asked[0] != asked[1] && asked[1] != asked[2]);
+        assert!(attempts.len() == 3 && attempts[0] != attempts[1] && attempts[1] != attempts[2]);
     }
 
     #[tokio::test]
-    async fn tries_are_bounded_and_conflicts_are_not_tried_again() {
-        let (result, asked) =
+    async fn retries_are_bounded_and_skip_permanent_refusals() {
+        let (result, attempts) =
             run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
         assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
-        assert_eq!(asked.len(), TRIES);
-        for known in &asked {
-            assert!(asked.iter().all(|other| attempt_ids(*known).any(|id| id == *other)));
+        assert_eq!(attempts.len(), TRIES);
+        for known in &attempts {
+            assert!(attempts.iter().all(|other| attempt_ids(*known).any(|id| id == *other)));
         }
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
-        let (_, asked) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
-        assert_eq!(asked.len(), 1);
+        let (_, attempts) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
+        assert_eq!(attempts.len(), 1);
     }
 
     #[test]
-    fn only_the_vote_of_another_attempt_is_an_own_vote() {
-        let [id, stranger] = [0x10, 0x20].map(|number| TransactionId(Uuid::from_u128(number)));
+    fn own_vote_matches_only_attempts_of_the_same_commit() {
+        let [id, unrelated] = [0x10, 0x20].map(|number| TransactionId(Uuid::from_u128(number)));
         let retry = attempt_ids(id).nth(1).expect("several attempts");
         let (table, key) = (protocol::TableId(2_000), bytes::Bytes::new());
-        for (other, is_own) in [(id, true), (stranger, false)] {
+        for (other, is_own) in [(id, true), (unrelated, false)] {
             let fenced = Refusal::Fenced { table, key: key.clone(), holder: other };
             let written = Refusal::Data { table, key: key.clone(), winner: Some(other) };
             assert_eq!([fenced, written].map(|one| meets_own_vote(&one, retry)), [is_own; 2]);
@@ -239,37 +242,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_outcome_names_the_attempt_that_may_have_happened() {
-        let (result, asked) =
+    async fn unknown_outcome_reports_the_last_attempt_id() {
+        let (result, attempts) =
             run(1, Refusal::Expired, Outcome::Unknown { reason: "lost".to_owned() }).await;
         let Err(CommitFailure::Unknown { attempt, .. }) = result else { panic!("{result:?}") };
-        assert_eq!(attempt, asked.last().copied());
+        assert_eq!(attempt, attempts.last().copied());
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_refusals_of_a_deposed_leader_are_retried_until_the_leader_timeout() {
         let refusal = || Refusal::Unavailable { reason: "leadership lost".to_owned() };
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
-        let (result, asked) = run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
-        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == 3);
-        let (result, asked) = run_delayed(1, refusal(), committed(), LEADER_TIMEOUT).await;
-        assert!(result.is_err() && asked.len() == 1);
+        let (result, attempts) = run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == 3);
+        let (result, attempts) = run_delayed(1, refusal(), committed(), LEADER_TIMEOUT).await;
+        assert!(result.is_err() && attempts.len() == 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_leader_is_waited_for_and_space_on_a_disk_is_not() {
+    async fn missing_leader_is_retried_but_full_disk_is_not() {
         let refusal = |reason: &str| Refusal::Unavailable { reason: reason.to_owned() };
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
-        let (result, asked) = run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
-        assert!(matches!(result, Ok(Timestamp(7))) && asked.len() == LEADER_TRIES);
-        let (result, asked) = run(LEADER_TRIES, refusal("no leader"), committed.clone()).await;
-        assert!(result.is_err() && asked.len() == LEADER_TRIES);
-        let (result, asked) = run(1, Refusal::DiskFull, committed).await;
-        assert!(result.is_err() && asked.len() == 1);
+        let (result, attempts) = run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == LEADER_TRIES);
+        let (result, attempts) = run(LEADER_TRIES, refusal("no leader"), committed.clone()).await;
+        assert!(result.is_err() && attempts.len() == LEADER_TRIES);
+        let (result, attempts) = run(1, Refusal::DiskFull, committed).await;
+        assert!(result.is_err() && attempts.len() == 1);
     }
 
     #[test]
-    fn a_full_disk_is_sent_in_the_form_of_version_1() {
+    fn disk_full_refusal_keeps_its_version_1_encoding() {
         let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
         let old = Refusal::Unavailable { reason: "the disk is full (53100)".to_owned() };
         assert_eq!(encode(&Refusal::DiskFull), encode(&old));

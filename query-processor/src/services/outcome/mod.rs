@@ -23,12 +23,12 @@ use crate::services::Services;
 
 pub use xid::{Xid, XidAllocator};
 
-/// No node's clock is further ahead of this one.
+/// The most that another node's clock is assumed to be ahead of this node's.
 pub const MAXIMUM_SKEW_NANOS: u64 = 60_000_000_000;
 /// How often old records are deleted while new ones are written.
 const EXPIRY_PERIOD_NANOS: u64 = 60_000_000_000;
 
-/// What became of a transaction.
+/// The outcome of a transaction, as a status query reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Committed,
@@ -59,7 +59,8 @@ impl Status {
     }
 }
 
-/// The watermark keeps ids increasing over a restart with a clock that was set back.
+/// The time for new transaction ids. The watermark keeps them increasing over a restart with a
+/// clock that was set back.
 pub fn now(services: &Services) -> Timestamp {
     services.clock.now().latest.max(services.storage.watermark())
 }

@@ -11,14 +11,15 @@ const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
 /// The low bits of the microseconds are those of the global database's epoch, so that a new primary whose clock is behind
 /// repeats none of its predecessors' last ids.
 const EPOCH_MASK: i64 = 0b11;
-/// From one id of a node to its next.
+/// The difference between consecutive ids of one node.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
 /// 2020-01-01 in Unix microseconds. The 51 bits above the node last until 2091.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
 /// Version 8 (custom) and the RFC 9562 variant.
 const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
 
-/// Microseconds since 2020, then the assigning node's id. Ids are unique without coordination and tell their own age.
+/// Microseconds since 2020, then the assigning node's id. Ids are unique without coordination, and
+/// their age can be read from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Xid(pub i64);
 
@@ -33,7 +34,7 @@ impl Xid {
         self.0 & NODE_MASK == i64::from(node) & NODE_MASK
     }
 
-    /// The upper half of the id leads the UUID and the lower half ends it.
+    /// The upper half of the id becomes the UUID's first bytes, and the lower half its last.
     pub fn to_uuid(self) -> Uuid {
         let (high, low) = ((self.0 >> 32) as u32, self.0 as u32);
         Uuid::from_u128((u128::from(high) << 96) | UUID_TAG | u128::from(low))
@@ -46,7 +47,7 @@ impl Xid {
     }
 }
 
-/// Hands out the increasing ids of one node.
+/// Allocates the increasing ids of one node.
 #[derive(Default)]
 pub struct XidAllocator {
     next: AtomicI64,

@@ -72,7 +72,7 @@ pub trait PeerNetwork: Send + Sync {
     /// The node, possibly this one, that hands out ordered values of the sequence with this key.
     fn sequence_allocator(&self, key: &[u8]) -> u32;
 
-    /// Has [`answer`] run on a node. Resolves within a bounded time; `None` without an answer.
+    /// Runs [`answer`] on another node. Resolves within a bounded time; `None` without a response.
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<Option<Response>>;
 }
 
@@ -94,7 +94,8 @@ impl Broadcast for LocalBroadcast {
     }
 }
 
-/// What the node connects after its [`Services`] exist. Empty in a query processor process.
+/// The dependencies that the node supplies after its [`Services`] exist. Empty in a query processor
+/// process.
 #[derive(Default)]
 pub struct Peers {
     network: OnceLock<Arc<dyn PeerNetwork>>,
@@ -133,7 +134,8 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         }
         Request::OrderedValues(request) => {
             let serve = move || services.shared.sequences.serve_ordered(&services, request);
-            // After an error the requester tries by itself, and reports what it meets.
+            // After an error the requester reserves a block itself, and reports the error if it
+            // recurs.
             Response::OrderedValues(runtime::spawn_blocking(serve).await.ok()?.ok()?)
         }
     })

@@ -10,7 +10,8 @@ use session::CancelRegistry;
 use crate::services::Services;
 use crate::services::peers::{Replies, Response};
 
-/// No query processor lists a session while it moves between two. It is waited for this long.
+/// No query processor lists a session while it moves between two of them. A listing waits this long
+/// for it to reappear.
 const MOVE_TIMEOUT: Duration = Duration::from_millis(500);
 const MOVE_PAUSE: Duration = Duration::from_millis(10);
 

@@ -64,14 +64,16 @@ pub struct BlockPosition {
     last_value: i64,
 }
 
-/// At least one value of a block has been used.
+/// A reserved block, of which at least one value has been used.
 struct Block {
     unused: ValueRange,
     definition: Sequence,
-    /// What the reservation wrote. While storage says the same, this is the cluster's newest block.
+    /// The rows that the reservation wrote. While storage has the same rows, this is the cluster's
+    /// newest block.
     stored: Stored,
     epoch_checked_at: Timestamp,
-    /// After a switchover and back, the other cluster has given out later values.
+    /// The global database's epoch at the reservation. After a switchover and back, the other
+    /// cluster has allocated later values.
     primary_epoch: u64,
     size: i64,
     reserved_at: Instant,
@@ -127,7 +129,8 @@ impl Block {
 
 type Slot = Mutex<Option<Block>>;
 
-/// The holder may be waiting for a commit, which needs the runtime's workers: none of them may wait here.
+/// The mutex's holder may be waiting for a commit. The commit needs the runtime's workers, so this
+/// never blocks one.
 fn lock(slot: &Slot) -> MutexGuard<'_, Option<Block>> {
     slot.try_lock().unwrap_or_else(|| tokio::task::block_in_place(|| slot.lock()))
 }
@@ -177,7 +180,8 @@ impl SequenceAllocator for Blocks {
             services,
             services.run_small(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
-                // After ALTER SEQUENCE, continue behind the last used value if no other block came after this one.
+                // After ALTER SEQUENCE, continue after the last used value, unless a later block
+                // was reserved.
                 let from = match held.as_ref().filter(|block| block.stored == stored) {
                     Some(block) => {
                         Counter::after(block.unused.first.wrapping_sub(block.unused.increment))
@@ -272,25 +276,25 @@ impl SequenceAllocator for Blocks {
         let tau = services.storage.watermark();
         let mut states = Vec::with_capacity(sequences.len());
         // Sequences whose newest block another node may hold, with their place in `states`.
-        let mut elsewhere = HashMap::new();
+        let mut remote = HashMap::new();
         for (oid, definition) in sequences {
             let stored = Stored::read(services, oid, tau)?;
             let (mut last_value, is_called) = stored.counter(&definition)?.shown(&definition);
             if let Some(own) = self.position(oid).filter(|own| own.stored == stored) {
                 last_value = own.last_value;
             } else if is_called {
-                elsewhere.insert((oid, stored), states.len());
+                remote.insert((oid, stored), states.len());
             }
             states.push((last_value, is_called));
         }
-        if elsewhere.is_empty() || !services.node.others_commit() {
+        if remote.is_empty() || !services.node.others_commit() {
             return Ok(states);
         }
-        let request = Request::SequenceBlocks(elsewhere.keys().map(|(oid, _)| *oid).collect());
+        let request = Request::SequenceBlocks(remote.keys().map(|(oid, _)| *oid).collect());
         for response in services.block_on(services.ask_cluster(request))?.responses {
             let Response::SequenceBlocks(positions) = response else { continue };
             for BlockPosition { sequence, stored, last_value } in positions {
-                if let Some(place) = elsewhere.get(&(sequence, stored)) {
+                if let Some(place) = remote.get(&(sequence, stored)) {
                     states[*place].0 = last_value;
                 }
             }

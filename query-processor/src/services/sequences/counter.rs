@@ -4,18 +4,18 @@ use bytes::Bytes;
 use catalog::Sequence;
 use types::{SqlError, SqlResult, sqlstate};
 
-/// What is stored for a sequence.
+/// The stored position of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counter {
     /// The next value to reserve; with `exhausted`, the last one reserved.
     next: i64,
     exhausted: bool,
-    /// What `last_value` shows before anything was handed out.
+    /// `is_called` in PostgreSQL's sense: false until the first value is reserved.
     is_called: bool,
 }
 
 impl Counter {
-    /// Of a sequence that nobody has used.
+    /// The counter of an unused sequence.
     pub fn new(definition: &Sequence) -> Counter {
         Counter::restarted(definition.start)
     }
@@ -24,12 +24,13 @@ impl Counter {
         Counter { next, exhausted: false, is_called: false }
     }
 
-    /// Continues behind `last`, with whatever increment and limits the sequence has by then.
+    /// A counter that continues after `last`, with the increment and limits that the sequence has
+    /// by then.
     pub fn after(last: i64) -> Counter {
         Counter { next: last, exhausted: true, is_called: true }
     }
 
-    /// After `setval`.
+    /// The counter after `setval`.
     pub fn set(
         definition: &Sequence,
         name: &str,
@@ -52,7 +53,7 @@ impl Counter {
         })
     }
 
-    /// The next value is counted from the last one by what the increment is now.
+    /// Adjusts to a changed increment: the next value is the last one plus the new increment.
     pub fn with_increment(mut self, before: i64, now: i64) -> Counter {
         if self.is_called && !self.exhausted {
             self.next = self.next.wrapping_sub(before).wrapping_add(now);
@@ -68,7 +69,7 @@ impl Counter {
         };
         match self.is_called {
             true if self.exhausted => (self.next, true),
-            // It has just wrapped around.
+            // The sequence has just wrapped around.
             true if definition.cycle && self.next == first => (last, true),
             true => (self.next.wrapping_sub(definition.increment), true),
             false => (self.next, false),
@@ -104,7 +105,8 @@ pub fn limit_error(definition: &Sequence, name: &str) -> SqlError {
     )
 }
 
-/// Reserves up to `wanted` values from `counter`: the first, how many, and the counter after.
+/// Reserves up to `wanted` values. Returns the first value, the count and the new counter; `None`
+/// if the sequence is exhausted.
 pub fn reserve(
     counter: Counter,
     definition: &Sequence,
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_end_at_the_limit_and_cycle_only_if_asked() {
+    fn reserve_stops_at_the_limit_and_wraps_only_with_cycle() {
         let start = Counter { next: 8, exhausted: false, is_called: true };
         let (first, count, after) =
             reserve(start, &definition(1, 1, 10, false), 32).expect("three left");
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn extremes_do_not_overflow() {
+    fn reserve_does_not_overflow_at_i64_max() {
         let start = Counter { next: i64::MAX, exhausted: false, is_called: true };
         let (first, count, after) =
             reserve(start, &definition(1, 1, i64::MAX, false), 32).expect("one left");

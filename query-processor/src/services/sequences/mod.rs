@@ -68,7 +68,7 @@ pub trait SequenceAllocator: Send + Sync {
         wanted: i64,
     ) -> SqlResult<ValueRange>;
 
-    /// Values above all that other ordered requests have got, on any node.
+    /// Values that follow all those returned to earlier ordered requests, on any node.
     fn ordered_values(&self, services: &Services, request: OrderedRequest)
     -> SqlResult<ValueRange>;
 

@@ -23,7 +23,7 @@ use crate::services::sequences::counter::{Counter, decode, encode};
 const EPOCH: u8 = 1;
 const FENCE: u8 = 2;
 
-/// Where a sequence's counter is stored.
+/// The key of a sequence's counter.
 pub fn key(sequence: Oid) -> Bytes {
     let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
     key.push(1);

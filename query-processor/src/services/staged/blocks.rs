@@ -17,7 +17,7 @@ pub const BLOCK_BYTES: Threshold = Threshold::new(16 << 10, 16..=512);
 
 /// Claims in key order, at least one.
 pub struct Block {
-    /// Where it is stored.
+    /// The block's key in the staged table.
     key: Bytes,
     pub size_bytes: usize,
     pub claims: Vec<Claim>,
@@ -29,12 +29,14 @@ impl Block {
         [&last_key_of(&self.key)[..], &[0]].concat().into()
     }
 
-    /// Checked, so that a block is resolved only once.
+    /// Deletes the block. The write is checked for conflicts, so that a block is resolved only
+    /// once.
     pub fn deletion(&self) -> Write {
         Write { key: self.key.clone(), value: None, class: Some(ConflictClass::Exclusive) }
     }
 
-    /// The writes that resolve the block. They conflict with nobody, since they change no result.
+    /// The writes that resolve the block. Its rows are written unchecked, since they change no
+    /// query result.
     pub fn resolution(&self) -> impl Iterator<Item = Write> {
         let write = |claim: &Claim| {
             Some(Write { key: claim.key.clone(), value: claim.write.clone()?, class: None })
@@ -128,12 +130,12 @@ impl BlockReader {
 /// An iterator that holds one block at a time.
 pub struct Claims {
     reader: BlockReader,
-    /// What is left after `ready`.
+    /// The part of the range that has not been loaded into `ready`.
     start: Bytes,
     end: Bytes,
     direction: Direction,
     has_begun: bool,
-    /// The next one is last.
+    /// Loaded claims in reverse scan order.
     ready: Vec<Claim>,
 }
 

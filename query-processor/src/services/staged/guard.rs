@@ -25,7 +25,8 @@ use crate::services::staged::storage::StagedStorage;
 /// How long a commit waits for the decision of a prepared transaction that it conflicts with.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 const DECISION_POLL: Duration = Duration::from_millis(25);
-/// Attempts to resolve one block. Each fails only if somebody else was faster, or a leader changed.
+/// Attempts to resolve one block. An attempt fails only if another writer resolved the block first,
+/// or a leader changed.
 const RESOLVE_ATTEMPTS: usize = 10;
 
 #[derive(Clone)]
@@ -70,12 +71,12 @@ impl StagedGuard {
         if self.node.cluster_version() >= ClusterVersion::V3 {
             previous_definitions::append(&mut request, &*self.storage);
         }
-        // Resolving changes no result, so it conflicts with nobody.
+        // Resolving a block changes no query result, so it needs no check.
         if request.writes.last().is_some_and(|write| is_block(&write.key)) {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // Unchecked writes on their own are those of tables that nobody else uses.
+        // A request has only unchecked writes in a table if no other transaction uses that table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));
@@ -124,13 +125,14 @@ impl StagedGuard {
         Ok(self.storage.watermark())
     }
 
-    /// Waits for the decision of a prepared transaction, so that a retry does not meet it again.
+    /// Waits for the decision of a prepared transaction, so that a retry does not conflict with it
+    /// again. Returns whether it aborted.
     async fn aborts(&self, id: TransactionId) -> Result<bool, Invalid> {
         let began = Instant::now();
         while began.elapsed() < DECISION_TIMEOUT {
             match State::read(&*self.storage, id, self.now().await?)?.map(|state| state.phase) {
                 Some(Phase::Aborted) => return Ok(true),
-                // One that is gone may have been published.
+                // A transaction whose state row is deleted may have been published.
                 Some(Phase::Published) | None => break,
                 Some(Phase::Staging | Phase::Prepared) => tokio::time::sleep(DECISION_POLL).await,
             }

@@ -34,9 +34,9 @@ pub enum Phase {
 pub struct State {
     pub id: TransactionId,
     pub phase: Phase,
-    /// The node of its session.
+    /// The node that runs the transaction's session.
     pub node: u32,
-    /// Microseconds since 2000-01-01 UTC after which any node may finish it.
+    /// Microseconds since 2000-01-01 UTC after which any node may finish the transaction.
     pub lease_until: i64,
     /// The tables of its keys, ascending; set when it is prepared.
     pub tables: Vec<TableId>,

@@ -18,18 +18,19 @@ use crate::services::{Services, interruptible};
 /// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// Where no link limits it, a step is as large as storage needs to write it straight to a file.
+/// The size of a step on a single node, where no network limits it: large enough for storage to
+/// write it straight to a file.
 const LOCAL_STEP: (Threshold, Threshold) =
     (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
 /// An aborted transaction's blocks are only deleted, so a step takes more of them.
 const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
-/// Relates the two sizes of a step.
+/// Converts a count of keys to bytes.
 const TYPICAL_CLAIM_BYTES: usize = 128;
 /// How long one step is retried. Elections take a few seconds.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
 
-/// The bytes and the keys of the commit that follows those of `done` keys.
+/// The limits on the bytes and the keys of the next commit, after `done` keys have been committed.
 pub fn step_size(services: &Services, done: usize) -> (usize, usize) {
     let (bytes, keys) =
         if services.node.others_commit() { (STEP_BYTES, STEP_KEYS) } else { LOCAL_STEP };
@@ -71,7 +72,8 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // With its old snapshot it waits for fences instead of losing to them.
+        // A retry keeps its snapshot, because an older transaction waits for a fence where a newer
+        // one is rejected.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));

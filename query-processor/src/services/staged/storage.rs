@@ -1,4 +1,5 @@
-//! Storage as SQL sees it: the tables, under the unresolved blocks of published large transactions.
+//! Storage as SQL sees it: the tables, overlaid with the unresolved blocks of published large
+//! transactions.
 //!
 //! While no large transaction is prepared or published, a read costs two atomic loads more.
 
@@ -61,7 +62,8 @@ impl StagedStorage {
         &self.tables
     }
 
-    /// Whether nothing is known to be pending at `tau`, which storage has reached.
+    /// Whether it is known that no large transaction is pending at `tau`, which storage has
+    /// reached.
     pub fn is_quiet(&self, tau: Timestamp) -> bool {
         let changed = self.tables.staged_changed_at();
         changed <= tau && self.quiet_at.load(Ordering::Relaxed) == changed.0
@@ -117,7 +119,7 @@ impl StagedStorage {
     }
 }
 
-/// What one of the transactions has written to `key`, if any has.
+/// The write of `key` in one of the readers' transactions, if any; `Some(None)` is a deletion.
 fn staged_write(
     readers: &mut [BlockReader],
     key: &[u8],
@@ -205,7 +207,8 @@ impl ReadStorage for StagedStorage {
         stored.retain(|one| {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
-        // The rest have the same value at both ends. The first change of an unresolved key only moves it to its table.
+        // The remaining keys have the same value at both ends. The first change of an unresolved
+        // key only moves it to its table.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {

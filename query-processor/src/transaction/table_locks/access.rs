@@ -19,7 +19,7 @@ use crate::transaction::table_locks::lease::Lease;
 #[derive(Clone, Copy, Debug)]
 pub struct TableLock {
     relation: Oid,
-    /// Where the rows were when the lock was taken.
+    /// The relation's storage id when the lock was taken.
     rows: TableId,
     mode: LockMode,
 }
@@ -145,14 +145,14 @@ impl TableAccess {
         if !state.locks.is_empty() {
             state.add_claims(&mut request.schema);
         }
-        // To others, a transaction that wrote only temporary tables is read-only.
+        // For conflict detection, a transaction that wrote only temporary tables is read-only.
         if request.schema.is_empty() && request.checks.is_empty() {
             return;
         }
         request.schema.sort_by_key(|used| used.table());
         let stored = state.read.iter().filter_map(|table| catalog.relation_of_table(*table));
         let relations = stored.map(|relation| relation.oid).chain(state.named.iter().copied());
-        // Whoever claims a read id claims the write id too, so one of them is enough.
+        // DDL that claims a read id claims the write id too, so one of them is enough.
         let is_unlisted =
             |oid: &Oid| request.schema.binary_search_by_key(oid, |used| used.table().0).is_err();
         let reads = relations.filter(is_unlisted).map(|oid| SchemaUse::Rows(read_id(oid)));
