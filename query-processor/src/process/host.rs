@@ -155,7 +155,8 @@ impl Child {
     /// node.
     fn exchange_memory(&self, heap_bytes: usize) {
         self.heap_bytes.store(heap_bytes, Ordering::Relaxed);
-        let running = self.processes.running_children().into_iter().filter(|child| !*child.ended.borrow());
+        let running =
+            self.processes.running_children().into_iter().filter(|child| !*child.ended.borrow());
         limits::set_other_processes_bytes(
             running.map(|child| child.heap_bytes.load(Ordering::Relaxed)).sum(),
         );
@@ -509,21 +510,21 @@ pub fn raise_file_limit() -> io::Result<()> {
 /// growing.
 async fn watch_memory(child: Weak<Child>, limit: Option<u64>) {
     let Some(limit) = limit else { return };
-    let mut is_told = false;
+    let mut is_reported = false;
     let mut tick = SHORT_MEMORY_TICK;
     loop {
         tokio::time::sleep(tick).await;
         let Some(child) = child.upgrade() else { return };
         let Some(bytes) = child.memory_bytes() else { continue };
         tick = if bytes > limit / 2 { SHORT_MEMORY_TICK } else { MEMORY_TICK };
-        if bytes > limit && !std::mem::replace(&mut is_told, true) {
+        if bytes > limit && !std::mem::replace(&mut is_reported, true) {
             tracing::warn!(
                 pid = child.pid,
                 bytes,
                 limit,
                 "query processor exceeds its memory limit"
             );
-            child.large.send_replace(true);
+            child.exceeds_limit.send_replace(true);
         }
         if bytes > limit + limit / GRACE_PART {
             tracing::error!(

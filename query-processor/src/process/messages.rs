@@ -285,8 +285,8 @@ impl Request {
     /// Whether the request has no effects, so that it can be retried after a lost connection.
     pub fn only_reads(&self) -> bool {
         use Request::{
-            Blockers, ChangedKeys, ChangedRows, Channels, Get, Locks, MultiGet,
-            NotificationUsage, Scan, SequenceStates, Sessions, Split, StoredBytes, SystemRows,
+            Blockers, ChangedKeys, ChangedRows, Channels, Get, Locks, MultiGet, NotificationUsage,
+            Scan, SequenceStates, Sessions, Split, StoredBytes, SystemRows,
         };
         matches!(
             self,

@@ -77,7 +77,9 @@ fn report(state: &Mutex<State>, result: Result<Visible, CommitFailure>) {
             });
             match is_ready {
                 // A completed future must not be polled again.
-                true => (State::AwaitingVisibility(tau, Box::pin(std::future::ready(Ok(())))), true),
+                true => {
+                    (State::AwaitingVisibility(tau, Box::pin(std::future::ready(Ok(())))), true)
+                }
                 false => (State::AwaitingVisibility(tau, visible), false),
             }
         }

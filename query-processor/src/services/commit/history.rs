@@ -80,7 +80,12 @@ fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<Trans
 }
 
 impl History {
-    pub fn decided<T>(&self, submitted: SubmittedCommit, at: i64, result: &Result<T, CommitFailure>) {
+    pub fn decided<T>(
+        &self,
+        submitted: SubmittedCommit,
+        at: i64,
+        result: &Result<T, CommitFailure>,
+    ) {
         let SubmittedCommit { id, process_id, database, began_at, writes, reads } = submitted;
         let state = match result {
             Ok(_) => "committed",

@@ -112,7 +112,8 @@ pub async fn decide(
             Outcome::Refused(refusal) => refusal,
         };
         let is_own_vote = probes.iter().chain([&id]).any(|own| meets_own_vote(&refusal, *own));
-        let revalidation = revalidation.filter(|known| is_own_vote || known.may_be_spurious(&refusal));
+        let revalidation =
+            revalidation.filter(|known| is_own_vote || known.may_be_spurious(&refusal));
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
             Some(_) if is_own_vote => Some(OWN_VOTE_PAUSE),
@@ -193,7 +194,8 @@ mod tests {
         delay: Duration,
     ) -> (Result<Timestamp, CommitFailure>, Vec<TransactionId>) {
         let attempts = Mutex::default();
-        let commit = RefusingCommit { refused, with, then, delay, attempts, calls: AtomicUsize::new(0) };
+        let commit =
+            RefusingCommit { refused, with, then, delay, attempts, calls: AtomicUsize::new(0) };
         let request = CommitRequest {
             id: TransactionId(Uuid::now_v7()),
             tau_start: Timestamp(1),
@@ -253,7 +255,8 @@ mod tests {
     async fn slow_refusals_of_a_deposed_leader_are_retried_until_the_leader_timeout() {
         let refusal = || Refusal::Unavailable { reason: "leadership lost".to_owned() };
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
-        let (result, attempts) = run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
+        let (result, attempts) =
+            run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
         assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == 3);
         let (result, attempts) = run_delayed(1, refusal(), committed(), LEADER_TIMEOUT).await;
         assert!(result.is_err() && attempts.len() == 1);
@@ -263,7 +266,8 @@ mod tests {
     async fn missing_leader_is_retried_but_full_disk_is_not() {
         let refusal = |reason: &str| Refusal::Unavailable { reason: reason.to_owned() };
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
-        let (result, attempts) = run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
+        let (result, attempts) =
+            run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
         assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == LEADER_TRIES);
         let (result, attempts) = run(LEADER_TRIES, refusal("no leader"), committed.clone()).await;
         assert!(result.is_err() && attempts.len() == LEADER_TRIES);
