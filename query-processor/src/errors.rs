@@ -198,14 +198,6 @@ pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-pub fn temporary_file(action: &str, error: &std::io::Error) -> SqlError {
-    let state = match error.kind() {
-        std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => sqlstate::DISK_FULL,
-        _ => sqlstate::IO_ERROR,
-    };
-    SqlError::new(state, format!("could not {action} the transaction's temporary file: {error}"))
-}
-
 /// Rows that the transaction had committed ahead were taken for those of a dead session.
 pub fn rows_reclaimed() -> SqlError {
     conflict()

@@ -1,4 +1,4 @@
-//! What a prepared point select costs above the storage's own `get`.
+//! Measures the overhead of a prepared point select over a plain storage `get`.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../tests/executor/support/mod.rs"]

@@ -1,4 +1,4 @@
-//! Many rows at once, outside of a plan: COPY and index builds.
+//! Bulk operations that run without a plan: COPY, index builds and table rewrites.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use crate::modify::foreign_keys::{EventQueue, run_events};
 use crate::modify::partitions::Writers;
 use crate::modify::prefetch;
 use crate::modify::triggers::Event;
-use crate::modify::writer::{Held, TableWriter, index_values};
+use crate::modify::writer::{TableWriter, TargetRef, index_values};
 use crate::rows::{IndexCodec, RowCodec, split_entry};
 use crate::vector_lists::Reservoir;
 
-/// Takes full rows of a table and writes them with all checks an INSERT makes.
+/// Inserts complete rows into a table with the same checks and triggers as INSERT.
 pub struct InsertPipeline {
     env: Arc<dyn Environment>,
     target: Arc<Target>,
     events: RefCell<EventQueue>,
     rows: u64,
-    begun: bool,
+    has_begun: bool,
 }
 
 impl InsertPipeline {
     pub fn new(env: Arc<dyn Environment>, target: Arc<Target>) -> InsertPipeline {
-        InsertPipeline { env, target, events: RefCell::default(), rows: 0, begun: false }
+        InsertPipeline { env, target, events: RefCell::default(), rows: 0, has_begun: false }
     }
 
     /// Prepares the uniqueness checks of rows that are about to be inserted.
@@ -49,52 +49,54 @@ impl InsertPipeline {
         let env = &*self.env;
         let scope = move || Scope::detached(env, &[], &[]);
         let writers = Writers::new(env, scope, &self.target, &self.events)?;
-        if !self.begun {
-            self.begun = true;
-            writers.table.begins(Event::Insert, &[])?;
+        if !self.has_begun {
+            self.has_begun = true;
+            writers.table.begin_statement(Event::Insert, &[])?;
         }
         for row in rows {
-            let place = writers.for_row(&row)?;
-            let writer = place.writer();
-            let Some(mut row) = writer.before_insert(place.own(row))? else { continue };
+            let destination = writers.for_row(&row)?;
+            let writer = destination.writer();
+            let Some(mut row) = writer.before_insert(destination.to_leaf_row(row))? else {
+                continue;
+            };
             writer.complete(&mut row)?;
             writer.insert(&row)?;
-            writers.changed(Event::Insert, None, Some(&place.whole(row)))?;
+            writers.changed(Event::Insert, None, Some(&destination.to_table_row(row)))?;
             self.rows += 1;
         }
         Ok(())
     }
 
-    /// Looks at foreign keys; answers with the number of rows inserted.
+    /// Runs the queued foreign key checks and AFTER triggers. Returns the number of inserted rows.
     pub fn finish(self) -> SqlResult<u64> {
-        if !self.begun {
+        if !self.has_begun {
             let scope = Scope::detached(&*self.env, &[], &[]);
-            TableWriter::new(&*self.env, scope, Held::Borrowed(&self.target), &self.events)?
-                .begins(Event::Insert, &[])?;
+            TableWriter::new(&*self.env, scope, TargetRef::Borrowed(&self.target), &self.events)?
+                .begin_statement(Event::Insert, &[])?;
         }
         run_events(&*self.env, &self.events)?;
         Ok(self.rows)
     }
 }
 
-/// Writes rows that the table has already in another form. Their constraints are looked at; triggers do not fire, and
-/// foreign keys hold as before.
+/// Copies existing rows into a rewritten table. Constraints are checked, except for foreign keys,
+/// which the rows already satisfy. Triggers do not fire.
 pub struct RowCopier {
     env: Arc<dyn Environment>,
     target: Target,
 }
 
-/// Takes the key and the value of a row or an index entry.
+/// A callback that receives the key and the value of a row or an index entry.
 pub type PairSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> SqlResult<()>;
 
-/// A row, and its key if the table has no primary key.
+/// A row id and a row. The id is the key if the table has no primary key.
 pub type CopiedRow = ([u8; 16], Row);
 
 impl RowCopier {
     pub fn new(env: Arc<dyn Environment>, target: &Target) -> RowCopier {
         let mut relation = (*target.relation).clone();
         relation.triggers.clear();
-        // Rows that were there when a constraint was added as NOT VALID need not keep it.
+        // Existing rows need not satisfy a NOT VALID constraint.
         let is_valid = |check: &Check| {
             let mut constraints = relation.constraints.iter();
             constraints.find(|known| known.name == check.name).is_none_or(|known| known.validated)
@@ -117,7 +119,7 @@ impl RowCopier {
         RowCopier { env, target }
     }
 
-    /// Takes rows out again, given in the new form. Those that are not there are left out.
+    /// Deletes rows, given in the new table's format. Missing rows are skipped.
     pub fn remove(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
         self.each(rows, |writer, id, row| {
             let key = writer.codec().row_key(&row, || id)?;
@@ -137,7 +139,8 @@ impl RowCopier {
         })
     }
 
-    /// Whether [`RowCopier::encode`] may stand in for [`RowCopier::insert`]: no constraint needs a search among other rows.
+    /// Whether [`RowCopier::encode`] can replace [`RowCopier::insert`]: no constraint requires a
+    /// search of other rows.
     pub fn can_encode(target: &Target) -> bool {
         target.exclusions.is_empty()
     }
@@ -157,7 +160,8 @@ impl RowCopier {
     ) -> SqlResult<()> {
         let events = RefCell::default();
         let scope = Scope::detached(&*self.env, &[], &[]);
-        let writer = TableWriter::new(&*self.env, scope, Held::Borrowed(&self.target), &events)?;
+        let writer =
+            TableWriter::new(&*self.env, scope, TargetRef::Borrowed(&self.target), &events)?;
         for (id, row) in rows {
             self.env.check_interrupts()?;
             take(&writer, id, row)?;
@@ -166,9 +170,9 @@ impl RowCopier {
     }
 }
 
-/// The entries of one index for rows that are there already, each given with its key. Two rows
-/// with one key of a unique index within the batch are 23505; the caller checks against entries
-/// written before ([`Write::key`] of an exclusive write must not exist yet).
+/// Builds the entries of one index for existing rows, each given with its key. A duplicate in a
+/// unique index within the batch fails with 23505. The caller checks for duplicates among earlier
+/// entries: the [`Write::key`] of an exclusive write must not exist yet.
 pub fn build_index_entries(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -209,7 +213,7 @@ pub fn build_index_entries(
     Ok(writes)
 }
 
-/// Makes the entries of one index from stored rows, for a caller that finds duplicate keys itself.
+/// Encodes the entries of one index from stored rows. The caller detects duplicate keys.
 pub struct EntryEncoder<'a> {
     env: &'a dyn Environment,
     codec: &'a RowCodec,
@@ -256,7 +260,8 @@ impl<'a> EntryEncoder<'a> {
     }
 }
 
-/// The error for a row or an entry of a unique index whose key another has too. An entry's row must be readable.
+/// Returns the unique violation for a duplicate row key or index entry. For an entry, the row that
+/// it points to must be readable.
 pub fn duplicate_error(
     env: &dyn Environment,
     target: &Target,
@@ -284,7 +289,8 @@ pub fn duplicate_error(
     errors::duplicate(env, relation, index, &values)
 }
 
-/// The vectors of rows that an approximate index is to have: what its centres are made of.
+/// Adds the indexed vectors of `rows` to the sample from which an approximate index trains its
+/// centres.
 pub fn sample_vectors(
     env: &dyn Environment,
     codec: &RowCodec,

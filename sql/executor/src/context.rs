@@ -1,4 +1,4 @@
-//! What all operators of one running statement share.
+//! The state that all operators of a running statement share.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -23,21 +23,22 @@ use crate::node::Node;
 use crate::rows::RowCodec;
 use crate::spill::RowBuffer;
 
-/// What one node did, for EXPLAIN ANALYZE.
+/// The measurements of one plan node, for EXPLAIN ANALYZE.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct NodeActuals {
     pub rows: u64,
-    /// How often it was started.
+    /// The number of times that the node was started.
     pub loops: u64,
-    /// Time in this node and below, in microseconds; of it, until the first rows came.
+    /// Total time in this node and its children. `startup_microseconds` is the time until the first
+    /// batch.
     pub microseconds: i64,
     pub startup_microseconds: i64,
-    /// Rows that the node itself has read from storage, and their bytes: keys and values.
+    /// Rows that this node read from storage. `bytes_read` counts their keys and values.
     pub rows_read: u64,
     pub bytes_read: u64,
-    /// Rows that its filter has dropped.
+    /// Rows rejected by the node's filter.
     pub removed: u64,
-    /// Bytes it has written to temporary files.
+    /// Bytes written to temporary files.
     pub spilled_bytes: u64,
 }
 
@@ -50,19 +51,19 @@ pub struct Context {
     pub(crate) subplans: RefCell<FastMap<usize, SubPlanState>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
     pub(crate) array_sets: Arc<ArraySets>,
-    pub(crate) kept_catalogs: RefCell<crate::operators::virtual_scan::KeptCatalogs>,
+    pub(crate) cached_catalogs: RefCell<crate::operators::virtual_scan::CachedCatalogs>,
     pub(crate) ctes: RefCell<Vec<CteState>>,
     pub(crate) working_tables: RefCell<FastMap<usize, Arc<RowBuffer>>>,
     pub(crate) tid_handles: RefCell<FastMap<u32, crate::tids::TableHandles>>,
     pub(crate) actuals: RefCell<FastMap<usize, NodeActuals>>,
     pub(crate) reads: RefCell<FastMap<usize, Arc<Reads>>>,
-    /// The plan node that runs, by its address, while the statement is instrumented.
+    /// The address of the running plan node, if the statement is instrumented.
     pub(crate) running: Cell<usize>,
     codecs: RefCell<FastMap<usize, Arc<RowCodec>>>,
     memory: Arc<MemoryAccount>,
     pub(crate) instrumented: bool,
     pub(crate) affected: Cell<u64>,
-    /// More than zero while a WITH query runs: its rows are not counted as affected.
+    /// Positive while a WITH query runs, whose rows do not count as affected.
     pub(crate) cte_depth: Cell<u32>,
     pub(crate) events: RefCell<EventQueue>,
 }
@@ -85,7 +86,7 @@ impl Context {
             subplans: RefCell::default(),
             in_sets: RefCell::default(),
             array_sets: Arc::default(),
-            kept_catalogs: RefCell::default(),
+            cached_catalogs: RefCell::default(),
             ctes: RefCell::new(ctes),
             working_tables: RefCell::default(),
             tid_handles: RefCell::default(),
@@ -138,11 +139,7 @@ impl Context {
         slots[id] = value;
     }
 
-    pub fn exec_parameter(&self, id: ExecParameter) -> Datum {
-        self.exec_parameters.borrow().get(id).cloned().unwrap_or_default()
-    }
-
-    /// The codec of a relation, made once per statement.
+    /// Returns the codec of a relation, cached for the statement.
     pub fn codec(&self, relation: &Arc<Relation>) -> SqlResult<Arc<RowCodec>> {
         let address = Arc::as_ptr(relation) as usize;
         if let Some(codec) = self.codecs.borrow().get(&address) {
@@ -153,7 +150,7 @@ impl Context {
         Ok(codec)
     }
 
-    /// All rows of a plan.
+    /// Runs a plan to its end and buffers its rows.
     pub(crate) fn collect(&self, plan: &Plan) -> SqlResult<RowBuffer> {
         let mut node = Node::new(plan);
         let mut buffer = RowBuffer::new(self);
@@ -172,7 +169,7 @@ impl Context {
         }
     }
 
-    /// The bytes of a row's key as a scan gave it out.
+    /// Extracts the row key from the value of a scan's row key column.
     pub(crate) fn row_key(value: &Datum) -> SqlResult<Option<Bytes>> {
         match value {
             Datum::Null => Ok(None),
@@ -186,7 +183,7 @@ pub fn internal(message: &str) -> SqlError {
     SqlError::new(sqlstate::INTERNAL_ERROR, message)
 }
 
-/// What a failed read means to the client.
+/// Converts a storage read error to an SQL error.
 pub fn read_error(error: ReadError) -> SqlError {
     match error {
         ReadError::Filter(inner) => match inner.downcast::<SqlError>() {

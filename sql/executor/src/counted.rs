@@ -1,7 +1,7 @@
-//! Reads from storage, counted for the node that makes them while a statement is explained.
+//! Counts storage reads per plan node for EXPLAIN ANALYZE.
 //!
-//! A row counts when it is looked at, whether or not a filter in storage drops it. Of a secondary index the entries count,
-//! and the rows that they lead to.
+//! A row counts as read even if a filter in storage rejects it. A secondary index scan counts both
+//! its entries and the rows that it fetches.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use types::SqlResult;
 use crate::context::Context;
 use crate::environment::ReadRequest;
 
-/// What one node has read. Helpers of a parallel scan count into the same.
+/// The I/O counters of one plan node. The helper threads of a parallel scan share them.
 #[derive(Default)]
 pub struct Reads {
     rows: AtomicU64,
@@ -31,7 +31,7 @@ impl Reads {
         self.bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
     }
 
-    /// A cursor that counts here what it reads.
+    /// Wraps a cursor so that its rows are added to these counters.
     pub fn counting(self: Arc<Self>, inner: Box<dyn ScanCursor>) -> Box<dyn ScanCursor> {
         Box::new(CountedCursor { inner, reads: self })
     }
@@ -45,7 +45,8 @@ impl Reads {
         self.spilled.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Rows, bytes, rows that a filter dropped, bytes written to temporary files.
+    /// Returns rows read, bytes read, rows rejected by a filter, and bytes written to temporary
+    /// files.
     pub fn counts(&self) -> [u64; 4] {
         [&self.rows, &self.bytes, &self.removed, &self.spilled]
             .map(|counter| counter.load(Ordering::Relaxed))
@@ -53,7 +54,7 @@ impl Reads {
 }
 
 impl Context {
-    /// The counters of the node that runs; nothing unless the statement is instrumented.
+    /// Returns the counters of the running node; `None` unless the statement is instrumented.
     pub(crate) fn reads(&self) -> Option<Arc<Reads>> {
         self.instrumented
             .then(|| Arc::clone(self.reads.borrow_mut().entry(self.running.get()).or_default()))

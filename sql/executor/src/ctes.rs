@@ -1,4 +1,4 @@
-//! The results of WITH queries, computed as far as they are read and shared by all readers.
+//! The results of WITH queries, computed on demand and shared by all readers.
 
 use std::sync::Arc;
 
@@ -9,10 +9,11 @@ use crate::context::{Context, internal};
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
-/// Up to so many rows nothing is computed ahead. Then chunks grow with the result, which keeps spill files few.
+/// Up to this many rows, a chunk is a single batch, so no rows are computed before they are needed.
+/// Later chunks double the result, which limits the number of spill files.
 const EXACT_ROWS: u64 = 1024;
 
-/// A WITH query while the statement runs.
+/// The runtime state of a WITH query.
 #[derive(Default)]
 pub struct CteState {
     chunks: Vec<Arc<RowBuffer>>,
@@ -30,7 +31,8 @@ enum Producer {
 }
 
 impl Context {
-    /// A chunk of the rows of a WITH query; `None` after the last. Each reader asks for them in order.
+    /// Returns chunk `number` of a WITH query's rows; `None` after the last. Each reader requests
+    /// the chunks in order.
     pub(crate) fn cte_chunk(&self, id: usize, number: usize) -> SqlResult<Option<Arc<RowBuffer>>> {
         let cte = self
             .statement()
@@ -62,7 +64,8 @@ impl Context {
         Ok(state.chunks.last().cloned())
     }
 
-    /// At least `wanted` rows, and whether more may follow.
+    /// Reads at least `wanted` rows unless the input ends. Also returns whether more rows may
+    /// follow.
     fn fill_chunk(
         &self,
         node: &mut Node,
@@ -83,7 +86,8 @@ impl Context {
         Ok((chunk, rows >= wanted))
     }
 
-    /// Drops the results of these WITH queries, and of subqueries, which may have read them.
+    /// Discards the results of the given WITH queries, and all cached subquery results, which may
+    /// depend on them.
     pub(crate) fn reset_ctes(&self, ids: &[usize]) {
         for id in ids {
             self.ctes.borrow_mut()[*id] = CteState::default();

@@ -1,4 +1,4 @@
-//! What a running statement needs from its transaction and node.
+//! The interface through which a running statement reaches its transaction and node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::modify::triggers::{Event, Firing};
 use crate::rows::RowCodec;
 use crate::vector_lists::Lists;
 
-/// One range to read through the transaction: storage as of its snapshot, under its own writes.
+/// A range scan through the transaction: storage at its snapshot, overlaid with its own writes.
 #[derive(Clone)]
 pub struct ReadRequest {
     /// Inclusive.
@@ -28,7 +28,7 @@ pub struct ReadRequest {
     pub direction: Direction,
     /// Evaluated in storage, and by the transaction on its own writes.
     pub filter: Option<Arc<dyn RowFilter>>,
-    /// Rows wanted after filtering.
+    /// The maximum number of rows after filtering.
     pub limit: Option<u64>,
 }
 
@@ -38,14 +38,14 @@ pub struct ReadRequest {
 /// what this statement has written so far, as uniqueness checks must. If the statement fails, the caller drops the
 /// statement's writes and checks; the executor need not undo anything.
 pub trait Environment: EvalContext {
-    /// The type under a domain; any other type is its own.
+    /// Returns the base type of a domain, and any other type unchanged.
     fn base_type(&self, type_oid: types::Oid) -> types::Oid {
         type_oid
     }
 
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>>;
 
-    /// Answers in the order of the keys.
+    /// Returns the values in the order of the keys.
     fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>>;
 
     fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>>;
@@ -74,14 +74,16 @@ pub trait Environment: EvalContext {
         false
     }
 
-    /// Buffers a write; fails with 25006 in a read-only transaction and with 54000 above the transaction's limits.
+    /// Buffers a write. Fails with 25006 in a read-only transaction and with 54000 above the
+    /// transaction's limits.
     fn write(&self, write: Write) -> SqlResult<()>;
 
-    /// Buffers a write that does nothing but add to counters of the row; `value` is the row as this transaction sees it
-    /// from now on.
+    /// Buffers a delta: a write that only increments counter columns. `value` is the row as this
+    /// transaction reads it afterwards.
     fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()>;
 
-    /// A key that must hold until commit, without being written (`FOR UPDATE`, a foreign key's parent).
+    /// Registers a conflict check on a key that is not written, such as a row under `FOR UPDATE` or
+    /// the parent of a foreign key.
     fn check(&self, check: Check) -> SqlResult<()>;
 
     /// The transaction's locks; `None` if there are no other transactions.
@@ -89,23 +91,26 @@ pub trait Environment: EvalContext {
         None
     }
 
-    /// No other transaction may have added an entry there when this one commits.
+    /// Registers a commit-time check that no other transaction has inserted an entry into `gap`.
     fn guard(&self, gap: Gap) -> SqlResult<()>;
 
-    /// Rows of `relation` are written: every shard checks that its definition did not change.
+    /// Records that rows of `relation` are written, so that each shard checks at commit that its
+    /// definition is unchanged.
     fn touch(&self, relation: &Relation) -> SqlResult<()>;
 
-    /// Runs at the end of the statement's transaction (or when SET CONSTRAINTS says so): deferred foreign keys.
+    /// Queues a check for the end of the transaction, or for SET CONSTRAINTS IMMEDIATE.
     fn defer(&self, check: DeferredCheck) -> SqlResult<()>;
 
     /// Whether a deferrable constraint is deferred now.
     fn is_deferred(&self, constraint: types::Oid, initially: bool) -> bool;
 
-    /// The rows of a relation of `pg_catalog` or `information_schema`, all columns in order. `equals` (0-based column,
-    /// value) may be used to make fewer rows; more rows than asked for are fine.
+    /// Returns the rows of a `pg_catalog` or `information_schema` relation, with all columns in
+    /// order. `equals` holds pairs of a 0-based column and a value. It is a hint: the result may
+    /// include rows that do not match.
     fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>>;
 
-    /// A table by oid, bound for writing: for foreign keys' actions on child tables.
+    /// Returns a table, bound for writing. Used for tables that the plan does not name, such as
+    /// partitions and the referencing tables of foreign keys.
     fn target(&self, relation: types::Oid) -> SqlResult<Arc<Target>>;
 
     /// Evaluates a trigger's WHEN condition.
@@ -113,7 +118,7 @@ pub trait Environment: EvalContext {
         Ok(true)
     }
 
-    /// Runs a trigger's function; for a trigger before a row, the row to go on with.
+    /// Runs a trigger's function. A BEFORE ROW trigger returns the row to continue with.
     fn fire_trigger(&self, firing: &Firing<'_>) -> SqlResult<Option<Row>> {
         Err(types::SqlError::new(
             types::sqlstate::FEATURE_NOT_SUPPORTED,
@@ -121,10 +126,11 @@ pub trait Environment: EvalContext {
         ))
     }
 
-    /// The key of a row of a table without primary key: unique, and growing on one node.
+    /// Returns a row id for a table without a primary key. Ids are unique, and increase on each
+    /// node.
     fn new_row_id(&self) -> [u8; 16];
 
-    /// The centres of an approximate index on vectors, by its position in the relation. They never change.
+    /// Returns the centres of the approximate vector index at `position`. They never change.
     fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
         let index = codec.index(position)?;
         let class = index.vector.ok_or_else(|| internal("not a vector index"))?;
@@ -135,29 +141,30 @@ pub trait Environment: EvalContext {
     /// Bytes that the statement may hold before it spills.
     fn memory_budget(&self) -> usize;
 
-    /// How many other threads may read for this statement.
+    /// The number of helper threads that a parallel scan of this statement may use.
     fn helpers(&self) -> usize {
         0
     }
 
-    /// Runs a task on another thread; `false` if none is free now, and then it is not run. The task ends soon after the
-    /// statement.
+    /// Runs a task on a helper thread. Returns `false`, and drops the task, if no thread is free.
+    /// The task ends soon after the statement.
     fn help(&self, task: Box<dyn FnOnce() + Send>) -> bool {
         drop(task);
         false
     }
 
-    /// A scan of a stored table has begun, or its first row was looked up, so often; so many rows were looked at since this was
-    /// said last. `index` is the position of the index that led to them; none: they were read from one end to the other.
+    /// Adds to the cumulative statistics of a table: `scans` new scans or lookups, and `rows`
+    /// examined since the last call. `index` is the position of the index used; `None` for a
+    /// sequential scan.
     fn note_read(&self, _relation: &Relation, _index: Option<usize>, _scans: u64, _rows: u64) {}
 
-    /// A scan of the whole table has passed so many rows since it began.
+    /// Reports the number of rows that a sequential scan has examined since it began.
     fn note_scanned(&self, _relation: &Relation, _rows: u64) {}
 
-    /// A statement has inserted, updated and deleted so many rows.
+    /// Reports the numbers of inserted, updated and deleted rows, in that order.
     fn note_written(&self, _relation: &Relation, _rows: [u64; 3]) {}
 
-    /// Where to spill: a directory of its own; files there are removed with the statement.
+    /// The directory for spill files. The files are removed when the statement ends.
     fn spill_directory(&self) -> &Path;
 
     /// The limit that spill files count against, if there is one.
@@ -171,32 +178,35 @@ pub trait Environment: EvalContext {
     }
 }
 
-/// A foreign key or an exclusion constraint to look at again, or a trigger to fire, at the end of the transaction.
+/// A foreign key check, exclusion check or constraint trigger that is deferred to the end of the
+/// transaction.
 #[derive(Clone)]
 pub struct DeferredCheck {
     pub constraint: types::Oid,
     pub child: types::Oid,
-    /// The child's values of the key's columns, in the key's order; none for an exclusion constraint, which takes them from the row.
+    /// The referencing row's values of the key columns, in key order. Empty for an exclusion
+    /// constraint, whose check reads the row.
     pub values: Row,
-    /// The key of one of the checked rows. If all of them are gone by then, so is the obligation.
+    /// The key of one of the checked rows. The check is void if all checked rows have been deleted.
     pub row_key: Bytes,
     pub rows: CheckedRows,
-    /// A constraint trigger in place of a foreign key.
+    /// Set if this is a constraint trigger rather than a check.
     pub trigger: Option<Arc<DeferredTrigger>>,
 }
 
-/// Which rows with the values of a foreign key's check need their parent.
+/// Which of the rows that have the checked values must have a parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRows {
-    /// The row whose key the check has.
+    /// The row at [`DeferredCheck::row_key`].
     One,
-    /// Those that this transaction has written.
+    /// The rows that this transaction has written.
     Written,
-    /// The parent was removed. Other transactions can still change the keys of its children.
+    /// All of them, because the parent was removed. Other transactions can still change the keys of
+    /// these rows.
     All,
 }
 
-/// What a constraint trigger is fired for.
+/// The row change for which a deferred constraint trigger fires.
 pub struct DeferredTrigger {
     pub event: Event,
     pub old: Option<Row>,

@@ -1,8 +1,7 @@
-//! Values of expressions over one row.
+//! Evaluates expressions over one row.
 //!
-//! SQL's three-valued logic: NULL is unknown. AND and OR stop as soon as the result is certain,
-//! CASE and COALESCE compute no branch that is not taken, strict functions are not called with a
-//! NULL. Errors point at the call they come from.
+//! Logic is three-valued: NULL is unknown. AND and OR short-circuit, CASE and COALESCE evaluate
+//! only the branch taken, and strict functions are not called with a NULL.
 
 pub(crate) mod array_sets;
 pub mod assignment;
@@ -27,7 +26,7 @@ use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{FastMap, HashKey, KeySet, normalize};
 
-/// A list of constants as a set.
+/// A list of constants as a hash set.
 pub struct InSet {
     keys: KeySet,
     has_null: bool,
@@ -36,7 +35,7 @@ pub struct InSet {
 /// IN lists at least this long are looked up by hash.
 const HASHED_LIST_LENGTH: Threshold = Threshold::new(9, 1..=4);
 
-/// What an expression may refer to besides its row.
+/// The inputs of an expression other than its row: session, parameters and cached sets.
 pub struct Scope<'a> {
     pub session: &'a dyn EvalContext,
     pub parameters: &'a [Datum],
@@ -136,9 +135,9 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Whether a condition holds: NULL is no.
+/// Whether a condition is true. NULL counts as false.
 pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
-    // A part that is NULL decides as well as one that is false, and the parts after it might fail.
+    // Stop at a NULL conjunct as at a false one: the later conjuncts might raise errors.
     if let Expr::And(parts) = expression {
         for part in parts {
             if !matches!(*evaluate_borrowed(part, row, scope)?, Datum::Bool(true)) {
@@ -150,7 +149,7 @@ pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult
     Ok(matches!(*evaluate_borrowed(expression, row, scope)?, Datum::Bool(true)))
 }
 
-/// Whether an optional condition holds; none always does.
+/// Whether an optional condition is true. An absent condition is true.
 pub fn holds(condition: Option<&Expr>, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
     condition.map_or(Ok(true), |condition| is_true(condition, row, scope))
 }
@@ -215,14 +214,7 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             Ok(Datum::Bool((actual == *value) != *negated))
         }
         Expr::Distinct { left, right, equal, negated } => {
-            let left = evaluate(left, row, scope)?;
-            let right = evaluate(right, row, scope)?;
-            let distinct = match (left.is_null(), right.is_null()) {
-                (true, true) => false,
-                (true, false) | (false, true) => true,
-                (false, false) => call_test(equal, left, right, scope)? != Some(true),
-            };
-            Ok(Datum::Bool(distinct != *negated))
+            Ok(Datum::Bool(is_distinct(left, right, equal, row, scope)? != *negated))
         }
         Expr::Case { branches, otherwise, .. } => {
             for (condition, result) in branches {
@@ -232,24 +224,8 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             }
             otherwise.as_ref().map_or(Ok(Datum::Null), |result| evaluate(result, row, scope))
         }
-        Expr::Coalesce { arguments, .. } => {
-            for argument in arguments {
-                let value = evaluate(argument, row, scope)?;
-                if !value.is_null() {
-                    return Ok(value);
-                }
-            }
-            Ok(Datum::Null)
-        }
-        Expr::NullIf { left, right, equal, .. } => {
-            let left = evaluate(left, row, scope)?;
-            let right = evaluate(right, row, scope)?;
-            if left.is_null() || right.is_null() {
-                return Ok(left);
-            }
-            let same = call_test(equal, left.clone(), right, scope)? == Some(true);
-            Ok(if same { Datum::Null } else { left })
-        }
+        Expr::Coalesce { arguments, .. } => coalesce(arguments, row, scope),
+        Expr::NullIf { left, right, equal, .. } => null_if(left, right, equal, row, scope),
         Expr::Extreme { greatest, arguments, ty } => {
             extreme(*greatest, arguments, ty.oid, row, scope)
         }
@@ -271,14 +247,7 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             };
             collections::array(elements, element, *nested, row, scope)
         }
-        Expr::Row { fields, .. } => {
-            let mut values = Vec::with_capacity(fields.len());
-            for field in fields {
-                let field_type = functions::record_shapes::identifier(expression_type(field));
-                values.push((field_type, evaluate(field, row, scope)?));
-            }
-            Ok(Datum::record(values))
-        }
+        Expr::Row { fields, .. } => record(fields, row, scope),
         Expr::Field { operand, index, .. } => match &*evaluate_borrowed(operand, row, scope)? {
             Datum::Record(fields) => {
                 Ok(fields.get(*index).map_or(Datum::Null, |(_, value)| value.clone()))
@@ -300,7 +269,59 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
     }
 }
 
-/// `IS NULL` of a composite value looks at its fields.
+fn is_distinct(
+    left: &Expr,
+    right: &Expr,
+    equal: &FunctionDef,
+    row: &[Datum],
+    scope: &Scope<'_>,
+) -> SqlResult<bool> {
+    let left = evaluate(left, row, scope)?;
+    let right = evaluate(right, row, scope)?;
+    Ok(match (left.is_null(), right.is_null()) {
+        (true, true) => false,
+        (true, false) | (false, true) => true,
+        (false, false) => call_test(equal, left, right, scope)? != Some(true),
+    })
+}
+
+fn coalesce(arguments: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
+    for argument in arguments {
+        let value = evaluate(argument, row, scope)?;
+        if !value.is_null() {
+            return Ok(value);
+        }
+    }
+    Ok(Datum::Null)
+}
+
+fn null_if(
+    left: &Expr,
+    right: &Expr,
+    equal: &FunctionDef,
+    row: &[Datum],
+    scope: &Scope<'_>,
+) -> SqlResult<Datum> {
+    let left = evaluate(left, row, scope)?;
+    let right = evaluate(right, row, scope)?;
+    if left.is_null() || right.is_null() {
+        return Ok(left);
+    }
+    let same = call_test(equal, left.clone(), right, scope)? == Some(true);
+    Ok(if same { Datum::Null } else { left })
+}
+
+/// `ROW(…)`.
+fn record(fields: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
+    let mut values = Vec::with_capacity(fields.len());
+    for field in fields {
+        let field_type = functions::record_shapes::identifier(expression_type(field));
+        values.push((field_type, evaluate(field, row, scope)?));
+    }
+    Ok(Datum::record(values))
+}
+
+/// `IS NULL` and `IS NOT NULL` on a composite value test each of its fields.
 fn test_null(value: &Datum, negated: bool) -> bool {
     match value {
         Datum::Record(fields) => fields.iter().all(|(_, field)| field.is_null() != negated),
@@ -352,7 +373,7 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
     invoke(&call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
 }
 
-/// A comparison function of two values: `None` is unknown.
+/// Calls a binary comparison function. `None` is unknown.
 pub fn call_test(
     function: &FunctionDef,
     left: Datum,
@@ -367,7 +388,7 @@ pub fn call_test(
     })
 }
 
-/// A value becomes one of a domain; only a check that is false fails.
+/// Checks a value against the constraints of a domain. A CHECK that returns NULL passes.
 fn domain_check(check: &DomainCheck, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     let value = evaluate(&check.operand, row, scope)?;
     if check.not_null && value.is_null() {
@@ -434,7 +455,7 @@ fn in_list(
     if value.is_null() {
         return Ok(if list.is_empty() { Some(false) } else { None });
     }
-    // A set knows only the built-in equality.
+    // The hash set implements only built-in equality.
     if equal.oid < oid::FIRST_USER_OID
         && let Some(set) = set_of(list, scope)
     {
@@ -473,7 +494,7 @@ fn set_of(list: &Arc<[Expr]>, scope: &Scope<'_>) -> Option<Arc<InSet>> {
     }
 }
 
-/// A list of constants as a set; `None` if it holds anything else.
+/// Builds a hash set from a list; `None` unless all items are constants.
 pub(crate) fn constant_set(list: &[Expr]) -> Option<InSet> {
     let mut set = InSet { keys: KeySet::default(), has_null: false };
     for item in list {

@@ -1,8 +1,8 @@
-//! The front of the executor: one statement from start to end.
+//! The executor's entry point: runs one statement from start to end.
 //!
-//! A query is pulled: each batch is computed when it is asked for, so a portal may stop and go on.
-//! A statement that modifies anything runs to its end, with its foreign keys, before the first row
-//! is given out.
+//! A query computes each batch on demand, so a portal can be suspended and resumed. A statement
+//! that modifies data runs to completion, including its foreign key checks, before it returns its
+//! first row.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ enum Source {
     Live(Box<Node>),
     /// A modification that has not run yet.
     Unrun,
-    /// What a modification returned.
+    /// The RETURNING rows of a completed modification.
     Rows(RowBuffer, BufferCursor),
     Done,
 }
@@ -121,7 +121,8 @@ impl Execution {
         Ok(())
     }
 
-    /// Runs modifying WITH queries that nobody read, then foreign keys.
+    /// Runs the modifying WITH queries that were never read, then the queued foreign key checks and
+    /// AFTER triggers.
     fn complete(&mut self) -> SqlResult<()> {
         if self.finished {
             return Ok(());
@@ -136,8 +137,8 @@ impl Execution {
         run_events(self.context.env(), &self.context.events)
     }
 
-    /// Runs what must run even if no more rows are wanted. Without it, a modification that was
-    /// never pulled has not happened.
+    /// Completes the statement when no more rows are wanted. A modification whose rows were never
+    /// requested runs only here.
     pub fn finish(&mut self) -> SqlResult<()> {
         limits::catch(|| match self.source {
             Source::Unrun => self.run_modification(),
@@ -150,11 +151,11 @@ impl Execution {
         self.context.affected.get()
     }
 
-    /// What a node of this statement's plan did so far, if it ran and was instrumented.
+    /// Returns the measurements of a plan node; `None` unless the node ran with instrumentation.
     pub fn actuals(&self, plan: &Plan) -> Option<NodeActuals> {
-        let place = std::ptr::from_ref(plan) as usize;
-        let mut actuals = *self.context.actuals.borrow().get(&place)?;
-        if let Some(reads) = self.context.reads.borrow().get(&place) {
+        let address = std::ptr::from_ref(plan) as usize;
+        let mut actuals = *self.context.actuals.borrow().get(&address)?;
+        if let Some(reads) = self.context.reads.borrow().get(&address) {
             let [rows, bytes, removed, spilled] = reads.counts();
             actuals.rows_read = rows;
             actuals.bytes_read = bytes;
@@ -168,22 +169,17 @@ impl Execution {
     pub fn rows_read(&self) -> u64 {
         self.context.reads.borrow().values().map(|reads| reads.rows()).sum()
     }
-
-    /// Bytes held now, as the memory budget counts them.
-    pub fn memory_used(&self) -> usize {
-        self.context.memory().used()
-    }
 }
 
-/// All there is to say about a short statement.
+/// The result of a statement that ran to completion.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub rows: Vec<Row>,
     pub affected: u64,
 }
 
-/// Runs a statement to its end. Point look-ups by primary key take a short way that makes neither
-/// operators nor buffers.
+/// Runs a statement to completion. A primary key lookup takes a fast path without operators or
+/// buffers.
 pub fn execute_trivial(
     statement: &Arc<Statement>,
     parameters: &[Datum],

@@ -1,4 +1,5 @@
-//! Questions about expressions: their type, what they refer to, whether they may run elsewhere.
+//! Properties of expressions: their type, the columns they read, and whether they can be pushed
+//! down.
 
 use functions::{FunctionBody, Volatility};
 use planner::expression::{Expr, SubPlanKind};
@@ -43,7 +44,8 @@ pub fn expression_type(expression: &Expr) -> SqlType {
     }
 }
 
-/// Calls `visit` for the expression and all below it, not entering subqueries' plans.
+/// Calls `visit` for the expression and all its subexpressions, but not for the plans of
+/// subqueries.
 pub fn walk<'a>(expression: &'a Expr, visit: &mut dyn FnMut(&'a Expr)) {
     limits::check();
     visit(expression);
@@ -101,8 +103,8 @@ pub fn calls_volatile_routine(expression: &Expr) -> bool {
     })
 }
 
-/// Whether an expression may be evaluated where the rows are: it asks nobody, and its value does
-/// not depend on how often it is computed.
+/// Whether an expression can be evaluated in storage or on a helper thread: it is not volatile, and
+/// needs no subquery or catalog function.
 pub fn is_pushable(expression: &Expr) -> bool {
     let needs_session = |part: &Expr| {
         matches!(part, Expr::SubPlan(_))

@@ -11,13 +11,14 @@ use types::{Datum, Row, SqlResult, SqlType, compare, oid};
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed};
 use crate::inspect::expression_type;
 
-/// A fast hash for values the process computes itself; not for keeping out attackers.
+/// A fast hasher for in-memory hash tables. It is not resistant to crafted collisions.
 #[derive(Default)]
 pub struct FastHasher(u64);
 
 impl Hasher for FastHasher {
     fn finish(&self) -> u64 {
-        // The upper bits choose spill partitions, the lower ones buckets: mix both ways.
+        // The upper bits select spill partitions and the lower bits select buckets, so both must be
+        // well mixed.
         let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         mixed ^ (mixed >> 29)
     }
@@ -54,7 +55,7 @@ impl Hasher for FastHasher {
     }
 }
 
-/// Passes on a hash that the key carries already.
+/// Returns the hash that a [`HashKey`] has precomputed.
 #[derive(Default)]
 pub struct CarriedHasher(u64);
 
@@ -78,7 +79,8 @@ pub type KeyMap<V> = std::collections::HashMap<HashKey, V, BuildHasherDefault<Ca
 pub type KeySet = std::collections::HashSet<HashKey, BuildHasherDefault<CarriedHasher>>;
 pub type FastMap<K, V> = std::collections::HashMap<K, V, BuildHasherDefault<FastHasher>>;
 
-/// Values that are equal where their types' default operator classes say so; NULLs are equal.
+/// A hash table key. Values compare by the default operator classes of their types, and NULLs are
+/// equal.
 #[derive(Clone, Debug)]
 pub struct HashKey {
     pub hash: u64,
@@ -134,7 +136,7 @@ pub fn hash_all<'a>(values: impl IntoIterator<Item = &'a Datum>) -> u64 {
     hasher.finish()
 }
 
-/// Trailing blanks of `char(n)` do not count: keys of that type are cut.
+/// Trims the trailing blanks of a `char(n)` value, which are not significant in comparisons.
 pub fn normalize(value: Datum, type_oid: types::Oid) -> Datum {
     match &value {
         Datum::Text(text) if type_oid == oid::BPCHAR && text.ends_with(' ') => {
@@ -158,7 +160,7 @@ pub fn denormalize(value: &Datum, ty: SqlType) -> Datum {
     }
 }
 
-/// The values of key expressions over a row, not copied where they are its columns.
+/// The values of key expressions for one row. Plain columns are borrowed.
 pub type BorrowedKeys<'a> = SmallVec<[Cow<'a, Datum>; 4]>;
 
 #[inline(always)]
@@ -191,7 +193,7 @@ fn computed_key<'a>(
     })
 }
 
-/// The columns that key expressions name, if they are columns whose values need not be normalized.
+/// Returns the columns of the key expressions, if all are plain columns that need no normalization.
 pub fn plain_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
     let column = |expression: &Expr| match expression {
         Expr::Column { index, ty } if ty.oid != oid::BPCHAR => Some(*index),
@@ -200,7 +202,7 @@ pub fn plain_columns(expressions: &[Expr]) -> Option<Vec<usize>> {
     expressions.iter().map(column).collect()
 }
 
-/// The values of key expressions over a row.
+/// Evaluates and hashes the key expressions for one row.
 pub fn key_of(expressions: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<HashKey> {
     let mut values = Vec::with_capacity(expressions.len());
     for expression in expressions {
@@ -213,7 +215,7 @@ pub fn key_of(expressions: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResu
     Ok(HashKey::new(values))
 }
 
-/// One item of an order, ready to compare.
+/// One ORDER BY key, resolved to a column.
 #[derive(Clone, Copy, Debug)]
 struct OrderItem {
     column: usize,
@@ -221,7 +223,7 @@ struct OrderItem {
     nulls_first: bool,
 }
 
-/// ORDER BY, ready to compare rows with.
+/// A row comparator for an ORDER BY clause.
 #[derive(Clone, Debug)]
 pub struct SortOrder {
     items: Vec<OrderItem>,
@@ -256,7 +258,7 @@ impl SortOrder {
         SortOrder { items, plain: false }
     }
 
-    /// Over rows that hold the keys' values and nothing else.
+    /// An order for rows that contain only the evaluated keys.
     pub fn over_keys(keys: &[SortKey]) -> SortOrder {
         let items = keys
             .iter()
@@ -274,7 +276,7 @@ impl SortOrder {
         self.plain
     }
 
-    /// The row's keys, to be kept with it; empty if the row is its own key.
+    /// Evaluates the sort keys of a row. Returns an empty row if the keys are plain columns.
     pub fn keys(&self, keys: &[SortKey], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Row> {
         if self.plain {
             return Ok(Vec::new());

@@ -1,8 +1,7 @@
 //! Runs physical plans over an abstract source of rows, spilling when memory is short.
 //!
-//! Execution is a pull of row batches through the plan's operators, without async: a statement runs
-//! on one thread at a time, and whoever calls it decides which. All it needs from outside comes
-//! through [`environment::Environment`].
+//! Operators pull batches of rows from their inputs. Execution is synchronous: a statement runs on
+//! the caller's thread, and reaches its transaction only through [`environment::Environment`].
 //!
 //! ```text
 //! Execution ──▶ Node (one per operator) ──▶ Environment (transaction, catalog, spill directory)
@@ -11,8 +10,8 @@
 //!                 └ writes: modify (constraints, index entries, foreign keys)
 //! ```
 //!
-//! What a statement holds in memory is counted by [`memory::MemoryAccount`]; operators that can
-//! spill do so above the budget, the others fail with 53200.
+//! [`memory::MemoryAccount`] tracks the memory of a statement. Above the budget, operators spill to
+//! disk if they can, and otherwise fail with 53200.
 
 pub mod bulk;
 pub mod context;

@@ -1,4 +1,4 @@
-//! The locks that a statement asks its transaction for.
+//! The interface through which a statement takes row and table locks.
 //!
 //! An optimistic transaction locks only for FOR UPDATE and FOR SHARE. A locking one also locks what it writes. Once a key is
 //! locked, the `latest` reads of [`Environment`] return its current value; other reads keep the statement's snapshot.
@@ -17,12 +17,12 @@ pub enum Locked {
     Current,
     /// Not locked, because of NOWAIT or SKIP LOCKED.
     Busy,
-    /// A row has changed. The statement should lock its remaining rows, do nothing else, and fail with [`outdated`]. It
-    /// is then run again at a later snapshot.
+    /// A row has changed since the snapshot. The statement should only lock its remaining rows and
+    /// then fail with [`outdated`], after which it is retried at a later snapshot.
     Outdated,
 }
 
-/// What a statement does if a unique key exists.
+/// The statement's action if a unique key already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDuplicate {
     Fail,
@@ -41,38 +41,42 @@ pub trait Locks {
     /// Locks keys, in order. Returns whether earlier `latest` reads of them must be repeated.
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool>;
 
-    /// Locks an index entry of a row that is locked already, so that nobody can be in the way.
+    /// Locks an index entry of an already locked row. The row lock rules out a wait.
     fn lock_entry(&self, key: &Bytes, mode: Mode);
 
-    /// Validates an index entry of a locked row from its `latest` read on, rather than from the statement's start.
+    /// Makes the conflict check of a locked row's index entry start at its `latest` read instead of
+    /// at the statement's start.
     fn note_entry_read(&self, key: &Bytes);
 
     /// Under READ COMMITTED, lets `latest` reads see all commits so far. Returns whether they may now differ.
     fn refresh_latest(&self) -> SqlResult<bool>;
 
-    /// Waits for those who insert or delete a unique key, and returns its value. A key without one stays locked.
+    /// Waits for transactions that are inserting or deleting a unique key, and returns its value.
+    /// An absent key stays locked.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
     /// Runs `search`, which writes nothing. If it returns true, the locks that it took are released.
     fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()>;
 
-    /// Locks a table that the statement uses without naming it.
+    /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;
 
     /// Whether the row qualified when the statement first ran; always true during that run.
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool>;
 
-    /// An update has moved a row to this key, where it stays a candidate of other transactions' statements.
+    /// Records that an update moved a row to `key`, so that the row remains a candidate when
+    /// another transaction retries a statement.
     fn note_new_key(&self, key: &Bytes);
 
-    /// [`Locks::is_candidate`] was asked for all rows that qualify. Without this call, the next run is not restricted.
+    /// Marks that [`Locks::is_candidate`] has been called for every qualifying row. Without this
+    /// call, the retry considers all rows.
     fn end_candidates(&self);
 
     /// Whether the statement will run again, and this run collects the candidates.
     fn awaits_candidates(&self) -> bool;
 }
 
-/// The transaction's locks, if writes take them.
+/// Returns the transaction's locks if it is in locking mode, where writes take locks.
 pub fn for_writes(env: &dyn Environment) -> Option<&dyn Locks> {
     env.locks().filter(|locks| locks.locks_writes())
 }
@@ -93,7 +97,7 @@ pub fn note_new_key(env: &dyn Environment, key: &Bytes) {
     }
 }
 
-/// The value of a unique key that is about to be inserted.
+/// Looks up a unique key that is about to be inserted, and reserves it in locking mode.
 pub fn find_unique(
     env: &dyn Environment,
     key: &Bytes,

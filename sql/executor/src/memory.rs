@@ -1,9 +1,9 @@
-//! How many bytes a statement holds, and when that is too many.
+//! Memory accounting for the operators of a statement.
 //!
-//! One [`MemoryAccount`] is shared by all operators of a statement. Operators that can spill ask
-//! [`MemoryAccount::is_exhausted`] and give memory back; the others ask [`Reservation::require`],
-//! which fails with 53200. These are estimates that decide when to spill; the hard limits on all
-//! allocations are in [`limits`].
+//! All operators of a statement share one [`MemoryAccount`]. Operators that can spill poll
+//! [`Reservation::should_spill`]. The others call [`Reservation::require`], which fails with 53200.
+//! The counts are estimates that decide when to spill; [`limits`] enforces the hard limits on all
+//! allocations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,14 +11,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
-/// An operator may hold this much before it spills even if others used the budget up, so that it
-/// makes progress.
+/// An operator may use this much memory even if others have exhausted the budget, so that it makes
+/// progress.
 pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 
-/// What an operator may hold while the node is short of memory.
+/// An operator spills above this size while the node is short of memory.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
 
-/// What an operator may hold however much memory is free. Only tiny thresholds limit it.
+/// An operator spills above this size regardless of free memory. Unlimited except with tiny
+/// thresholds.
 const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 
 /// The bytes held by one statement.
@@ -26,8 +27,8 @@ const OPERATOR_BYTES: Threshold = Threshold::unlimited(64..=4_096);
 pub struct MemoryAccount {
     used: AtomicUsize,
     budget: usize,
-    /// The bytes of operators each time that they were found above [`OPERATOR_BYTES`].
-    forced_out: AtomicUsize,
+    /// The total size of the spills that [`OPERATOR_BYTES`] has forced.
+    forced_spill_bytes: AtomicUsize,
 }
 
 impl MemoryAccount {
@@ -35,7 +36,7 @@ impl MemoryAccount {
         Arc::new(MemoryAccount {
             used: AtomicUsize::new(0),
             budget,
-            forced_out: AtomicUsize::new(0),
+            forced_spill_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -48,7 +49,7 @@ impl MemoryAccount {
     }
 
     fn operator_bytes(&self) -> usize {
-        OPERATOR_BYTES.after(self.forced_out.load(Ordering::Relaxed))
+        OPERATOR_BYTES.after(self.forced_spill_bytes.load(Ordering::Relaxed))
     }
 
     pub fn is_exhausted(&self) -> bool {
@@ -56,7 +57,7 @@ impl MemoryAccount {
     }
 }
 
-/// What one operator holds; given back when dropped.
+/// The memory of one operator, released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     account: Arc<MemoryAccount>,
@@ -68,13 +69,13 @@ impl Reservation {
         Reservation { account: Arc::clone(account), bytes: 0 }
     }
 
-    /// Holds more, without asking: the caller looks at [`Reservation::should_spill`].
+    /// Reserves more memory unconditionally. The caller checks [`Reservation::should_spill`].
     pub fn grow(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.account.used.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Holds more; fails with 53200 if the statement then holds more than it may.
+    /// Reserves more memory, and fails with 53200 if that exceeds the statement's budget.
     pub fn require(&mut self, bytes: usize) -> SqlResult<()> {
         self.grow(bytes);
         if self.is_over_budget() { Err(out_of_memory(self.account.budget)) } else { Ok(()) }
@@ -89,11 +90,11 @@ impl Reservation {
         self.lacks_memory() || self.is_forced_to_spill()
     }
 
-    /// Whether tiny thresholds ask for a spill. Each time they do, the next one may come later.
+    /// Whether tiny thresholds force a spill. The threshold grows with each forced spill.
     pub fn is_forced_to_spill(&self) -> bool {
         let is_forced = self.bytes > self.account.operator_bytes();
         if is_forced {
-            self.account.forced_out.fetch_add(self.bytes, Ordering::Relaxed);
+            self.account.forced_spill_bytes.fetch_add(self.bytes, Ordering::Relaxed);
         }
         is_forced
     }
@@ -102,13 +103,15 @@ impl Reservation {
         self.is_over_budget() || (self.bytes > EARLY_SPILL_BYTES && limits::memory_is_short())
     }
 
-    /// Whether the statement is above its budget and this operator holds enough to matter.
+    /// Whether the statement is above its budget and this operator is above
+    /// [`MINIMUM_OPERATOR_BYTES`].
     fn is_over_budget(&self) -> bool {
         self.account.is_exhausted() && self.bytes > MINIMUM_OPERATOR_BYTES
     }
 
-    /// As [`Reservation::should_spill`], for memory that cannot be given back: twice the budget.
-    pub fn is_beyond_hope(&self) -> bool {
+    /// Whether memory is short and this operator alone uses twice the budget, the limit for state
+    /// that is hard or impossible to spill.
+    pub fn exceeds_hard_limit(&self) -> bool {
         self.lacks_memory() && self.bytes > self.account.budget.saturating_mul(2)
     }
 
@@ -140,7 +143,7 @@ pub fn out_of_memory(budget: usize) -> SqlError {
     ))
 }
 
-/// About how many bytes a row occupies in memory.
+/// Estimates the memory that a row occupies.
 pub fn row_bytes(row: &Row) -> usize {
     std::mem::size_of::<Row>() + row.iter().map(datum_bytes).sum::<usize>()
 }
@@ -194,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dropped_reservation_gives_its_bytes_back() {
+    fn reservation_releases_bytes_on_drop() {
         let account = MemoryAccount::new(100_000);
         let mut first = Reservation::new(&account);
         first.grow(60_000);

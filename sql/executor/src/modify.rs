@@ -1,8 +1,8 @@
 //! INSERT, UPDATE, DELETE and MERGE.
 //!
-//! A modification runs to its end when it is first asked for a row; its input sees the snapshot
-//! without the statement's own writes. What RETURNING yields is remembered and handed out later.
-//! Foreign keys are looked at when the whole statement is done ([`foreign_keys`]).
+//! A modification runs to completion when its first row is requested, and buffers its RETURNING
+//! rows. Its input does not see the statement's own writes. Foreign keys are checked at the end of
+//! the statement ([`foreign_keys`]).
 
 pub mod errors;
 pub mod exclusion;
@@ -30,11 +30,11 @@ use crate::locking::{self, Locked, Mode};
 use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::row_versions::system_values;
 use crate::spill::{BufferCursor, RowBuffer};
-use partitions::{Place, Writers};
+use partitions::{Destination, Writers};
 use target_rows::TargetRows;
 use triggers::Event;
 
-/// A modification: not yet run, or what it returned.
+/// The state of a modifying operator: its RETURNING rows, once it has run.
 #[derive(Default)]
 pub struct ModifyState {
     returned: Option<RowBuffer>,
@@ -50,7 +50,8 @@ impl ModifyState {
         let buffer = match &mut self.returned {
             Some(buffer) => buffer,
             None => {
-                let mut run = Run { context, buffer: RowBuffer::new(context), affected: 0 };
+                let mut run =
+                    Modification { context, buffer: RowBuffer::new(context), affected: 0 };
                 let is_view = |target: &Target| target.relation.kind == RelationKind::View;
                 match operator {
                     Operator::Insert(insert) if is_view(&insert.target) => {
@@ -77,14 +78,14 @@ impl ModifyState {
     }
 }
 
-struct Run<'a> {
+struct Modification<'a> {
     context: &'a Context,
     buffer: RowBuffer,
     affected: u64,
 }
 
-impl<'a> Run<'a> {
-    fn give_back(&mut self, returning: Option<&[Expr]>, row: &[Datum]) -> SqlResult<()> {
+impl<'a> Modification<'a> {
+    fn emit_returning(&mut self, returning: Option<&[Expr]>, row: &[Datum]) -> SqlResult<()> {
         let Some(expressions) = returning else {
             return Ok(());
         };
@@ -119,8 +120,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// As in PostgreSQL, a constant that does not fit its column's type is an error even if no row is written, and
-    /// before any default draws from a sequence.
+    /// As in PostgreSQL, a constant that does not fit its column's type is an error even if no row
+    /// is written, and the error precedes any `nextval` call of a default.
     fn check_constants<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> SqlResult<()> {
         for mut value in values {
             loop {
@@ -140,13 +141,14 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Evaluating SET may have run a WITH query that changed the row. The first change counts.
+    /// Whether a WITH query, run while SET was evaluated, has already changed the row. The first
+    /// change wins.
     fn changed_by_cte(&self, key: &[u8]) -> bool {
         self.context.statement().ctes.iter().any(|cte| cte.modifies)
             && self.context.env().written_by_statement(key)
     }
 
-    /// WITH CHECK OPTION: the view must show the new row.
+    /// Enforces WITH CHECK OPTION: the new row must be visible through the view.
     fn check_view(&self, checks: &[Check], target: &Target, row: &[Datum]) -> SqlResult<()> {
         let scope = self.context.scope();
         for check in checks {
@@ -161,16 +163,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Row-level security: what must hold of a row in this place.
+    /// Enforces the row-level security policies for one kind of row.
     fn check_policies(
         &self,
         checks: &[PolicyCheck],
-        place: CheckedRow,
+        kind: CheckedRow,
         target: &Target,
         row: &[Datum],
     ) -> SqlResult<()> {
         let scope = self.context.scope();
-        for check in checks.iter().filter(|check| check.row == place) {
+        for check in checks.iter().filter(|check| check.row == kind) {
             if !holds(Some(&check.condition), row, &scope)? {
                 return Err(errors::policy(self.context.env(), &target.relation, check));
             }
@@ -183,13 +185,13 @@ impl<'a> Run<'a> {
         Writers::new(context.env(), move || context.scope(), target, &context.events)
     }
 
-    fn begun(&self) -> usize {
-        self.context.events.borrow().triggers.begun()
+    fn group_count(&self) -> usize {
+        self.context.events.borrow().triggers.group_count()
     }
 
-    /// As [`triggers::TriggerQueue::ended`] says.
-    fn ended(&self, first: usize, own: usize) {
-        self.context.events.borrow_mut().triggers.ended(first, own);
+    /// See [`triggers::TriggerQueue::move_behind_ctes`].
+    fn move_behind_ctes(&self, first: usize, own: usize) {
+        self.context.events.borrow_mut().triggers.move_behind_ctes(first, own);
     }
 
     fn insert(&mut self, insert: &'a Insert) -> SqlResult<()> {
@@ -201,16 +203,16 @@ impl<'a> Run<'a> {
             }
             _ => Vec::new(),
         };
-        let first = self.begun();
+        let first = self.group_count();
         if !updated.is_empty() {
-            // Triggers after the updates of the statement fire before those after its insertions.
-            writer.announce(Event::Update, &updated);
+            // AFTER UPDATE statement triggers fire before AFTER INSERT statement triggers.
+            writer.register_statement(Event::Update, &updated);
         }
-        writer.begins(Event::Insert, &[])?;
+        writer.begin_statement(Event::Insert, &[])?;
         if !updated.is_empty() {
-            writer.begins(Event::Update, &updated)?;
+            writer.begin_statement(Event::Update, &updated)?;
         }
-        let own = self.begun() - first;
+        let own = self.group_count() - first;
         let mut source = &insert.input;
         while let Operator::Project { input, expressions } = &source.operator {
             self.check_constants(expressions)?;
@@ -233,17 +235,19 @@ impl<'a> Run<'a> {
                     prefetch::lock_new_keys(self.context.env(), writer.codec(), batch)?;
                 }
             }
-            let place = writers.for_row(&row)?;
-            let writer = place.writer();
-            let Some(mut row) = writer.before_insert(place.own(row))? else { continue };
-            place.complete(&mut row, &|row| {
+            let destination = writers.for_row(&row)?;
+            let writer = destination.writer();
+            let Some(mut row) = writer.before_insert(destination.to_leaf_row(row))? else {
+                continue;
+            };
+            destination.complete(&mut row, &|row| {
                 let checks = &insert.policy_checks;
                 self.check_policies(checks, CheckedRow::Inserted, &insert.target, row)
             })?;
             let conflicting = match &insert.on_conflict {
                 None => None,
                 Some(on_conflict) => {
-                    let arbiters = place.indexes(&on_conflict.arbiters);
+                    let arbiters = destination.indexes(&on_conflict.arbiters);
                     let updates = matches!(on_conflict.action, ConflictAction::Update { .. });
                     let mut found = writer.find_conflict(&row, &arbiters)?;
                     while let Some(key) = found.as_ref().filter(|_| updates)
@@ -257,11 +261,11 @@ impl<'a> Run<'a> {
             let is_update = conflicting.is_some();
             let stored = match conflicting {
                 Some((key, on_conflict)) => {
-                    self.conflict((&writers, &place), insert, on_conflict, key, row)?
+                    self.conflict((&writers, &destination), insert, on_conflict, key, row)?
                 }
                 None => {
                     let key = writer.insert(&row)?;
-                    let row = place.whole(row);
+                    let row = destination.to_table_row(row);
                     self.check_view(&insert.view_checks, &insert.target, &row)?;
                     writers.changed(Event::Insert, None, Some(&row))?;
                     Some((row, key))
@@ -272,22 +276,24 @@ impl<'a> Run<'a> {
                 if let Some(returning) = &insert.returning {
                     let width = row.len();
                     self.add_system_columns(returning, &mut row, &writers, &key)?;
-                    // As in PostgreSQL, `xmax = 0` tells an upsert's inserted rows from its updated ones.
+                    // As in PostgreSQL, `xmax = 0` distinguishes an upsert's inserted rows from its
+                    // updated ones.
                     if is_update && let [_, _, xmin, xmax] = &mut row[width..] {
                         xmax.clone_from(xmin);
                     }
-                    self.give_back(insert.returning.as_deref(), &row)?;
+                    self.emit_returning(insert.returning.as_deref(), &row)?;
                 }
             }
         }
-        self.ended(first, own);
+        self.move_behind_ctes(first, own);
         Ok(())
     }
 
-    /// ON CONFLICT: the row as stored with its key, or nothing.
+    /// Runs the ON CONFLICT action. Returns the updated row and its key, or `None` if nothing was
+    /// written.
     fn conflict(
         &self,
-        (writers, place): (&Writers<'a>, &Place<'_, 'a>),
+        (writers, destination): (&Writers<'a>, &Destination<'_, 'a>),
         insert: &Insert,
         on_conflict: &OnConflict,
         key: Bytes,
@@ -310,10 +316,10 @@ impl<'a> Run<'a> {
         let value = env.get_latest(&key)?.ok_or_else(|| {
             SqlError::new(sqlstate::INDEX_CORRUPTED, "the conflicting row was not found")
         })?;
-        let writer = place.writer();
-        let old = place.whole(writer.codec().decode(&value)?);
+        let writer = destination.writer();
+        let old = destination.to_table_row(writer.codec().decode(&value)?);
         let mut both = old.clone();
-        both.extend(place.whole(proposed));
+        both.extend(destination.to_table_row(proposed));
         let expressions = assignments.iter().map(|assignment| &assignment.1).chain(condition);
         self.add_system_columns(expressions, &mut both, writers, &key)?;
         let scope = self.context.scope();
@@ -329,8 +335,8 @@ impl<'a> Run<'a> {
         if self.changed_by_cte(&key) {
             return Ok(None);
         }
-        if let Place::Partition(leaf) = place
-            && !leaf.writer.belongs(&place.own(new.clone()))?
+        if let Destination::Partition(leaf) = destination
+            && !leaf.writer.belongs(&destination.to_leaf_row(new.clone()))?
         {
             return Err(SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
@@ -342,7 +348,7 @@ impl<'a> Run<'a> {
         }
         let allowed =
             |new: &[Datum]| self.check_policies(checks, CheckedRow::Updated, &insert.target, new);
-        let new = writers.update(place, &key, (&old, new), &[], &allowed)?;
+        let new = writers.update(destination, &key, (&old, new), &[], &allowed)?;
         if let Some((new, _)) = &new {
             self.check_view(&insert.view_checks, &insert.target, new)?;
         }
@@ -352,16 +358,16 @@ impl<'a> Run<'a> {
     fn update(&mut self, update: &'a Update) -> SqlResult<()> {
         let writers = self.writers(&update.target)?;
         let scope = self.context.scope();
-        let first = self.begun();
-        writers.table.begins(Event::Update, &numbers(&update.assignments))?;
-        let own = self.begun() - first;
+        let first = self.group_count();
+        writers.table.begin_statement(Event::Update, &numbers(&update.assignments))?;
+        let own = self.group_count() - first;
         let width = update.target.relation.columns.len();
         self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
         let context = self.context;
         TargetRows::new(&update.input, width, Mode::NoKeyUpdate).for_each(
             context,
             |row, key| {
-                // A join may yield a row more than once: the first time counts.
+                // A join can produce a target row more than once. Only the first match updates it.
                 if self.context.env().written_by_statement(&key) {
                     return Ok(());
                 }
@@ -373,32 +379,33 @@ impl<'a> Run<'a> {
                 if self.changed_by_cte(&key) {
                     return Ok(());
                 }
-                let place = writers.of_key(&key)?;
+                let destination = writers.of_key(&key)?;
                 let allowed = |new: &[Datum]| {
                     let checks = &update.policy_checks;
                     self.check_policies(checks, CheckedRow::Updated, &update.target, new)
                 };
-                let new = writers.update(&place, &key, (&old, new), &update.additions, &allowed)?;
+                let new =
+                    writers.update(&destination, &key, (&old, new), &update.additions, &allowed)?;
                 let Some((mut new, key)) = new else { return Ok(()) };
                 self.check_view(&update.view_checks, &update.target, &new)?;
                 self.affected += 1;
                 if let Some(returning) = &update.returning {
                     new.extend(row);
                     self.add_system_columns(returning, &mut new, &writers, &key)?;
-                    self.give_back(update.returning.as_deref(), &new)?;
+                    self.emit_returning(update.returning.as_deref(), &new)?;
                 }
                 Ok(())
             },
         )?;
-        self.ended(first, own);
+        self.move_behind_ctes(first, own);
         Ok(())
     }
 
     fn delete(&mut self, delete: &'a Delete) -> SqlResult<()> {
         let writers = self.writers(&delete.target)?;
-        let first = self.begun();
-        writers.table.begins(Event::Delete, &[])?;
-        let own = self.begun() - first;
+        let first = self.group_count();
+        writers.table.begin_statement(Event::Delete, &[])?;
+        let own = self.group_count() - first;
         let width = delete.target.relation.columns.len();
         let context = self.context;
         TargetRows::new(&delete.input, width, Mode::KeyWrite).for_each(context, |row, key| {
@@ -412,11 +419,11 @@ impl<'a> Run<'a> {
             if delete.returning.is_some() {
                 let mut both = row[..width].to_vec();
                 both.extend(row);
-                self.give_back(delete.returning.as_deref(), &both)?;
+                self.emit_returning(delete.returning.as_deref(), &both)?;
             }
             Ok(())
         })?;
-        self.ended(first, own);
+        self.move_behind_ctes(first, own);
         Ok(())
     }
 
@@ -425,16 +432,16 @@ impl<'a> Run<'a> {
         let writer = &writers.table;
         let scope = self.context.scope();
         let width = merge.target.relation.columns.len();
-        let first = self.begun();
+        let first = self.group_count();
         let events = merge_events(merge);
         // AFTER STATEMENT triggers fire in the opposite order of BEFORE STATEMENT triggers.
         for (event, columns) in events.iter().rev() {
-            writer.announce(*event, columns);
+            writer.register_statement(*event, columns);
         }
         for (event, columns) in &events {
-            writer.begins(*event, columns)?;
+            writer.begin_statement(*event, columns)?;
         }
-        let own = self.begun() - first;
+        let own = self.group_count() - first;
         for action in &merge.actions {
             match &action.action {
                 MergeKind::Insert(values) => self.check_constants(values)?,
@@ -462,7 +469,7 @@ impl<'a> Run<'a> {
                         stored.extend_from_slice(&row);
                         stored.push(Datum::text(word));
                         self.add_system_columns(returning, &mut stored, &writers, &key)?;
-                        self.give_back(merge.returning.as_deref(), &stored)?;
+                        self.emit_returning(merge.returning.as_deref(), &stored)?;
                     }
                 }
                 break;
@@ -471,7 +478,7 @@ impl<'a> Run<'a> {
         if is_outdated {
             return Err(locking::outdated());
         }
-        self.ended(first, own);
+        self.move_behind_ctes(first, own);
         Ok(())
     }
 
@@ -497,8 +504,8 @@ impl<'a> Run<'a> {
     ) -> SqlResult<Option<(Row, Bytes, &'static str)>> {
         let scope = self.context.scope();
         let width = merge.target.relation.columns.len();
-        let allowed = |place: CheckedRow, row: &[Datum]| {
-            self.check_policies(&merge.policy_checks, place, &merge.target, row)
+        let allowed = |kind: CheckedRow, row: &[Datum]| {
+            self.check_policies(&merge.policy_checks, kind, &merge.target, row)
         };
         if let (Some(key), MergeKind::Update(_) | MergeKind::Delete) = (key, action)
             && self.context.env().written_by_statement(key)
@@ -516,14 +523,14 @@ impl<'a> Run<'a> {
                 for expression in expressions {
                     new.push(evaluate(expression, row, &scope)?);
                 }
-                let place = writers.for_row(&new)?;
-                let writer = place.writer();
-                let Some(mut new) = writer.before_insert(place.own(new))? else {
+                let destination = writers.for_row(&new)?;
+                let writer = destination.writer();
+                let Some(mut new) = writer.before_insert(destination.to_leaf_row(new))? else {
                     return Ok(None);
                 };
-                place.complete(&mut new, &|new| allowed(CheckedRow::Inserted, new))?;
+                destination.complete(&mut new, &|new| allowed(CheckedRow::Inserted, new))?;
                 let key = writer.insert(&new)?;
-                let new = place.whole(new);
+                let new = destination.to_table_row(new);
                 writers.changed(Event::Insert, None, Some(&new))?;
                 Ok(Some((new, key, "INSERT")))
             }
@@ -537,9 +544,9 @@ impl<'a> Run<'a> {
                 if self.changed_by_cte(key) {
                     return Ok(None);
                 }
-                let place = writers.of_key(key)?;
+                let destination = writers.of_key(key)?;
                 let allowed = |new: &[Datum]| allowed(CheckedRow::Updated, new);
-                let new = writers.update(&place, key, (&old, new), &[], &allowed)?;
+                let new = writers.update(&destination, key, (&old, new), &[], &allowed)?;
                 Ok(new.map(|(new, key)| (new, key, "UPDATE")))
             }
             (MergeKind::Delete, Some(key)) => {
@@ -552,7 +559,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Each kind of action of a MERGE once, in the order of their statement triggers, with the columns that any update sets.
+/// Returns each event of a MERGE once, in the order of the statement triggers, with the columns
+/// that any UPDATE action sets.
 fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
     let (mut insert, mut update, mut delete) = (None, None, None);
     for action in &merge.actions {
@@ -568,15 +576,15 @@ fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
     [insert, update, delete].into_iter().flatten().collect()
 }
 
-/// Whether the triggers let the row be deleted.
+/// Deletes a row. Returns `false` if a BEFORE trigger skipped the deletion.
 fn delete_row(writers: &Writers<'_>, key: &Bytes, old: &[Datum]) -> SqlResult<bool> {
-    let place = writers.of_key(key)?;
-    let own = place.own_view(old);
-    if !place.writer().before_delete(&own)? {
+    let destination = writers.of_key(key)?;
+    let own = destination.as_leaf_row(old);
+    if !destination.writer().before_delete(&own)? {
         return Ok(false);
     }
-    place.writer().delete(key, &own)?;
-    writers.changed_in(&place, Event::Delete, Some(old), None)?;
+    destination.writer().delete(key, &own)?;
+    writers.changed_in(&destination, Event::Delete, Some(old), None)?;
     Ok(true)
 }
 
@@ -585,7 +593,7 @@ fn key_at(row: &Row, position: usize) -> SqlResult<Option<Bytes>> {
     Context::row_key(value)
 }
 
-/// The numbers of assigned columns.
+/// The 1-based numbers of the assigned columns.
 fn numbers(assignments: &[(usize, Expr)]) -> Vec<i16> {
     let positions = assignments.iter().map(|assignment| assignment.0 + 1);
     positions.filter_map(|number| i16::try_from(number).ok()).collect()

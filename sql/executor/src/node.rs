@@ -1,7 +1,7 @@
-//! One operator of a running plan.
+//! The runtime state of a plan node, and the dispatch to its operator.
 //!
-//! The plan stays immutable and shared; a [`Node`] is only the state of one of its operators, and
-//! gets the plan handed in with every call. Rows are pulled in batches; a batch is never empty.
+//! Plans are immutable and shared. A [`Node`] holds only the state of one operator and receives its
+//! plan in every call. Rows are pulled in batches, and a batch is never empty.
 
 use std::sync::Arc;
 
@@ -37,7 +37,8 @@ pub type Batch = Vec<Row>;
 /// Rows in a full batch.
 pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
 
-/// The sizes of an operator's batches. They are full, unless few rows are expected: then they start small and double.
+/// Chooses an operator's batch sizes. Batches are full by default. If few rows are expected, they
+/// start small and double.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BatchSize {
     small: Option<usize>,
@@ -56,7 +57,7 @@ impl BatchSize {
     }
 }
 
-/// The running state of a plan node and of all below it.
+/// The runtime state of a plan node and its children.
 pub struct Node {
     state: State,
     started: bool,
@@ -150,20 +151,20 @@ impl Node {
         Node { state, started: false }
     }
 
-    /// The next rows; `None` at the end, and again after it.
+    /// Returns the next batch; `None` at the end and on every later call.
     pub fn next(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         context.check_interrupts()?;
         if !context.instrumented {
             return self.advance(plan, context);
         }
-        let place = std::ptr::from_ref(plan) as usize;
-        let around = context.running.replace(place);
+        let address = std::ptr::from_ref(plan) as usize;
+        let around = context.running.replace(address);
         let before = context.env().clock_time();
         let result = self.advance(plan, context);
         let elapsed = context.env().clock_time() - before;
         context.running.set(around);
         let mut actuals = context.actuals.borrow_mut();
-        let entry = actuals.entry(place).or_default();
+        let entry = actuals.entry(address).or_default();
         entry.microseconds += elapsed;
         if !self.started {
             entry.startup_microseconds += elapsed;
@@ -246,7 +247,8 @@ impl Node {
         }
     }
 
-    /// Says that perhaps only so many rows will be asked for, before the first one is. It holds until a rescan.
+    /// Hints, before the first batch, that only `rows` rows may be needed. The hint lasts until a
+    /// rescan.
     pub(crate) fn expect_rows(&mut self, plan: &Plan, rows: usize) {
         limits::check();
         match (&mut self.state, &plan.operator) {
@@ -282,55 +284,57 @@ impl Node {
                 state.expect_rows(inputs, rows)
             }
             (State::LockRows(state), Operator::LockRows { input, .. }) => {
-                // Some may be locked by others.
+                // Allow for rows that other transactions have locked.
                 state.input().expect_rows(input, rows.saturating_add(3))
             }
-            // Only a hint.
+            // Other operators ignore the hint.
             _ => {}
         }
     }
 
-    /// Offers what a hash join above knows of keys, before the first row is asked for. Rows without such a key may be left
-    /// out from then on.
-    pub(crate) fn offer(&mut self, plan: &Plan, filter: KeyFilter) {
+    /// Pushes a hash join's key filter down towards a scan, before the first batch. The node may
+    /// then omit rows that fail the filter.
+    pub(crate) fn push_key_filter(&mut self, plan: &Plan, filter: KeyFilter) {
         limits::check();
         match (&mut self.state, &plan.operator) {
-            (State::Scan(state), Operator::Scan(_)) => state.take_key_filter(filter),
-            (State::VirtualScan(state), _) => state.take_key_filter(filter),
+            (State::Scan(state), Operator::Scan(_)) => state.add_key_filter(filter),
+            (State::VirtualScan(state), _) => state.add_key_filter(filter),
             (State::Filter(state), Operator::Filter { input, .. }) => {
-                state.input().offer(input, filter);
+                state.input().push_key_filter(input, filter);
             }
             (State::Project(rows), Operator::Project { input, expressions })
                 if !expressions.iter().any(planner::walk::is_volatile) =>
             {
-                let place = |column: usize| match expressions.get(column) {
+                let position = |column: usize| match expressions.get(column) {
                     Some(Expr::Column { index, .. }) => Some(*index),
                     _ => None,
                 };
-                if let Some(filter) = filter.through(place) {
-                    rows.node.offer(input, filter);
+                if let Some(filter) = filter.through(position) {
+                    rows.node.push_key_filter(input, filter);
                 }
             }
-            (State::HashJoin(state), Operator::HashJoin(join)) => state.offer(join, &filter),
+            (State::HashJoin(state), Operator::HashJoin(join)) => {
+                state.push_key_filter(join, &filter)
+            }
             (State::IndexJoin(state), Operator::IndexJoin(join)) => {
                 let width = join.left.columns.len();
                 let is_left = |column: usize| (column < width).then_some(column);
                 if let Some(filter) = filter.through(is_left) {
-                    state.left().offer(&join.left, filter);
+                    state.left().push_key_filter(&join.left, filter);
                 }
             }
             _ => {}
         }
     }
 
-    /// Has an aggregation's groups be made where rows are read, if this is a scan that several threads read.
-    pub(crate) fn take_partial_program(&mut self, program: &Arc<PartialProgram>) {
+    /// If this node is a scan, lets its helper threads aggregate the rows that they read.
+    pub(crate) fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
         if let State::Scan(state) = &mut self.state {
-            state.take_partial_program(program);
+            state.set_partial_program(program);
         }
     }
 
-    /// The groups that were made in place of rows.
+    /// Takes the partial groups that helper threads have produced in place of rows.
     pub(crate) fn partial_groups(&mut self, plan: &Plan, context: &Context) -> Vec<PartialGroup> {
         let State::Scan(state) = &mut self.state else { return Vec::new() };
         let (groups, rows) = state.partial_groups();
@@ -341,8 +345,8 @@ impl Node {
         groups
     }
 
-    /// Starts again. `changed`: execution parameters may have changed, so nothing that was read
-    /// before may be kept.
+    /// Restarts the node. If `changed`, execution parameters may differ, so cached rows must be
+    /// discarded.
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
         limits::check();
         self.started = false;
@@ -371,8 +375,9 @@ impl Input {
         Input { node: Node::new(plan), rows: Vec::new().into_iter() }
     }
 
-    /// The next rows to evaluate `expressions` over. They come one at a time if that has effects or runs a subquery, so
-    /// that it does not happen for rows beyond a LIMIT.
+    /// Returns the next rows to evaluate `expressions` over. If those are volatile or run a
+    /// correlated subquery, rows are returned one at a time, so that rows beyond a LIMIT are not
+    /// evaluated.
     pub fn next_for(
         &mut self,
         expressions: &[Expr],

@@ -1,4 +1,4 @@
-//! From conditions on index columns to ranges of keys.
+//! Converts conditions on index columns to key ranges.
 
 use bytes::Bytes;
 use encoding::{KeyColumn, key};
@@ -20,7 +20,7 @@ const SKIPPED_VALUES_MAX: Threshold = Threshold::new(4096, 1..=4);
 /// Keys to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyRange {
-    /// One key, known in full.
+    /// A single complete key.
     Point(Bytes),
     /// `start` inclusive, `end` exclusive.
     Range { start: Bytes, end: Bytes },
@@ -40,12 +40,12 @@ pub fn whole(codec: &RowCodec, number: u16) -> KeyRange {
     KeyRange::Range { start: Bytes::copy_from_slice(&start), end: after(&start) }
 }
 
-/// The first key after all that start with `prefix`; prefixes of tables always have one.
+/// Returns the first key after all keys that start with `prefix`. A table prefix always has one.
 fn after(prefix: &[u8]) -> Bytes {
     prefix_end(prefix).map_or_else(|| Bytes::from_static(&[0xFF; 32]), Bytes::from)
 }
 
-/// The ranges of a scan in the order of reading: no key is in two of them.
+/// Returns the disjoint ranges of a scan, in scan order.
 pub fn scan_ranges(
     scan: &Scan,
     codec: &RowCodec,
@@ -70,7 +70,7 @@ pub fn scan_ranges(
             Datum::Bytea(key) if key.starts_with(&codec.row_prefix()) => {
                 Some(KeyRange::Point(Bytes::copy_from_slice(key)))
             }
-            // A row of another table or partition, or none.
+            // NULL, or the key of a row in another table or partition.
             _ => None,
         });
         return Ok(disjoint(points.collect()));
@@ -98,7 +98,8 @@ pub fn index_ranges(
     Ok(if ranges.len() > 1 { disjoint(ranges) } else { ranges })
 }
 
-/// The `prefixes`, each with every value that follows it in the index; `None` if there are too many.
+/// For a skip scan, extends each prefix with every distinct value that follows it in the index;
+/// `None` if there are too many.
 fn with_each_value(
     prefixes: &[Vec<u8>],
     column: &KeyColumn,
@@ -129,7 +130,7 @@ fn with_each_value(
     Ok(Some(found))
 }
 
-/// Sorts ranges and joins those that overlap.
+/// Sorts ranges and merges those that overlap.
 fn disjoint(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_by(|left, right| left.start().cmp(right.start()));
     let mut result: Vec<KeyRange> = Vec::with_capacity(ranges.len());

@@ -1,4 +1,4 @@
-//! How rows and index entries of a relation lie in the key space.
+//! The key and value layout of a relation's rows and index entries.
 //!
 //! ```text
 //! row            prefix(table, 1) ‖ primary key columns      → all columns, in attribute order
@@ -31,13 +31,13 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 use crate::context::internal;
 use crate::vector_lists::{Lists, list_prefix};
 
-/// What ends a string of bytes in a key.
+/// The length of the terminator of a byte string in a key.
 const TERMINATOR_BYTES: usize = 2;
 /// The largest key, summed over its columns: PostgreSQL's largest B-tree entry.
 pub const MAXIMUM_KEY_BYTES: usize = 2_704;
 pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
 pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
-/// Codecs kept per thread, so that a prepared statement does not make them again.
+/// The size of the per-thread codec cache, which saves prepared statements from rebuilding codecs.
 const CACHED_CODECS: Threshold = Threshold::new(32, 1..=4);
 
 /// The layout of one index.
@@ -53,9 +53,9 @@ pub struct IndexCodec {
     pub unique: bool,
     pub nulls_not_distinct: bool,
     pub primary: bool,
-    /// How each column's values are taken apart; empty if the index is not inverted.
+    /// The operator class that extracts each column's entries; empty if the index is not inverted.
     pub inverted: Vec<InvertedClass>,
-    /// The distance of an approximate index on vectors: its entries are in lists, see [`crate::vector_lists`].
+    /// The distance function of an approximate vector index. See [`crate::vector_lists`].
     pub vector: Option<VectorClass>,
 }
 
@@ -64,7 +64,7 @@ pub struct IndexCodec {
 pub struct IndexEntry {
     pub key: Bytes,
     pub value: Bytes,
-    /// The key says all: another row with the same one is a duplicate.
+    /// The key has no row suffix, so another row with the same key is a duplicate.
     pub exclusive: bool,
 }
 
@@ -104,7 +104,7 @@ impl RowCodec {
         })
     }
 
-    /// As [`RowCodec::new`], remembering the last ones used on this thread.
+    /// As [`RowCodec::new`], with a per-thread cache.
     pub fn cached(relation: &Arc<Relation>) -> SqlResult<Arc<RowCodec>> {
         CODECS.with_borrow_mut(|codecs| {
             let known = codecs.iter().find(|codec| Arc::ptr_eq(&codec.relation, relation));
@@ -142,12 +142,12 @@ impl RowCodec {
         self.primary.and_then(|position| self.indexes.get(position))
     }
 
-    /// What every key of the rows themselves starts with.
+    /// The prefix of all row keys.
     pub fn row_prefix(&self) -> [u8; PREFIX_BYTES] {
         prefix(self.relation.table_id, PRIMARY_INDEX)
     }
 
-    /// The key of a row; `row_id` is asked if there is no primary key.
+    /// Returns the key of a row. `row_id` is called if there is no primary key.
     pub fn row_key(&self, row: &[Datum], row_id: impl FnOnce() -> [u8; 16]) -> SqlResult<Bytes> {
         let mut bytes = Vec::with_capacity(32);
         bytes.extend_from_slice(&self.row_prefix());
@@ -188,7 +188,7 @@ impl RowCodec {
         bytes.into()
     }
 
-    /// The stored form of a row, its size checked.
+    /// Encodes a row, and fails if it exceeds the size limits.
     pub fn row_value(&self, row: &[Datum]) -> SqlResult<Bytes> {
         self.encode(row).map(Bytes::from)
     }
@@ -202,7 +202,7 @@ impl RowCodec {
     }
 
     fn encode(&self, row: &[Datum]) -> SqlResult<Vec<u8>> {
-        // With the header, the offsets and the stamp.
+        // Allow for the header, the offsets and the stamp.
         let mut expected_bytes = 12 + 3 * row.len();
         for value in row {
             check_nesting(value)?;
@@ -227,7 +227,7 @@ impl RowCodec {
         Ok(bytes)
     }
 
-    /// What rows have in a column that they were written without.
+    /// The value of a column in rows written before the column was added.
     pub fn missing(&self, column: usize) -> Option<&Datum> {
         self.missing.get(column)
     }
@@ -266,8 +266,8 @@ impl RowCodec {
             .collect()
     }
 
-    /// All entries of a row in a secondary index, sorted if there are several. `lists` tells those of an approximate index
-    /// on vectors.
+    /// Returns all entries of a row in a secondary index, sorted by key. `lists` supplies the
+    /// centres of a vector index.
     pub fn index_entries(
         &self,
         position: usize,
@@ -359,7 +359,8 @@ impl RowCodec {
         Ok(bytes.into())
     }
 
-    /// A column as far as an index entry holds it: key columns, INCLUDE columns, primary key.
+    /// Decodes a column from an index entry. It must be a key column, an INCLUDE column or part of
+    /// the primary key.
     pub fn entry_column(
         &self,
         position: usize,
@@ -389,7 +390,7 @@ impl RowCodec {
 }
 
 impl IndexCodec {
-    /// Whether an entry with these values excludes every other with the same.
+    /// Whether an entry with these values must be unique.
     pub fn is_exclusive(&self, values: &[Datum]) -> bool {
         self.unique && (self.nulls_not_distinct || !values.iter().any(Datum::is_null))
     }
@@ -427,7 +428,7 @@ fn index_codec(relation: &Relation, index: &Index) -> IndexCodec {
     }
 }
 
-/// An inverted entry as it lies in a key, before the row's suffix.
+/// Encodes the part of an inverted entry's key between the index prefix and the row suffix.
 pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     let column = u8::try_from(column).map_err(|_| internal("an index has too many columns"))?;
     let mut bytes = Vec::with_capacity(entry.len() + 4);
@@ -437,7 +438,7 @@ pub fn entry_bytes(column: usize, entry: &[u8]) -> SqlResult<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What all inverted entries with this beginning start with.
+/// Encodes the common key prefix of all inverted entries that start with `beginning`.
 pub fn entry_prefix_bytes(column: usize, beginning: &[u8]) -> SqlResult<Vec<u8>> {
     let mut bytes = entry_bytes(column, beginning)?;
     bytes.truncate(bytes.len() - TERMINATOR_BYTES);
@@ -457,7 +458,7 @@ pub fn suffix_of(row_key: &[u8]) -> SqlResult<&[u8]> {
     row_key.get(PREFIX_BYTES..).ok_or_else(|| internal("a row key is shorter than its prefix"))
 }
 
-/// Cuts an entry's value into the row's suffix and the INCLUDE columns.
+/// Splits an entry's value into the row's suffix and the INCLUDE columns.
 pub fn split_entry(value: &[u8]) -> SqlResult<(&[u8], &[u8])> {
     let corrupt = || SqlError::new(sqlstate::INDEX_CORRUPTED, "index entry is truncated");
     let (length, rest) = value.split_first_chunk::<2>().ok_or_else(corrupt)?;
@@ -469,7 +470,7 @@ pub fn indexed_part(key: &Bytes, value: &[u8]) -> SqlResult<Bytes> {
     Ok(key.slice(..key.len().saturating_sub(split_entry(value)?.0.len())))
 }
 
-/// Refuses to store a key that is too long. Deletions and look-ups take keys of any length.
+/// Rejects a key that is too long to store. Deletions and lookups accept keys of any length.
 pub(crate) fn check_encoded_key(key: &[u8]) -> SqlResult<()> {
     if key.len() <= MAXIMUM_ENCODED_KEY_BYTES {
         return Ok(());
@@ -482,7 +483,7 @@ pub(crate) fn check_encoded_key(key: &[u8]) -> SqlResult<()> {
         .hint("Index a hash of the value, or use a GIN index."))
 }
 
-/// Refuses to write a value that could not be read back.
+/// Rejects a value that is nested too deeply to be decoded again.
 pub(crate) fn check_nesting(value: &Datum) -> SqlResult<()> {
     if encoding::is_decodable(value) {
         return Ok(());
@@ -503,7 +504,7 @@ fn range_value_bytes(range: &types::range::Range) -> usize {
     1 + bounds.map(value_bytes).sum::<usize>()
 }
 
-/// The size of a value as users count it.
+/// The size of a value as it counts against the documented limits.
 fn value_bytes(value: &Datum) -> usize {
     limits::check();
     match value {

@@ -1,7 +1,8 @@
 //! Resolves the `ctid` handles that clients send back to row keys (see [`types::tid`]).
 //!
-//! A handle that this session was sent for one row is read by key. Any other is searched among the keys of the statement's tables, and is
-//! an error if two rows have it.
+//! A handle that this session has been sent for exactly one row resolves directly to that row's
+//! key. Any other handle is searched for among the keys of the statement's tables. It is an error
+//! if two rows have the same handle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::node::BATCH_ROWS;
 
-/// After so many searches of a table in one statement, the next one keeps all of its handles.
+/// After this many searches of a table in one statement, the next search caches all of its handles.
 const SELECTIVE_SEARCHES: usize = 3;
 
-/// What a statement has found out about the handles of one table.
+/// The row keys that a statement has found for the handles of one table.
 #[derive(Default)]
 pub struct TableHandles {
     keys: BTreeMap<u64, Vec<Arc<[u8]>>>,
@@ -105,7 +106,7 @@ pub fn resolve(arguments: &[Datum], context: Option<&Context>) -> SqlResult<Datu
         for handle in &wanted {
             for key in handles.keys.get(handle).into_iter().flatten() {
                 if found.insert(*handle, Arc::clone(key)).is_some() {
-                    return Err(refusal(
+                    return Err(ctid_error(
                         sqlstate::CARDINALITY_VIOLATION,
                         *handle,
                         "matches more than one row",
@@ -115,7 +116,7 @@ pub fn resolve(arguments: &[Datum], context: Option<&Context>) -> SqlResult<Datu
         }
     }
     if *must_exist && let Some(handle) = wanted.iter().find(|handle| !found.contains_key(*handle)) {
-        return Err(refusal(
+        return Err(ctid_error(
             sqlstate::INVALID_PARAMETER_VALUE,
             *handle,
             "matches no row and cannot be used as a bound",
@@ -135,7 +136,7 @@ pub fn resolve(arguments: &[Datum], context: Option<&Context>) -> SqlResult<Datu
     })
 }
 
-fn refusal(code: &'static str, handle: u64, problem: &str) -> SqlError {
+fn ctid_error(code: &'static str, handle: u64, problem: &str) -> SqlError {
     SqlError::new(code, format!("ctid ({},{}) {problem}", handle >> 16, handle & 0xFFFF))
         .hint("Identify the row by its primary key.")
 }

@@ -1,4 +1,4 @@
-//! The short way for `SELECT … FROM t WHERE key = $1`.
+//! The fast path for `SELECT … FROM t WHERE key = $1`.
 
 use planner::expression::Expr;
 use planner::plan::{EqualTo, Operator, Scan, Statement, StatementKind};
@@ -11,7 +11,7 @@ use crate::operators::scan::{index_of, reads_rows, stored_row};
 use crate::ranges::{KeyRange, scan_ranges};
 use crate::rows::RowCodec;
 
-/// The rows of a point look-up; `None` if the statement is anything else.
+/// Runs a point lookup; `None` if the statement is anything else.
 pub(crate) fn point_select(
     statement: &Statement,
     parameters: &[types::Datum],
@@ -60,7 +60,7 @@ pub(crate) fn point_select(
     Ok(Some(rows))
 }
 
-/// A scan by equal values of a key, with a projection over it or not.
+/// Matches a scan with only equality conditions on a key, under an optional projection.
 fn point_plan(statement: &Statement) -> Option<(&Scan, Option<&[Expr]>)> {
     if statement.kind != StatementKind::Select || !statement.ctes.is_empty() {
         return None;
@@ -81,12 +81,16 @@ fn point_plan(statement: &Statement) -> Option<(&Scan, Option<&[Expr]>)> {
         && range.high.is_none()
         && scan.limit != Some(0)
         && range.equal.iter().all(|equal| matches!(equal, EqualTo::Value(_)));
-    let asks = |expression: &Expr| {
-        let mut asks = false;
-        walk(expression, &mut |part| asks |= matches!(part, Expr::SubPlan(_)));
-        asks
+    let has_subplan = |expression: &Expr| {
+        let mut found = false;
+        walk(expression, &mut |part| found |= matches!(part, Expr::SubPlan(_)));
+        found
     };
-    let has_subquery =
-        scan.filter.iter().chain(expressions.into_iter().flatten()).chain(range.values()).any(asks);
+    let has_subquery = scan
+        .filter
+        .iter()
+        .chain(expressions.into_iter().flatten())
+        .chain(range.values())
+        .any(has_subplan);
     (is_point && !has_subquery).then_some((scan, expressions))
 }

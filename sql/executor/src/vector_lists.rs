@@ -5,13 +5,15 @@
 //! entry   prefix(table, n) ‖ 1 ‖ list (4 bytes) ‖ suffix   → suffix length ‖ suffix
 //! ```
 //!
-//! A search looks at the lists whose centres are nearest to what is sought. The centres are made once, when the index is
-//! built, from a sample of the rows, and never change: so a row's list follows from its vector alone, an entry is written
-//! and removed with its row as in any index, and writers of different rows have nothing in common. Without centres, as
-//! when the table was empty, all rows are in list 0, and [`generations`] may sort them into lists later.
+//! A search reads the lists whose centres are nearest to the query vector. The centres are trained
+//! on a sample of the rows when the index is built, and never change. So a row's list depends only
+//! on its vector, entries are maintained as in any other index, and writers of different rows do
+//! not conflict. Without centres, as when the table was empty, all rows are in list 0, and
+//! [`generations`] may distribute them later.
 //!
-//! The centres are those of k-means (Lloyd 1982), begun with rows far apart (k-means++, Arthur and Vassilvitskii 2007);
-//! lists around them are the inverted file of Sivic and Zisserman (2003), which pgvector calls `ivfflat`.
+//! The centres come from k-means (Lloyd 1982) with k-means++ seeding (Arthur and Vassilvitskii
+//! 2007). The lists are the inverted file of Sivic and Zisserman (2003), which pgvector calls
+//! `ivfflat`.
 
 pub mod generations;
 
@@ -26,11 +28,11 @@ use crate::environment::ReadRequest;
 
 const CENTRE: u8 = 0;
 const ENTRY: u8 = 1;
-/// Rounds of k-means: it moves little after these.
+/// The maximum number of k-means iterations. The centres move little after that.
 const ROUNDS: usize = 10;
 /// Rows of the sample for each list.
 pub const SAMPLE_PER_LIST: usize = 30;
-/// Rows of the sample at most, and what they may occupy together.
+/// The limits on the sample's row count and total size.
 pub const SAMPLE_ROWS_MAX: usize = 20_000;
 pub const SAMPLE_BYTES_MAX: usize = 64 << 20;
 const READ_ROWS: usize = 256;
@@ -40,7 +42,7 @@ const READ_ROWS: usize = 256;
 pub struct Lists {
     class: VectorClass,
     dimensions: usize,
-    /// One after the other, prepared.
+    /// The centres, concatenated, in the form that [`VectorClass::prepared`] returns.
     centres: Vec<f32>,
 }
 
@@ -60,7 +62,7 @@ impl Lists {
         self.centres.is_empty()
     }
 
-    /// What the centres occupy.
+    /// The memory that the centres occupy.
     pub fn bytes(&self) -> usize {
         self.centres.len() * size_of::<f32>()
     }
@@ -69,7 +71,7 @@ impl Lists {
         self.centres.chunks_exact(self.dimensions.max(1))
     }
 
-    /// The list in which a row with this vector is; `None` if it is in none.
+    /// Returns the list for a vector; `None` if the vector is not indexed.
     pub fn list_of(&self, vector: &[f32]) -> Option<u32> {
         let prepared = self.class.prepared(vector)?;
         if prepared.len() != self.dimensions {
@@ -90,8 +92,8 @@ impl Lists {
         lists.into_iter().map(|(_, list)| list).collect()
     }
 
-    /// Centres for a sample of vectors. The same sample and seed make the same centres. `check` is asked now and then and
-    /// may stop it with an error.
+    /// Trains centres on a sample. The result is deterministic for a given sample and seed. `check`
+    /// is called periodically and can cancel training with an error.
     pub fn train(
         class: VectorClass,
         sample: &[Vec<f32>],
@@ -121,7 +123,7 @@ impl Lists {
             }
             let before = centres.clone();
             for ((centre, sum), size) in centres.iter_mut().zip(&sums).zip(&sizes) {
-                // One that no row is nearest to stays where it is.
+                // The centre of an empty cluster stays in place.
                 if *size == 0 {
                     continue;
                 }
@@ -190,12 +192,12 @@ impl Lists {
     }
 }
 
-/// What all entries of a list start with.
+/// The key prefix of a list's entries.
 pub fn list_prefix(index: &[u8], list: u32) -> Bytes {
     key(index, ENTRY, list)
 }
 
-/// First and last key of a list's entries, the last excluded.
+/// The half-open key range of a list's entries.
 pub fn list_range(index: &[u8], list: u32) -> (Bytes, Bytes) {
     range_of(list_prefix(index, list))
 }
@@ -214,7 +216,7 @@ fn key(index: &[u8], kind: u8, list: u32) -> Bytes {
     [index, &[kind], &list.to_be_bytes()].concat().into()
 }
 
-/// The nearest centre and how far it is; the first of several that are as near.
+/// Returns the nearest centre and its distance. The first centre wins a tie.
 fn nearest<'c>(
     class: VectorClass,
     centres: impl Iterator<Item = &'c [f32]>,
@@ -230,7 +232,8 @@ fn nearest<'c>(
     best
 }
 
-/// Rows of the sample, each chosen with a chance that grows with the square of its distance from those chosen before.
+/// k-means++ seeding: picks each centre from the sample with a probability proportional to its
+/// squared distance from the earlier centres.
 fn first_centres(
     sample: &[Vec<f32>],
     count: usize,
@@ -248,7 +251,7 @@ fn first_centres(
         check()?;
         let total: f64 = distances.iter().sum();
         if total <= 0.0 || !total.is_finite() {
-            // Fewer different vectors than lists.
+            // The sample has fewer distinct vectors than lists.
             break;
         }
         let mut left = random.unit() * total;
@@ -270,7 +273,7 @@ fn first_centres(
     Ok(centres)
 }
 
-/// Numbers that are the same on every machine (SplitMix64, Steele, Lea and Flood 2014).
+/// A portable, deterministic random number generator (SplitMix64; Steele, Lea and Flood 2014).
 struct Random(u64);
 
 impl Random {
@@ -288,7 +291,7 @@ impl Random {
     }
 }
 
-/// A sample of a stream in which every element is with the same chance (Vitter's algorithm R).
+/// A uniform random sample of a stream (Vitter's algorithm R).
 pub struct Reservoir {
     kept: Vec<Vec<f32>>,
     room: usize,
@@ -345,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn clouds_are_told_apart() {
+    fn training_separates_distant_clusters() {
         let (lists, sample) = trained(VectorClass::Euclidean, 3);
         assert_eq!(lists.count(), 3);
         let found: Vec<u32> = sample.iter().filter_map(|vector| lists.list_of(vector)).collect();
@@ -357,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_in_the_list_that_is_nearest_to_it() {
+    fn vector_is_assigned_to_nearest_list() {
         for class in ["vector_l2_ops", "vector_cosine_ops", "vector_l1_ops"] {
             let class = VectorClass::named(class).expect("a class");
             let (lists, sample) = trained(class, 7);
@@ -372,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_sample_makes_the_same_centres_and_they_are_read_as_written() {
+    fn centres_are_deterministic_and_round_trip() {
         let (lists, _) = trained(VectorClass::Cosine, 5);
         assert_eq!(lists, trained(VectorClass::Cosine, 5).0);
         let rows = lists.rows(&INDEX);
@@ -406,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn few_rows_make_few_lists() {
+    fn list_count_is_bounded_by_distinct_vectors() {
         let class = VectorClass::Euclidean;
         let train =
             |sample: &[Vec<f32>]| Lists::train(class, sample, 100, 1, &|| Ok(())).expect("trained");
@@ -418,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn every_element_of_a_stream_has_a_chance() {
+    fn reservoir_samples_the_whole_stream() {
         let mut reservoir = Reservoir::new(100, 1);
         for number in 0..10_000_u16 {
             reservoir.offer(&[f32::from(number)]);

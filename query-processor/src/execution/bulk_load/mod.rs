@@ -3,8 +3,6 @@
 //! Nothing is read before a write. Duplicate keys are neighbours after the sort, and each batch lies behind the one before, so
 //! storage finds its range empty and writes it as one file.
 
-pub(crate) mod sorter;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,9 +14,9 @@ use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::transaction::Write;
+use spill::{PairSorter, SortedPairs};
 use types::{SqlError, SqlResult};
 
-use self::sorter::{Sorted, Sorter};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
@@ -30,8 +28,11 @@ const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
 const SCAN_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-pub fn new_sorter(services: &Services) -> Sorter {
-    Sorter::new(services.config.spill_directory.clone(), services.config.limits.memory_bytes / 2)
+pub fn new_sorter(services: &Services) -> PairSorter {
+    PairSorter::new(
+        services.config.spill_directory.clone(),
+        services.config.limits.memory_bytes / 2,
+    )
 }
 
 /// Sorts the entries that an index has for the rows that `environment` sees. `progress` is told of the rows read so far, and
@@ -71,7 +72,7 @@ pub fn sort_index(
 
 /// Cuts the sorted pairs of one relation into commits. They end before the first duplicate key.
 pub struct Batches {
-    sorted: Sorted,
+    sorted: SortedPairs,
     relation: Arc<Relation>,
     batch_bytes: Threshold,
     /// The size of the batches so far.
@@ -83,7 +84,7 @@ impl Batches {
     pub fn new(
         services: &Services,
         relation: &Arc<Relation>,
-        sorter: Sorter,
+        sorter: PairSorter,
     ) -> SqlResult<Batches> {
         let batch_bytes =
             if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES };

@@ -1,14 +1,11 @@
 //! A temporary file for rows that the export needs later than it reads them.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
 use protocol::transaction::DecidedWrite;
+use spill::{FileOwner, TemporaryFile};
 use types::{SqlError, SqlResult, sqlstate};
-
-use crate::errors::temporary_file;
 
 /// A place in a [`Spool`].
 #[derive(Clone, Copy)]
@@ -18,28 +15,26 @@ pub struct Extent {
 }
 
 pub struct Spool {
-    file: File,
+    file: TemporaryFile,
     end: u64,
 }
 
 impl Spool {
     pub fn new(folder: &Path) -> SqlResult<Spool> {
-        let file =
-            tempfile::tempfile_in(folder).map_err(|error| temporary_file("create", &error))?;
+        let file = TemporaryFile::create(folder, FileOwner::Transaction)?;
         Ok(Spool { file, end: 0 })
     }
 
     pub fn put(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
         let extent = Extent { offset: self.end, length: bytes.len() };
-        self.file.write_all_at(bytes, self.end).map_err(|error| temporary_file("write", &error))?;
+        self.file.write_at(bytes, self.end)?;
         self.end += bytes.len() as u64;
         Ok(extent)
     }
 
     pub fn get(&self, extent: Extent) -> SqlResult<Bytes> {
         let mut bytes = vec![0; extent.length];
-        (self.file.read_exact_at(&mut bytes, extent.offset))
-            .map_err(|error| temporary_file("read", &error))?;
+        self.file.read_at(&mut bytes, extent.offset)?;
         Ok(bytes.into())
     }
 

@@ -10,11 +10,11 @@ use executor::bulk::RowCopier;
 use protocol::storage::{Direction, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
+use spill::PairSorter;
 
 use super::step::{Pairs, Step};
 use super::{Rewrite, STEP_BYTES, STEP_ROWS, Stop, rows_of};
 use crate::errors;
-use crate::execution::bulk_load::sorter::Sorter;
 use crate::execution::bulk_load::{Batches, new_sorter};
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_rewriting;
@@ -76,7 +76,7 @@ impl Rewrite<'_> {
     }
 
     /// Commits each batch while the next one is merged.
-    async fn load(&mut self, sorter: Sorter) -> Result<(), Stop> {
+    async fn load(&mut self, sorter: PairSorter) -> Result<(), Stop> {
         let system = self.system;
         let (services, new) = (Arc::clone(&system.services), Arc::clone(&self.forms.new));
         let next = |mut batches: Batches| Ok((batches.next()?, batches));

@@ -4,9 +4,7 @@
 //! another record.
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -14,9 +12,8 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Gap, RangeCheck};
 use serde::{Deserialize, Serialize};
+use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
-
-use crate::errors;
 
 /// Beyond either limit, the older half is spilled. The newer half stays, so that a write finds the record of its lock.
 const MEMORY_RECORDS: Threshold = Threshold::new(200_000, 16..=64);
@@ -65,7 +62,7 @@ pub struct Records {
     keys: HashMap<Bytes, usize>,
     key_bytes: usize,
     parts: Vec<Part>,
-    file: Option<File>,
+    file: Option<TemporaryFile>,
 }
 
 impl Records {
@@ -132,13 +129,11 @@ impl Records {
         let offset = self.parts.last().map_or(0, |last| last.offset + last.bytes as u64);
         let file = match &mut self.file {
             Some(file) => file,
-            absent @ None => absent.insert(
-                tempfile::tempfile_in(directory)
-                    .map_err(|error| errors::temporary_file("create", &error))?,
-            ),
+            absent @ None => {
+                absent.insert(TemporaryFile::create(directory, FileOwner::Transaction)?)
+            }
         };
-        file.write_all_at(&encoded, offset)
-            .map_err(|error| errors::temporary_file("write", &error))?;
+        file.write_at(&encoded, offset)?;
         self.parts.push(Part { first, count, oldest, offset, bytes: encoded.len() });
         self.key_bytes -=
             self.memory.drain(..count).map(|record| record.subject.key_bytes()).sum::<usize>();
@@ -155,15 +150,15 @@ impl Records {
     /// Reads, one at a time, the spilled parts that may have a timestamp below `tau`.
     pub fn spilled_before(&self, tau: Timestamp) -> impl Iterator<Item = SqlResult<Vec<Record>>> {
         let parts = self.parts.iter().filter(move |part| part.oldest < tau);
-        parts.map(|part| self.read(part).map_err(|error| errors::temporary_file("read", &error)))
+        parts.map(|part| self.read(part))
     }
 
-    fn read(&self, part: &Part) -> io::Result<Vec<Record>> {
+    fn read(&self, part: &Part) -> SqlResult<Vec<Record>> {
         let mut encoded = vec![0; part.bytes];
         let file = self.file.as_ref().expect("the part was written to it");
-        file.read_exact_at(&mut encoded, part.offset)?;
-        let mut records: Vec<Record> =
-            postcard::from_bytes(&encoded).map_err(|error| io::Error::other(error.to_string()))?;
+        file.read_at(&mut encoded, part.offset)?;
+        let mut records: Vec<Record> = postcard::from_bytes(&encoded)
+            .map_err(|error| file.read_error(&io::Error::other(error.to_string())))?;
         records.truncate(part.count);
         Ok(records)
     }

@@ -1,7 +1,9 @@
-//! Ranges in which the transaction has deleted every row, so that it can consume a queue without passing them again and again.
+//! Key ranges in which the transaction has deleted every row. Scans skip them, so consuming a queue
+//! does not rescan the deleted rows.
 //!
-//! A scan that begins with many deletions checks, without its filter, that storage has no other row among them. The range
-//! then holds until a row is written into it, a deletion is rolled back, or the scan's snapshot has other rows.
+//! A scan that begins with many deletions checks, without its filter, that storage has no other row
+//! among them. The range then stays valid until a row is written into it, a deletion is rolled
+//! back, or a later snapshot has different rows.
 
 use std::ops::Range;
 
@@ -13,11 +15,11 @@ use protocol::threshold::Threshold;
 use super::{Step, WriteSet};
 use crate::services::overlay::{Overlay, underlying};
 
-/// Fewer deletions are passed one by one.
+/// Fewer deletions than this are not recorded as a range.
 const LEAST_DELETIONS: Threshold = Threshold::new(16, 1..=4);
 const RANGES_MAX: usize = 8;
 
-/// A read at `tau` of the steps before `below`, or of more, finds no row in `range`.
+/// A key range that is empty for a read at `tau` that sees at least the steps before `below`.
 struct Emptied {
     range: Range<Bytes>,
     direction: Direction,
@@ -29,7 +31,7 @@ struct Emptied {
 pub struct EmptiedRanges {
     /// Oldest first.
     ranges: Vec<Emptied>,
-    /// No version is of this step or a later one.
+    /// An exclusive upper bound on the steps of all versions.
     written_below: Step,
 }
 
@@ -44,7 +46,7 @@ impl EmptiedRanges {
         }
     }
 
-    /// Versions of step `step` or later are removed.
+    /// Discards the ranges that depend on versions of step `step` or later.
     pub fn forget_since(&mut self, step: Step) {
         self.ranges.retain(|known| known.below <= step);
     }
@@ -65,7 +67,7 @@ fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Moves the beginning of a scan past `range`, if it is within it.
+/// Moves the start of a scan past `range`, if it starts inside the range.
 fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
     match request.direction {
         Direction::Ascending if range.contains(&request.start) => {
@@ -79,8 +81,9 @@ fn skip(request: &mut ScanRequest, range: &Range<Bytes>) {
 }
 
 impl WriteSet {
-    /// Moves the beginning of a scan of the steps before `below` past deleted rows; its range may become empty. `is_same`
-    /// tells whether storage has the same rows at a timestamp as at the scan's.
+    /// Moves the start of a scan past deleted rows, which may leave its range empty. The scan sees
+    /// the steps before `below`. `is_same` returns whether storage has the same rows at a given
+    /// timestamp as at the scan's.
     pub fn skip_deleted(
         &mut self,
         request: &mut ScanRequest,
@@ -93,7 +96,7 @@ impl WriteSet {
         {
             skip(request, &known.range);
         }
-        // A version that this scan does not see could be a row for the next one.
+        // A version that this scan cannot see could be a live row for the next scan.
         if below < self.emptied.written_below {
             return Ok(());
         }
@@ -119,7 +122,8 @@ impl WriteSet {
         Ok(())
     }
 
-    /// The range from the beginning of a scan through its first `count` changes, if there are so many and all delete.
+    /// Returns the range from the start of a scan through its first `count` changes, if there are
+    /// that many and all are deletions.
     fn leading_deletions(
         &self,
         request: &ScanRequest,
@@ -166,7 +170,8 @@ mod tests {
         Ok(Box::new(Overlay::new(Box::new(Empty), Box::new(rows), request)))
     }
 
-    /// The first row, and how many deletions the scan still has before it.
+    /// Returns the first row of a scan, and the number of deletions that the scan still had to
+    /// pass.
     fn head(set: &mut WriteSet, direction: Direction, below: Step) -> (Bytes, usize) {
         let (start, end, tau) = (key(0), key(ROWS), Timestamp(1));
         let mut request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
@@ -187,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_consumed_without_passing_its_deleted_rows() {
+    fn queue_scan_skips_deleted_ranges() {
         for direction in [Direction::Ascending, Direction::Descending] {
             let nth = |n| key(if direction == Direction::Ascending { n } else { ROWS - 1 - n });
             let mut set = WriteSet::default();

@@ -1,7 +1,9 @@
-//! The versions in memory, shared with the scans that read them in growing pieces.
+//! The in-memory versions of a write set, shared with open scans, which read them in growing
+//! chunks.
 //!
-//! A scan sees the versions that existed when it was opened. Writes of later steps are invisible to it anyway. Before any
-//! other change, such as a rollback or a spill, the scans that could notice it get a copy of what they have not read yet.
+//! A scan sees the versions that existed when it was opened. Writes of later steps are invisible to
+//! it anyway. Before any other change, such as a rollback or a spill, each affected scan gets a
+//! copy of its unread range.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,12 +17,12 @@ use protocol::threshold::Threshold;
 use super::{Step, Versions, visible};
 use crate::services::overlay::Change;
 
-const FIRST_PIECE: Threshold = Threshold::new(8, 1..=2);
-const LARGEST_PIECE: Threshold = Threshold::new(1_024, 2..=8);
+const FIRST_CHUNK: Threshold = Threshold::new(8, 1..=2);
+const LARGEST_CHUNK: Threshold = Threshold::new(1_024, 2..=8);
 
 type Keys = BTreeMap<Bytes, Versions>;
 
-/// What a scan has not read yet.
+/// The unread range of a scan.
 struct Unread {
     range: Range<Bytes>,
     direction: Direction,
@@ -34,24 +36,24 @@ impl Unread {
             Some((key.clone(), visible(versions, self.before)?.write.value.clone()))
         };
         let changes = keys.range::<Bytes, _>(&self.range.start..&self.range.end).filter_map(change);
-        let piece: Vec<Change> = match self.direction {
+        let chunk: Vec<Change> = match self.direction {
             Direction::Ascending => changes.take(count).collect(),
             Direction::Descending => changes.rev().take(count).collect(),
         };
-        if let Some((last, _)) = piece.last().filter(|_| piece.len() == count) {
+        if let Some((last, _)) = chunk.last().filter(|_| chunk.len() == count) {
             match self.direction {
                 Direction::Ascending => self.range.start = [&last[..], &[0]].concat().into(),
                 Direction::Descending => self.range.end = last.clone(),
             }
         }
-        piece
+        chunk
     }
 }
 
 #[derive(Default)]
 struct Shared {
     keys: Keys,
-    /// By the number of the scan. An unfinished scan is either here or in `copies`.
+    /// Keyed by scan number. An unfinished scan is either here or in `copies`.
     unread: BTreeMap<u64, Unread>,
     copies: BTreeMap<u64, Vec<Change>>,
     opened: u64,
@@ -67,7 +69,8 @@ impl Memory {
         MutexGuard::map(self.0.lock(), |shared| &mut shared.keys)
     }
 
-    /// For a change to versions of step `since` or later: those of `key`, or of any key.
+    /// Locks the map for a change to versions of step `since` or later, under `key` or under any
+    /// key. Affected scans get their copies first.
     pub fn change(&self, key: Option<&[u8]>, since: Step) -> MappedMutexGuard<'_, Keys> {
         let mut shared = self.0.lock();
         if since < shared.seen_below {
@@ -87,24 +90,24 @@ impl Memory {
 
     /// The last write before step `before` of each key in a range.
     pub fn scan(&self, range: Range<Bytes>, direction: Direction, before: Step) -> Scan {
-        let (mut shared, size) = (self.0.lock(), FIRST_PIECE.get());
+        let (mut shared, size) = (self.0.lock(), FIRST_CHUNK.get());
         let mut unread = Unread { range, direction, before };
-        let piece = unread.take(&shared.keys, size);
-        let rest = (piece.len() == size).then(|| {
+        let chunk = unread.take(&shared.keys, size);
+        let rest = (chunk.len() == size).then(|| {
             shared.opened += 1;
             shared.seen_below = shared.seen_below.max(before);
             let number = shared.opened;
             shared.unread.insert(number, unread);
             (Arc::clone(&self.0), number)
         });
-        Scan { piece: piece.into_iter(), size, rest }
+        Scan { chunk: chunk.into_iter(), size, rest }
     }
 }
 
 pub struct Scan {
-    piece: std::vec::IntoIter<Change>,
+    chunk: std::vec::IntoIter<Change>,
     size: usize,
-    /// Where more may be, and the scan's number there.
+    /// The shared state and this scan's number, if more changes may follow.
     rest: Option<(Arc<Mutex<Shared>>, u64)>,
 }
 
@@ -112,21 +115,21 @@ impl Iterator for Scan {
     type Item = Change;
 
     fn next(&mut self) -> Option<Change> {
-        if let Some(change) = self.piece.next() {
+        if let Some(change) = self.chunk.next() {
             return Some(change);
         }
         let (shared, number) = self.rest.as_ref()?;
         let shared = &mut *shared.lock();
-        self.size = (self.size * 2).min(LARGEST_PIECE.get());
-        let piece = match shared.unread.get_mut(number) {
+        self.size = (self.size * 2).min(LARGEST_CHUNK.get());
+        let chunk = match shared.unread.get_mut(number) {
             Some(unread) => unread.take(&shared.keys, self.size),
             None => shared.copies.remove(number)?,
         };
-        if piece.len() < self.size {
+        if chunk.len() < self.size {
             shared.unread.remove(number);
         }
-        self.piece = piece.into_iter();
-        self.piece.next()
+        self.chunk = chunk.into_iter();
+        self.chunk.next()
     }
 }
 
@@ -149,7 +152,7 @@ mod tests {
     use crate::transaction::write_set::Version;
 
     #[test]
-    fn a_scan_copies_only_what_it_reads_while_later_steps_write() {
+    fn later_writes_do_not_make_scans_copy() {
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         let memory = Memory::default();
         let write = |number: u32, step: Step| {
@@ -162,7 +165,7 @@ mod tests {
             write(6_000, 1);
             drop(memory.change(None, 1));
             assert_eq!(scan.by_ref().take(20).count(), 20);
-            assert!(scan.piece.len() < 20 && memory.0.lock().copies.is_empty());
+            assert!(scan.chunk.len() < 20 && memory.0.lock().copies.is_empty());
             assert_eq!(scan.count(), 4_980);
         }
         drop(memory.scan(key(0)..key(9_000), Direction::Ascending, 1));

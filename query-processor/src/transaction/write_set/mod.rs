@@ -1,4 +1,5 @@
-//! A transaction's writes or locks, with all their versions: in memory, and in sorted runs on disk once they are many.
+//! A transaction's writes or locks, with all their versions. They are kept in memory, and spilled
+//! to sorted runs when they grow large.
 //!
 //! Each version has the *step* in which it was made. Steps only grow, and a new one begins whenever a statement ends or calls
 //! another. So a statement's view, a cursor's view and a savepoint are each just a step, as with PostgreSQL's command ids.
@@ -51,7 +52,7 @@ pub fn is_system_key(key: &[u8]) -> bool {
     key < FIRST_USER_KEY
 }
 
-/// What is in memory, of system rows or of the others.
+/// The in-memory size of either the system rows or the user rows.
 #[derive(Clone, Copy, Default)]
 pub struct Size {
     /// Bytes of keys and values.
@@ -122,7 +123,7 @@ impl WriteSet {
         self.sizes.user
     }
 
-    /// `version` is of the newest step.
+    /// Adds a version, which must belong to the newest step.
     pub fn insert(&mut self, key: Bytes, mut version: Version) {
         self.emptied.note_write(&key, version.step, version.write.value.is_none());
         let mut memory = self.memory.change(Some(&key[..]), version.step);
@@ -209,7 +210,7 @@ impl WriteSet {
         })))
     }
 
-    /// Forgets the versions of step `step` and later.
+    /// Discards the versions of step `step` and later.
     pub fn roll_back_to(&mut self, step: Step) {
         let mut memory = self.memory.change(None, step);
         while let Some((_, key)) = self.log.pop_if(|(made, _)| *made >= step) {
@@ -231,7 +232,8 @@ impl WriteSet {
         fold(versions)
     }
 
-    /// Takes back all writes under `prefix`. Returns the last values of those in memory, in key order.
+    /// Discards all writes under `prefix`. Returns the last values of those in memory, in key
+    /// order.
     pub fn remove_prefix(&mut self, prefix: &[u8]) -> Vec<Bytes> {
         self.emptied.forget_since(0);
         let memory = self.memory.read();
@@ -245,8 +247,8 @@ impl WriteSet {
         keys.iter().filter_map(|key| self.remove(key)?.value).collect()
     }
 
-    /// Removes and returns the values that were put in the newest step `step`, under keys that `is_wanted` chooses and that have no
-    /// other version, in key order. After a failure the step must be rolled back.
+    /// Removes and returns, in key order, the values written in the newest step `step` whose keys
+    /// satisfy `is_wanted` and have no other version. After a failure the step must be rolled back.
     pub fn take_new(
         &mut self,
         step: Step,
@@ -282,7 +284,7 @@ impl WriteSet {
         system.filter_map(|(key, versions)| Some((key.clone(), fold(versions.clone())?))).collect()
     }
 
-    /// Moves all but system rows to disk. A failure loses nothing.
+    /// Moves all user rows to disk. A failure loses no writes.
     pub fn spill(&mut self, directory: &Path) -> SqlResult<()> {
         if self.sizes.user.versions == 0 {
             return Ok(());
@@ -302,13 +304,15 @@ impl WriteSet {
         self.spilled.compact(directory)
     }
 
-    /// Takes what is on disk: the combined write of each key, in key order.
+    /// Removes the spilled runs, and returns the combined write of each of their keys, in key
+    /// order.
     pub fn take_spilled(&mut self) -> impl Iterator<Item = SqlResult<Claim>> + Send + use<> {
         self.emptied.forget_since(0);
         std::mem::take(&mut self.spilled).claims()
     }
 
-    /// Takes everything, none of which is on disk: the combined write of each key, in key order.
+    /// Removes all writes, and returns the combined write of each key, in key order. Nothing may be
+    /// spilled.
     pub fn take_all(&mut self) -> impl Iterator<Item = (Bytes, BufferedWrite)> + use<> {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));

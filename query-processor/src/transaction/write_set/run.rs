@@ -1,10 +1,9 @@
-//! A sorted run: part of a write set in an unnamed temporary file, which a crash leaves no trace of.
+//! An indexed run: a sorted part of a write set in a temporary file, with point lookups and range
+//! scans in both directions.
 //!
 //! The file is a sequence of blocks, and a block a sequence of entries: a key with its encoded versions, newest first. The last key
 //! of each block and a Bloom filter stay in memory.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
+use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
 use crate::errors;
@@ -24,32 +24,31 @@ const KEYS_PER_WORD: usize = 5;
 /// A key and its encoded versions.
 pub type Entry = (Bytes, Bytes);
 
-struct BlockPlace {
+struct BlockHandle {
     last_key: Box<[u8]>,
     offset: u64,
     bytes: usize,
 }
 
-pub struct Run {
-    file: File,
+pub struct IndexedRun {
+    file: TemporaryFile,
     first_key: Bytes,
-    blocks: Vec<BlockPlace>,
+    blocks: Vec<BlockHandle>,
     bloom: Vec<u64>,
     keys: usize,
-    /// The block that was read last, by its number.
+    /// The number and the entries of the most recently read block.
     cached: Mutex<Option<(usize, Arc<[Entry]>)>>,
 }
 
-impl Run {
-    /// Writes at most `keys` entries, which ascend.
+impl IndexedRun {
+    /// Writes a run from at most `keys` entries in ascending key order.
     pub fn write(
         directory: &Path,
         keys: usize,
         entries: impl Iterator<Item = SqlResult<(Bytes, Vec<u8>)>>,
-    ) -> SqlResult<Run> {
-        let mut run = Run {
-            file: tempfile::tempfile_in(directory)
-                .map_err(|error| errors::temporary_file("create", &error))?,
+    ) -> SqlResult<IndexedRun> {
+        let mut run = IndexedRun {
+            file: TemporaryFile::create(directory, FileOwner::Transaction)?,
             first_key: Bytes::new(),
             blocks: Vec::new(),
             bloom: vec![0; keys / KEYS_PER_WORD + 1],
@@ -70,14 +69,13 @@ impl Run {
                 block.extend_from_slice(&versions);
                 continue;
             }
-            // The last entry may be too large to copy.
+            // Write the last entry's versions separately, because they may be too large to copy
+            // into `block`.
             for part in [&block, &versions] {
-                run.file
-                    .write_all_at(part, offset)
-                    .map_err(|error| errors::temporary_file("write", &error))?;
+                run.file.write_at(part, offset)?;
                 offset += part.len() as u64;
             }
-            run.blocks.push(BlockPlace {
+            run.blocks.push(BlockHandle {
                 last_key: key[..].into(),
                 offset: offset - bytes as u64,
                 bytes,
@@ -111,11 +109,9 @@ impl Run {
         if let Some((_, entries)) = cached.as_ref().filter(|(known, _)| *known == number) {
             return Ok(Arc::clone(entries));
         }
-        let place = &self.blocks[number];
-        let mut bytes = vec![0; place.bytes];
-        self.file
-            .read_exact_at(&mut bytes, place.offset)
-            .map_err(|error| errors::temporary_file("read", &error))?;
+        let handle = &self.blocks[number];
+        let mut bytes = vec![0; handle.bytes];
+        self.file.read_at(&mut bytes, handle.offset)?;
         let claims = Claim::decode_all(bytes.into()).map_err(errors::from_read)?;
         let entry = |claim: Claim| (claim.key, claim.write.flatten().unwrap_or_default());
         let entries: Arc<[Entry]> = claims.into_iter().map(entry).collect();

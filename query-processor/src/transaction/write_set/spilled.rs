@@ -3,7 +3,6 @@
 //! A version is stored as its step (8 bytes), its depth (4) and a claim without a key. Runs never change: a rollback only hides
 //! their later steps.
 
-use std::iter::Peekable;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,32 +12,34 @@ use protocol::storage::{Direction, ReadError};
 use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
+use spill::{Cursor, Merge};
 use types::SqlResult;
 
 use crate::errors;
 use crate::services::claim::{self, Claim};
 use crate::services::overlay::{Change, scan_order};
 use crate::transaction::buffered_write::BufferedWrite;
-use crate::transaction::write_set::run::{Entry, Run};
+use crate::transaction::write_set::run::{Entry, IndexedRun};
 use crate::transaction::write_set::{Step, Version};
 
-/// So many runs of one level are merged into one of the next.
+/// This many runs of one level are merged into one run of the next level.
 const FAN_IN: Threshold = Threshold::new(8, 2..=4);
-/// What precedes the value of a stored version.
+/// The size of a stored version without its value.
 const HEADER_BYTES: usize = 22;
 
 #[derive(Clone)]
-struct Spill {
-    run: Arc<Run>,
+struct SpilledRun {
+    run: Arc<IndexedRun>,
     level: u32,
-    /// Later steps were rolled back.
+    /// Versions of this step or later were rolled back.
     valid_below: Step,
-    /// Prefixes whose writes were taken back.
+    /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,
 }
 
-impl Spill {
-    fn has(&self, key: &[u8]) -> bool {
+impl SpilledRun {
+    /// Whether the run's versions of `key` have not been discarded.
+    fn is_live(&self, key: &[u8]) -> bool {
         !self.discarded.iter().any(|prefix| key.starts_with(prefix))
     }
 }
@@ -46,7 +47,8 @@ impl Spill {
 /// The encoded versions of a key in each run that has it, newest first, with that run's `valid_below`.
 type Parts = SmallVec<[(Bytes, Step); 2]>;
 
-/// An addition becomes a write of the whole row. Without a value, its class is that of FOR SHARE and stays.
+/// Encodes a version. A delta is stored as a write of the whole row. The delta class without a
+/// value is a FOR SHARE lock, and is kept.
 fn encode(version: &Version, bytes: &mut Vec<u8>) {
     let class = match version.write.class {
         Some(ConflictClass::Delta) if version.write.value.is_some() => {
@@ -68,7 +70,7 @@ fn decode(bytes: &mut Bytes) -> Result<Version, ReadError> {
     Ok(Version { step, depth, write: BufferedWrite::whole(write.flatten(), class) })
 }
 
-/// The first version, from the newest, for which `is_wanted` holds.
+/// Returns the newest version that satisfies `is_wanted`.
 fn find_in(
     parts: Parts,
     mut is_wanted: impl FnMut(&Version) -> bool,
@@ -89,9 +91,9 @@ fn user_keys() -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes()), Bytes::from_static(&[u8::MAX; 8]))
 }
 
-/// Oldest first.
+/// The runs of a write set, oldest first.
 #[derive(Default)]
-pub struct Spilled(Vec<Spill>);
+pub struct Spilled(Vec<SpilledRun>);
 
 impl Spilled {
     pub fn is_empty(&self) -> bool {
@@ -110,25 +112,25 @@ impl Spilled {
             versions.iter().rev().for_each(|version| encode(version, &mut bytes));
             Ok((key.clone(), bytes))
         });
-        self.push(Run::write(directory, keys, entries)?, 0);
+        self.push(IndexedRun::write(directory, keys, entries)?, 0);
         Ok(())
     }
 
-    fn push(&mut self, run: Run, level: u32) {
+    fn push(&mut self, run: IndexedRun, level: u32) {
         if run.keys() > 0 {
             let run = Arc::new(run);
-            self.0.push(Spill { run, level, valid_below: Step::MAX, discarded: Vec::new() });
+            self.0.push(SpilledRun { run, level, valid_below: Step::MAX, discarded: Vec::new() });
         }
     }
 
-    /// Keeps the number of runs logarithmic. A failure changes nothing.
+    /// Merges runs so that their number stays logarithmic. A failure loses no writes.
     pub fn compact(&mut self, directory: &Path) -> SqlResult<()> {
         while let Some(first) = self.0.len().checked_sub(FAN_IN.get())
             && let level = self.0[first].level
             && self.0[first..].iter().all(|spill| spill.level == level)
         {
             let spills = &self.0[first..];
-            let entries = Merge::new(spills, user_keys(), Direction::Ascending).map(|entry| {
+            let entries = KeyMerge::new(spills, user_keys(), Direction::Ascending).map(|entry| {
                 let ((key, parts), mut bytes) = (entry?, Vec::new());
                 limits::check();
                 find_in(parts, |version| {
@@ -139,8 +141,11 @@ impl Spilled {
             });
             let entries =
                 entries.filter(|entry| !entry.as_ref().is_ok_and(|(_, bytes)| bytes.is_empty()));
-            let run =
-                Run::write(directory, spills.iter().map(|spill| spill.run.keys()).sum(), entries)?;
+            let run = IndexedRun::write(
+                directory,
+                spills.iter().map(|spill| spill.run.keys()).sum(),
+                entries,
+            )?;
             self.0.truncate(first);
             self.push(run, level + 1);
         }
@@ -155,13 +160,13 @@ impl Spilled {
         self.0.iter_mut().for_each(|spill| spill.discarded.push(prefix.clone()));
     }
 
-    /// The first version of `key`, from the newest, for which `is_wanted` holds.
+    /// Returns the newest version of `key` that satisfies `is_wanted`.
     pub fn find(
         &self,
         key: &[u8],
         mut is_wanted: impl FnMut(&Version) -> bool,
     ) -> SqlResult<Option<Version>> {
-        for spill in self.0.iter().rev().filter(|spill| spill.has(key)) {
+        for spill in self.0.iter().rev().filter(|spill| spill.is_live(key)) {
             let parts = spill.run.get(key)?.map(|bytes| (bytes, spill.valid_below));
             if let Some(found) = find_in(parts.into_iter().collect(), &mut is_wanted)? {
                 return Ok(Some(found));
@@ -181,7 +186,7 @@ impl Spilled {
             let found = find_in(parts, |version| version.step < before)?;
             Ok(found.map(|version| (key, version.write.value)))
         };
-        Merge::new(&self.0, range, direction)
+        KeyMerge::new(&self.0, range, direction)
             .filter_map(move |entry| entry.and_then(visible).transpose())
     }
 
@@ -198,59 +203,71 @@ impl Spilled {
             })?;
             Ok(last.map(|write| Claim { key, class: write.class, write: Some(write.value) }))
         };
-        let merge = Merge::new(&self.0, user_keys(), Direction::Ascending);
+        let merge = KeyMerge::new(&self.0, user_keys(), Direction::Ascending);
         merge.filter_map(move |entry| entry.and_then(fold).transpose())
     }
 }
 
-type Entries = Box<dyn Iterator<Item = SqlResult<Entry>> + Send>;
-
-/// Each key of several runs once, with its versions from all of them.
-struct Merge {
-    /// Newest first, each with its `valid_below`.
-    sources: Vec<(Peekable<Entries>, Step)>,
-    direction: Direction,
+/// A range of one run that is being merged.
+struct EntryCursor {
+    entries: Box<dyn Iterator<Item = SqlResult<Entry>> + Send>,
+    spill: SpilledRun,
+    key: Bytes,
+    versions: Bytes,
 }
 
-impl Merge {
-    fn new(spills: &[Spill], range: (Bytes, Bytes), direction: Direction) -> Merge {
-        let source = |spill: &Spill| {
-            let (entries, spill) = (spill.run.range(range.clone(), direction), spill.clone());
-            let valid_below = spill.valid_below;
-            let entries =
-                entries.filter(move |entry| entry.as_ref().map_or(true, |(key, _)| spill.has(key)));
-            ((Box::new(entries) as Entries).peekable(), valid_below)
-        };
-        Merge { sources: spills.iter().rev().map(source).collect(), direction }
+impl Cursor for EntryCursor {
+    fn advance(&mut self) -> SqlResult<bool> {
+        while let Some((key, versions)) = self.entries.next().transpose()? {
+            if self.spill.is_live(&key) {
+                (self.key, self.versions) = (key, versions);
+                return Ok(true);
+            }
+        }
+        // Release the last block, which the key and the versions share.
+        (self.key, self.versions) = Default::default();
+        Ok(false)
     }
 }
 
-impl Iterator for Merge {
+/// Returns each key of several runs once, with its versions from all of them.
+struct KeyMerge {
+    /// The cursors are newest first, so the stable merge returns a key's newest versions first.
+    merge: Merge<EntryCursor>,
+    direction: Direction,
+}
+
+impl KeyMerge {
+    fn new(spills: &[SpilledRun], range: (Bytes, Bytes), direction: Direction) -> KeyMerge {
+        let cursor = |spill: &SpilledRun| EntryCursor {
+            entries: Box::new(spill.run.range(range.clone(), direction)),
+            spill: spill.clone(),
+            key: Bytes::new(),
+            versions: Bytes::new(),
+        };
+        KeyMerge { merge: Merge::new(spills.iter().rev().map(cursor)), direction }
+    }
+
+    fn next_key(&mut self) -> SqlResult<Option<(Bytes, Parts)>> {
+        let direction = self.direction;
+        let compare =
+            |left: &EntryCursor, right: &EntryCursor| scan_order(direction, &left.key, &right.key);
+        let mut parts = Parts::new();
+        while let Some(cursor) = self.merge.advance(compare)? {
+            parts.push((std::mem::take(&mut cursor.versions), cursor.spill.valid_below));
+            // A run has each key once, so only another cursor can have more versions of it.
+            if !self.merge.has_tie(compare) {
+                break;
+            }
+        }
+        Ok(self.merge.current_mut().map(|cursor| (std::mem::take(&mut cursor.key), parts)))
+    }
+}
+
+impl Iterator for KeyMerge {
     type Item = SqlResult<(Bytes, Parts)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut first: Option<&Bytes> = None;
-        let mut holders = SmallVec::<[usize; 4]>::new();
-        for (number, (source, _)) in self.sources.iter_mut().enumerate() {
-            let key = match source.peek() {
-                None => continue,
-                Some(Err(error)) => return Some(Err(error.clone())),
-                Some(Ok((key, _))) => key,
-            };
-            let order = first.map(|first| scan_order(self.direction, key, first));
-            if order.is_none_or(std::cmp::Ordering::is_lt) {
-                first = Some(key);
-                holders.clear();
-            }
-            if order.is_none_or(std::cmp::Ordering::is_le) {
-                holders.push(number);
-            }
-        }
-        let key = first?.clone();
-        let take = |number: usize| {
-            let (source, valid_below) = &mut self.sources[number];
-            Some((source.next()?.ok()?.1, *valid_below))
-        };
-        Some(Ok((key, holders.into_iter().filter_map(take).collect())))
+        self.next_key().transpose()
     }
 }

@@ -1,4 +1,4 @@
-//! A write set that spills at random times against a plain list of its writes.
+//! Model test: compares a write set that spills at random times with a plain list of its writes.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ fn key(number: u32) -> Bytes {
     [FIRST_USER_KEY, &number.to_be_bytes()].concat().into()
 }
 
-/// A scan, and what it has yet to return whatever happens to the write set.
+/// An open scan, and the changes that it must still return regardless of later writes, spills and
+/// rollbacks.
 type OpenScan = (Changes, std::vec::IntoIter<Change>);
 
-/// Reads a little of one scan, and closes it at its end.
+/// Reads a few changes from a random scan, and closes the scan at its end.
 fn advance(scans: &mut Vec<OpenScan>, random: &mut StdRng) {
     let Some(index) = (random.next_u32() as usize).checked_rem(scans.len()) else { return };
     for _ in 0..random.next_u32() % 8 {
@@ -121,7 +122,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn spilling_and_merging_change_no_read_and_no_rollback() {
+fn write_set_matches_model_across_spills_and_rollbacks() {
     let seeds = std::env::var("SEED").map_or(0..=7, |seed| {
         let seed = seed.parse().expect("a number");
         seed..=seed

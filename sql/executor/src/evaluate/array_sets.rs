@@ -7,10 +7,10 @@ use types::{Array, Datum, Oid};
 use super::{HASHED_LIST_LENGTH, InSet};
 use crate::keys::{FastMap, HashKey, KeySet};
 
-/// Searches of one array, element by element, that cost about as much as hashing it.
+/// This many linear searches of an array cost about as much as hashing it.
 const SEARCHES_BEFORE_HASHING: usize = 4;
 
-/// The functions `=` and `<>` that agree with [`HashKey`] on values as they are.
+/// The `=` and `<>` functions that agree with [`HashKey`] without normalizing the values.
 const COMPARISONS: [(Oid, Oid); 16] = [
     (63, 145),    // int2
     (65, 144),    // int4
@@ -42,7 +42,8 @@ struct Searched {
 pub(crate) struct ArraySets(Mutex<FastMap<usize, Searched>>);
 
 impl ArraySets {
-    /// The value of `value function ANY (array)`, or of `ALL`, if a set tells it.
+    /// Evaluates `value function ANY (array)`, or `ALL`, with a hash set. Returns `None` if the
+    /// caller must search the array itself.
     pub(super) fn search(
         &self,
         expression: usize,
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_comparisons_are_equalities_and_their_negations() {
+    fn comparison_oids_pair_equal_with_not_equal() {
         let function = |oid| functions::tables::function(oid).expect("built in");
         for (equal, unequal) in COMPARISONS {
             let (equal, unequal) = (function(equal), function(unequal));
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_that_is_searched_often_is_hashed_with_its_nulls() {
+    fn repeated_search_hashes_array_and_keeps_null_semantics() {
         let sets = ArraySets::default();
         for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
             let elements = (0..20).map(Datum::Int8).chain([last]).collect();

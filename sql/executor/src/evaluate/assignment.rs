@@ -9,7 +9,7 @@ use super::{Scope, evaluate, evaluate_borrowed};
 /// The most elements an array may grow to by assignment.
 const MAXIMUM_ELEMENTS: i64 = 1 << 24;
 
-/// The column's new value.
+/// Returns the column's new value.
 pub(super) fn assign(
     assignment: &ElementAssignment,
     row: &[Datum],
@@ -136,7 +136,8 @@ fn set_array(
     Ok(Datum::Array(result.into()))
 }
 
-/// The array, made large enough for the ranges: only one-dimensional ones grow.
+/// Returns a copy of the array, extended to cover `ranges`. Only empty and one-dimensional arrays
+/// can be extended.
 fn grown(array: &Array, ranges: &[(i64, i64)]) -> SqlResult<Array> {
     let too_large = || {
         SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "array size exceeds the maximum allowed")
@@ -211,7 +212,7 @@ fn set_json(
     with_part(json, &path, value)
 }
 
-/// A `jsonb` value, or NULL, with the part at this path set.
+/// Returns `json`, which may be NULL, with the element at `path` set to `value`.
 pub fn with_json_part(json: &Datum, path: &[Datum], value: Datum) -> SqlResult<Datum> {
     match json {
         Datum::Jsonb(json) => with_part(json, path, value),

@@ -57,7 +57,8 @@ pub(super) fn array(
     Ok(Datum::Array(array.into()))
 }
 
-/// An array of arrays of one shape. Used by `ARRAY(SELECT array)` too.
+/// Builds a multidimensional array from arrays of equal dimensions. Also used by `ARRAY(SELECT
+/// array)`.
 pub(super) fn nest(element: Oid, parts: Vec<Datum>) -> SqlResult<Array> {
     let mismatch = || {
         SqlError::new(
@@ -133,7 +134,7 @@ pub(super) fn subscript(
     }
 }
 
-/// `name` is an array of 64 bytes counted from 0, filled with zeros behind its end.
+/// Subscripts a `name`, which is a 0-based, zero-padded array of 64 bytes.
 fn byte_of_name(
     name: &str,
     subscripts: &[SubscriptBounds],

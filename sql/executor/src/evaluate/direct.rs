@@ -1,12 +1,13 @@
-//! Comparisons of the most common types without a call: most filters are made of them.
+//! Fast path for comparisons of the most common types, which avoids a function call.
 //!
-//! A function is known by its number in `pg_proc`; values of any other form than expected take the ordinary way.
+//! Functions are identified by their `pg_proc` OID. Operands of any other type use the general
+//! path.
 
 use std::cmp::Ordering;
 
 use types::{Datum, Oid};
 
-/// Which orders of two values a comparison accepts.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Test {
     Equal,
@@ -30,7 +31,8 @@ impl Test {
     }
 }
 
-/// The comparison that a function is: of int4, int8, numeric and date all six, of text those that no collation changes.
+/// Maps a function to its comparison operator: all six for int4, int8, numeric and date, and for
+/// text only `=` and `<>`, which do not depend on the collation.
 pub(crate) fn test_of(function: Oid) -> Option<Test> {
     Some(match function {
         65 | 467 | 1718 | 1086 | 67 => Test::Equal,
@@ -43,7 +45,7 @@ pub(crate) fn test_of(function: Oid) -> Option<Test> {
     })
 }
 
-/// How two values of one of these types are ordered.
+/// Compares two values; `None` if the fast path does not support their types.
 pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
     match (left, right) {
         (Datum::Int4(left), Datum::Int4(right)) | (Datum::Date(left), Datum::Date(right)) => {
@@ -63,9 +65,9 @@ mod tests {
 
     use super::*;
 
-    /// Every function of the table gives what its own body gives.
+    /// The fast path returns the same result as the function's body, for every OID in [`test_of`].
     #[test]
-    fn the_numbers_are_those_of_the_comparisons() {
+    fn fast_comparisons_match_builtin_functions() {
         let session = NoSession::default();
         let numeric =
             |value: i64| Datum::Numeric(types::numeric::Numeric::from_parts(i128::from(value), 0));

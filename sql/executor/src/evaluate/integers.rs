@@ -1,12 +1,13 @@
-//! Arithmetic on `integer` and `bigint` without a datum for each step.
+//! Fast path for `integer` and `bigint` arithmetic, without a datum for each intermediate result.
 //!
-//! It handles only operands without side effects and results without errors. Everything else, such as NULL or an overflow, is left
-//! to the functions themselves.
+//! It handles only operands without side effects and results without errors. Anything else, such as
+//! NULL or an overflow, falls back to the built-in functions.
 
 use planner::expression::{Call, Expr};
 use types::{Datum, Oid};
 
-/// Deeper expressions are left alone, which bounds the stack and the work that is done twice.
+/// Deeper expressions use the general path. This bounds the stack, and the work repeated after a
+/// fallback.
 const DEPTH_MAX: u32 = 6;
 
 #[derive(Clone, Copy)]
@@ -18,7 +19,7 @@ enum Operation {
     Remainder,
 }
 
-/// What a function does, by its number in `pg_proc`, and whether its result is a `bigint`.
+/// Maps a `pg_proc` OID to its operation, and to whether the result is a `bigint`.
 #[inline]
 fn operation_of(function: Oid) -> Option<(Operation, bool)> {
     let operation = match function {
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_result_is_that_of_the_function_itself() {
+    fn fast_arithmetic_matches_builtin_functions() {
         let (narrow, wide) = (i64::from(i32::MAX), i64::MAX);
         let numbers = [0, 1, -1, 7, -8, narrow, -narrow - 1, narrow + 1, wide, -wide - 1];
         let datum = |type_oid, number: i64| match type_oid {

@@ -1,8 +1,8 @@
 //! Subqueries in expressions.
 //!
-//! A subquery without parameters runs once per statement; `IN (SELECT …)` over such a one becomes
-//! a hash table where its comparison allows. The others run again for each outer row, with the
-//! row's values in their execution parameters.
+//! An uncorrelated subquery runs once per statement; under `IN`, its rows are hashed if the
+//! comparison allows it. A correlated subquery runs for each outer row, whose values are passed in
+//! execution parameters.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ use crate::node::Node;
 use crate::operators::row_set::{RowSet, RowSetBuilder};
 use crate::spill::{BufferCursor, RowBuffer};
 
-/// What is kept between evaluations of one subquery.
+/// The state kept between evaluations of one subquery.
 pub(crate) struct SubPlanState {
     node: Option<Node>,
-    result: Option<Remembered>,
+    result: Option<CachedResult>,
 }
 
 #[derive(Clone)]
-enum Remembered {
+enum CachedResult {
     Value(Datum),
     Rows(Arc<RowBuffer>),
     Set(Arc<HashedRows>),
@@ -34,27 +34,27 @@ enum Remembered {
 struct HashedRows {
     keys: RowSet,
     is_empty: bool,
-    /// Some row has a NULL; with one column that is all one needs to know of it.
+    /// Whether any row contains a NULL. For a single column, such rows need not be stored.
     has_null: bool,
-    /// Rows with NULLs, of several columns.
+    /// The rows that contain a NULL, if there are several columns.
     with_nulls: RowSet,
 }
 
 pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Datum> {
     let address = Arc::as_ptr(&subplan.plan) as usize;
-    // One plan may stand in several expressions of different kinds.
+    // One plan can appear in several expressions of different kinds.
     let slot = address ^ kind_number(&subplan.kind);
     let scope = context.scope();
     for (id, expression) in &subplan.parameters {
         context.set_exec_parameter(*id, evaluate_expression(expression, row, &scope)?);
     }
-    let remembers = subplan.parameters.is_empty();
-    if remembers {
+    let is_uncorrelated = subplan.parameters.is_empty();
+    if is_uncorrelated {
         let known = context.subplans.borrow().get(&slot).and_then(|state| state.result.clone());
         let known = match known {
             Some(known) => known,
             None => {
-                let result = remember(subplan, context)?;
+                let result = compute_cached(subplan, context)?;
                 context
                     .subplans
                     .borrow_mut()
@@ -63,12 +63,13 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
             }
         };
         return match known {
-            Remembered::Value(value) => Ok(value),
-            Remembered::Rows(rows) => quantify_buffer(subplan, &rows, row, context),
-            Remembered::Set(set) => quantify_set(subplan, &set, row, context),
+            CachedResult::Value(value) => Ok(value),
+            CachedResult::Rows(rows) => quantify_buffer(subplan, &rows, row, context),
+            CachedResult::Set(set) => quantify_set(subplan, &set, row, context),
         };
     }
-    // Taken out while it runs, so that a recursion finds none and makes its own.
+    // The node is removed from the map while it runs, so that a recursive evaluation creates its
+    // own.
     let taken = context.subplans.borrow_mut().remove(&slot).and_then(|state| state.node);
     let mut node = match taken {
         Some(mut node) => {
@@ -91,7 +92,7 @@ fn kind_number(kind: &SubPlanKind) -> usize {
     }
 }
 
-/// Runs the plan once for the present parameters.
+/// Runs the plan once with the current parameters.
 fn run(subplan: &SubPlan, node: &mut Node, row: &[Datum], context: &Context) -> SqlResult<Datum> {
     let plan = &*subplan.plan;
     match &subplan.kind {
@@ -158,7 +159,7 @@ fn scalar(row: Row) -> Datum {
     row.into_iter().next().unwrap_or_default()
 }
 
-fn remember(subplan: &SubPlan, context: &Context) -> SqlResult<Remembered> {
+fn compute_cached(subplan: &SubPlan, context: &Context) -> SqlResult<CachedResult> {
     match &subplan.kind {
         SubPlanKind::Quantified { left, all: false, hashable: true, .. } => {
             let (mut keys, mut with_nulls) =
@@ -180,14 +181,14 @@ fn remember(subplan: &SubPlan, context: &Context) -> SqlResult<Remembered> {
                 }
             }
             let (keys, with_nulls) = (keys.finish(context)?, with_nulls.finish(context)?);
-            Ok(Remembered::Set(Arc::new(HashedRows { keys, is_empty, has_null, with_nulls })))
+            Ok(CachedResult::Set(Arc::new(HashedRows { keys, is_empty, has_null, with_nulls })))
         }
         SubPlanKind::Quantified { .. } => {
-            Ok(Remembered::Rows(Arc::new(context.collect(&subplan.plan)?)))
+            Ok(CachedResult::Rows(Arc::new(context.collect(&subplan.plan)?)))
         }
         _ => {
             let mut node = Node::new(&subplan.plan);
-            Ok(Remembered::Value(run(subplan, &mut node, &[], context)?))
+            Ok(CachedResult::Value(run(subplan, &mut node, &[], context)?))
         }
     }
 }
@@ -269,8 +270,8 @@ impl<'a> Quantifier<'a> {
         Ok(Quantifier { left, tests, all: *all, unknown: false })
     }
 
-    /// `Some` once the result is certain. Of several columns, ANY needs all tests to hold (row
-    /// equality), ALL needs one (row inequality).
+    /// Returns the result as soon as it is decided. With several columns, ANY requires all tests to
+    /// be true (row equality), and ALL requires one (row inequality).
     fn add(&mut self, row: &[Datum], context: &Context) -> SqlResult<Option<Datum>> {
         let scope = context.scope();
         let decisive = self.all && self.tests.len() > 1;

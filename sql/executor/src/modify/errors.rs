@@ -1,14 +1,14 @@
-//! What a client is told when a row breaks a constraint, in PostgreSQL's words.
+//! Constraint violation errors, with PostgreSQL's messages.
 
 use catalog::{Index, IndexKey, Relation};
 use functions::{EvalContext, input_output};
 use planner::plan::{CheckedRow, PolicyCheck, Target};
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
-/// Values in messages are cut to this many bytes.
+/// Values in messages are truncated to this many bytes.
 const SHOWN_VALUE_BYTES: usize = 64;
 
-/// Says which table the error is about, in the fields that programs read.
+/// Sets the schema and table fields of an error.
 pub fn name_table(error: &mut SqlError, session: &dyn EvalContext, relation: &Relation) {
     let fields = error.fields_mut();
     fields.schema = session.object_name(oid::REGNAMESPACE, relation.schema);
@@ -22,7 +22,8 @@ pub fn value_text(session: &dyn EvalContext, type_oid: Oid, value: &Datum) -> Sq
     input_output::output(session, type_oid, value)
 }
 
-/// Adds `Failing row contains (1, null).`, or `(a) = (1)` if the user may read but some of the columns; nothing if none.
+/// Adds the detail `Failing row contains (1, null).` If the user may read only some columns, the
+/// detail lists those, as in `(a) = (1)`. If the user may read none, there is no detail.
 pub fn with_row(
     error: SqlError,
     session: &dyn EvalContext,
@@ -61,7 +62,7 @@ pub fn with_row(
     })
 }
 
-/// A policy does not let the row be written, or what is there be changed.
+/// The error for a row that violates a row-level security policy.
 pub fn policy(session: &dyn EvalContext, relation: &Relation, check: &PolicyCheck) -> SqlError {
     let (row, part) = match check.row {
         CheckedRow::Inserted | CheckedRow::Updated => ("new", ""),
@@ -121,7 +122,7 @@ pub fn check(
     Ok(error)
 }
 
-/// A row was written into a partition that its key does not belong to.
+/// The error for a row that violates the bounds of its partition.
 pub fn partition(session: &dyn EvalContext, target: &Target, row: &[Datum]) -> SqlResult<SqlError> {
     let relation = &target.relation;
     let error = SqlError::new(
@@ -135,7 +136,7 @@ pub fn partition(session: &dyn EvalContext, target: &Target, row: &[Datum]) -> S
 
 pub use catalog::bound::key_label as key_expression;
 
-/// `Key (a, b)=(1, 2) already exists.`
+/// The unique violation, with the detail `Key (a, b)=(1, 2) already exists.`
 pub fn duplicate(
     session: &dyn EvalContext,
     relation: &Relation,
@@ -175,7 +176,7 @@ pub fn duplicate(
     Ok(error)
 }
 
-/// `Key (a)=(1)` of these columns of a relation, or only `Key` if the user may not read them.
+/// Formats the given columns as `Key (a)=(1)`, or as `Key` if the user may not read them.
 pub fn key_text(
     session: &dyn EvalContext,
     relation: &Relation,

@@ -1,13 +1,15 @@
-//! Exclusion constraints, and keys that are deferrable.
+//! Exclusion constraints and deferrable unique keys.
 //!
-//! Their rows have entries in an index that begins with what must be equal. A new row is compared with those whose entries lie
-//! where a conflicting one would. So that two transactions cannot each miss what the other inserts, the part of the
-//! index that was looked at is checked again at COMMIT, whatever the isolation level: an entry that another transaction
-//! has added there since is a conflict (40001). Locking transactions avoid that by locking the values that must be equal.
-//! Removing an entry takes no such lock; only READ COMMITTED tells it from adding one.
+//! The backing index starts with the columns that must be equal. A new row is compared with the
+//! rows in the index range that could conflict with it. At every isolation level that range is
+//! validated again at COMMIT, so that two transactions cannot miss each other's inserts: an entry
+//! that another transaction has added since is a conflict (40001). Locking transactions avoid this
+//! conflict by locking the equality values. Removing an entry takes no such lock, and only READ
+//! COMMITTED distinguishes a removal from an insertion.
 //!
-//! Mostly one entry is enough. With `=` and one `&&` of ranges, the ranges of rows that are equal otherwise never
-//! overlap, so the last that begins before the new one ends is the only one that can:
+//! Usually one entry decides. With `=` columns and one `&&` on ranges, the stored ranges for the
+//! same equality values never overlap. So only the last one that starts before the new range ends
+//! can conflict:
 //!
 //! ```text
 //! stored    [──a──)    [──b──)        [──c──)
@@ -33,20 +35,24 @@ use crate::evaluate::{Scope, holds};
 use crate::locking::{self, Mode};
 use crate::rows::{RowCodec, indexed_part, split_entry};
 
-/// Entries looked at in one go.
+/// Index entries read per batch.
 const BATCH_ENTRIES: Threshold = Threshold::new(64, 1..=4);
 
-/// Where conflicting entries are: from here up to there.
-struct Place {
-    /// The key of the values that must be equal.
+/// The index range, `start..end`, that contains all conflicting entries.
+struct SearchRange {
+    /// The encoded equality values, which are locked in locking mode.
     lock: Bytes,
     start: Bytes,
     end: Bytes,
-    /// The last entry decides alone.
+    /// Only the last entry in the range needs to be compared.
     last_decides: bool,
 }
 
-fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult<Option<Place>> {
+fn search_range(
+    codec: &RowCodec,
+    exclusion: &Exclusion,
+    values: &[Datum],
+) -> SqlResult<Option<SearchRange>> {
     let index = codec.index(exclusion.index)?;
     let mut start = prefix(codec.relation().table_id, index.number).to_vec();
     for (value, column) in values.iter().zip(&index.columns).take(exclusion.equal) {
@@ -60,7 +66,7 @@ fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult
     };
     if !exclusion.is_ordered {
         let (start, end) = (lock.clone(), end_of(&lock)?);
-        return Ok(Some(Place { lock, start, end, last_decides: false }));
+        return Ok(Some(SearchRange { lock, start, end, last_decides: false }));
     }
     let Some(Datum::Range(range)) = values.get(exclusion.equal) else {
         return Err(internal("an exclusion constraint is not over ranges"));
@@ -73,24 +79,26 @@ fn place(codec: &RowCodec, exclusion: &Exclusion, values: &[Datum]) -> SqlResult
             Range { element: range.element, is_empty: false, lower, upper: Bound::default() };
         let mut key = lock.to_vec();
         key::encode_column(&Datum::Range(from.into()), &index.columns[exclusion.equal], &mut key)?;
-        // Without its upper bound, which is the last byte, it comes before all that begin where it does.
+        // Without its upper bound, which is the last byte, the key sorts before all ranges with the
+        // same lower bound.
         key.pop();
         Ok(key.into())
     };
     // Empty ranges and NULL conflict with nothing, and are left out.
     let start = first_from(Bound::default())?;
     let end = match &range.upper.value {
-        // All other ranges have the same bytes before their lower bound.
+        // All non-empty ranges share the bytes that precede the lower bound.
         None => end_of(&start[..start.len() - 1])?,
-        // Ranges that begin there or later do not overlap.
+        // Ranges that start after the new range ends cannot overlap it.
         Some(value) => {
             first_from(Bound { value: Some(value.clone()), inclusive: !range.upper.inclusive })?
         }
     };
-    Ok(Some(Place { lock, start, end, last_decides: true }))
+    Ok(Some(SearchRange { lock, start, end, last_decides: true }))
 }
 
-/// The key and the values of a row that excludes one with these values; `own` are keys of the row itself.
+/// Returns the key and index values of a row that conflicts with `values`. `own` holds the keys of
+/// the row being written, which are skipped.
 pub fn conflicting(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -102,15 +110,15 @@ pub fn conflicting(
     if !exclusion.keys.index.nulls_not_distinct && values.iter().any(Datum::is_null) {
         return Ok(None);
     }
-    let Some(place) = place(codec, exclusion, values)? else { return Ok(None) };
-    locking::lock_key(env, &place.lock, Mode::KeyWrite)?;
+    let Some(search) = search_range(codec, exclusion, values)? else { return Ok(None) };
+    locking::lock_key(env, &search.lock, Mode::KeyWrite)?;
     let guard_from = |start: Bytes| {
-        let range = RangeCheck { start, end: place.end.clone() };
-        env.guard(Gap { floor: place.start.clone(), range })
+        let range = RangeCheck { start, end: search.end.clone() };
+        env.guard(Gap { floor: search.start.clone(), range })
     };
     let mut cursor = env.scan_latest(ReadRequest {
-        start: place.start.clone(),
-        end: place.end.clone(),
+        start: search.start.clone(),
+        end: search.end.clone(),
         direction: Direction::Descending,
         filter: None,
         limit: None,
@@ -134,22 +142,23 @@ pub fn conflicting(
             if holds(exclusion.condition.as_ref(), &both, scope)? {
                 return Ok(Some((row_key, other)));
             }
-            if place.last_decides {
+            if search.last_decides {
                 guard_from(indexed_part(&entry.key, &entry.value)?)?;
                 return Ok(None);
             }
         }
         if !more {
-            guard_from(place.start.clone())?;
+            guard_from(search.start.clone())?;
             return Ok(None);
         }
     }
 }
 
-/// A deferred constraint, for one row that the transaction has written: as it is now, if it is still there.
+/// Runs a deferred check against the current version of a row, if the row still exists.
 ///
-/// Rows that conflict may both be stored until then. The last entry decides all the same: of the ranges in their order, two neighbours
-/// overlap if any two do, one of the two was written by this transaction, and so the other is found when that one is looked at.
+/// Conflicting rows may coexist until this check, yet comparing the last entry is still enough. If
+/// any two ranges overlap, then two adjacent ones do. This transaction wrote one of those two, and
+/// the check of that row finds the other.
 pub fn run_deferred(
     env: &dyn Environment,
     target: &Target,
@@ -170,7 +179,7 @@ pub fn run_deferred(
     }
 }
 
-/// A new row conflicts with one that is there.
+/// The error for a new row that conflicts with an existing one.
 pub fn violation(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -182,7 +191,7 @@ pub fn violation(
     if exclusion.is_key {
         return errors::duplicate(env, relation, &relation.indexes[exclusion.index], values);
     }
-    let (key, existing) = described(env, codec, exclusion, values, other)?;
+    let (key, existing) = format_keys(env, codec, exclusion, values, other)?;
     let mut error = SqlError::new(
         sqlstate::EXCLUSION_VIOLATION,
         format!("conflicting key value violates exclusion constraint \"{}\"", exclusion.name),
@@ -193,7 +202,7 @@ pub fn violation(
     Ok(error)
 }
 
-/// The constraint cannot be made, because two rows conflict already.
+/// The error for a constraint that cannot be created because two existing rows conflict.
 pub fn impossible(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -201,7 +210,7 @@ pub fn impossible(
     values: &[Datum],
     other: &[Datum],
 ) -> SqlResult<SqlError> {
-    let (key, existing) = described(env, codec, exclusion, values, other)?;
+    let (key, existing) = format_keys(env, codec, exclusion, values, other)?;
     let mut error = SqlError::new(
         sqlstate::EXCLUSION_VIOLATION,
         format!("could not create exclusion constraint \"{}\"", exclusion.name),
@@ -212,8 +221,8 @@ pub fn impossible(
     Ok(error)
 }
 
-/// Both keys with the columns in the order in which the constraint names them.
-fn described(
+/// Formats both keys, with the columns in the order of the constraint's definition.
+fn format_keys(
     env: &dyn Environment,
     codec: &RowCodec,
     exclusion: &Exclusion,
@@ -224,8 +233,8 @@ fn described(
     let index = &relation.indexes[exclusion.index];
     let text = |values: &[Datum]| -> SqlResult<String> {
         let (mut names, mut texts) = (Vec::new(), Vec::new());
-        for place in &exclusion.written {
-            let (name, type_oid) = match &index.columns[*place].key {
+        for position in &exclusion.written {
+            let (name, type_oid) = match &index.columns[*position].key {
                 catalog::IndexKey::Column(number) => match relation.column_by_number(*number) {
                     Some(column) => (column.name.clone(), column.type_oid),
                     None => (String::new(), 0),
@@ -235,7 +244,7 @@ fn described(
                 }
             };
             names.push(name);
-            texts.push(errors::value_text(env, type_oid, &values[*place])?);
+            texts.push(errors::value_text(env, type_oid, &values[*position])?);
         }
         Ok(format!("({})=({})", names.join(", "), texts.join(", ")))
     };

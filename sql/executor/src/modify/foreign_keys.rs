@@ -1,10 +1,10 @@
-//! Foreign keys, from both sides.
+//! Foreign key checks and referential actions.
 //!
-//! While a statement writes rows, what its foreign keys demand is queued; it is done when the
-//! statement's own work is. First the actions on children (CASCADE, SET NULL, SET DEFAULT), which
-//! may queue more, then the checks: each new child has its parent, no child is left without.
-//! RESTRICT is never deferred. A child's check also marks the parent's key, so that a concurrent
-//! transaction cannot take it away.
+//! A statement queues this work as it writes rows, and runs it at its end. The actions on child
+//! rows (CASCADE, SET NULL, SET DEFAULT) run first and may queue more work. The checks follow: each
+//! new child has a parent, and no removed parent has children. RESTRICT is never deferred. A
+//! child's check also registers a key share claim on the parent, so that a concurrent transaction
+//! cannot remove it.
 
 mod children;
 mod values;
@@ -31,21 +31,23 @@ use crate::keys::{FastMap, HashKey, KeySet};
 use crate::locking::{self, Mode};
 use crate::rows::{RowCodec, split_entry};
 
-/// Rounds of actions that cause actions; a chain of tables this long is an error, not a loop.
+/// The maximum number of rows that referential actions may change in one statement. It stops
+/// endless cascades.
 const MAXIMUM_ACTIONS: u64 = 10_000_000;
 
-/// What is still to be done for foreign keys.
+/// The constraint checks, referential actions and triggers queued for the end of a statement.
 #[derive(Default)]
 pub struct EventQueue {
     /// Parents that must exist: one entry per key and value, however many rows refer to it.
     parents: FastMap<Oid, std::collections::HashMap<HashKey, ParentCheck>>,
     changes: VecDeque<ParentChange>,
-    /// NO ACTION: looked at last.
+    /// NO ACTION checks, which run after all actions.
     last: Vec<ParentChange>,
-    /// Rows whose deferrable keys or exclusion constraints were broken, or may have been, when they were written.
+    /// Rows to recheck against deferrable unique or exclusion constraints, which they may have
+    /// violated when written.
     rows: Vec<DeferredCheck>,
     actions: u64,
-    /// What triggers wait for.
+    /// The pending AFTER triggers.
     pub(crate) triggers: TriggerQueue,
 }
 
@@ -56,7 +58,7 @@ struct ParentCheck {
     rows: CheckedRows,
 }
 
-/// A parent's key values are gone, or have become others.
+/// The deletion or update of a referenced key.
 pub struct ParentChange {
     pub key: Arc<IncomingKey>,
     pub parent: Arc<Relation>,
@@ -77,12 +79,12 @@ fn is_deferred(env: &dyn Environment, constraint: &catalog::Constraint) -> bool 
 }
 
 impl EventQueue {
-    /// A row is to be looked at when the statement is done.
-    pub(super) fn look_again(&mut self, row: DeferredCheck) {
+    /// Queues a row to be rechecked at the end of the statement.
+    pub(super) fn recheck_later(&mut self, row: DeferredCheck) {
         self.rows.push(row);
     }
 
-    /// A child row was written: its parent must exist.
+    /// Queues the check that a written child row has a parent.
     pub(super) fn check_parent(
         &mut self,
         env: &dyn Environment,
@@ -133,8 +135,9 @@ impl EventQueue {
         Ok(())
     }
 
-    /// Whether the next change is the same one, for another key over the same columns. The older of such keys acts first.
-    fn has_twin(&self, change: &ParentChange) -> bool {
+    /// Whether the next queued change is the same change for another foreign key on the same
+    /// columns. The older of such keys acts first.
+    fn next_is_same_change(&self, change: &ParentChange) -> bool {
         self.changes.front().is_some_and(|next| {
             let (own, other) = (&change.key, &next.key);
             own.constraint.oid != other.constraint.oid
@@ -152,14 +155,14 @@ impl EventQueue {
         Ok(())
     }
 
-    /// A parent row was deleted or its key changed.
+    /// Queues the action for a parent row that was deleted or whose key changed.
     pub(super) fn parent_changed(&mut self, change: ParentChange) {
         self.changes.push_back(change);
     }
 }
 
-/// Does all that is queued: at the end of a statement no foreign key is broken, except
-/// deferred ones.
+/// Runs all queued actions, checks and AFTER triggers. Afterwards only deferred constraints can be
+/// violated.
 pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResult<()> {
     loop {
         env.check_interrupts()?;
@@ -172,10 +175,10 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
         let last = std::mem::take(&mut queue.borrow_mut().last);
         let rows = std::mem::take(&mut queue.borrow_mut().rows);
         if parents.is_empty() && last.is_empty() && rows.is_empty() {
-            let waiting = std::mem::take(&mut queue.borrow_mut().triggers);
-            return match waiting.is_empty() {
+            let pending = std::mem::take(&mut queue.borrow_mut().triggers);
+            return match pending.is_empty() {
                 true => Ok(()),
-                false => triggers::after_statement(env, waiting),
+                false => triggers::after_statement(env, pending),
             };
         }
         for (values, check) in parents.into_values().flatten() {
@@ -206,7 +209,7 @@ fn run_action(
         return require_no_children(env, &change);
     }
     if action == ReferentialAction::NoAction {
-        if queue.borrow().has_twin(&change) {
+        if queue.borrow().next_is_same_change(&change) {
             return run_no_action(env, &change);
         }
         queue.borrow_mut().last.push(change);
@@ -215,7 +218,8 @@ fn run_action(
     let deletes = action == ReferentialAction::Cascade && change.new.is_none();
     let mode = if deletes { Mode::KeyWrite } else { Mode::NoKeyUpdate };
     let children = lock_children(env, &change, None, mode)?;
-    // The action is a statement on the table that declares the key, whichever partition has the rows.
+    // The action runs as a statement on the table that declares the key, even if the rows are in
+    // its partitions.
     let table = named_child(env, &change.key)?;
     if children.is_empty() && table.triggers.is_empty() {
         return Ok(());
@@ -224,11 +228,11 @@ fn run_action(
     let writers = Writers::new(env, move || Scope::detached(env, &[], &[]), &target, queue)?;
     let assigned = assigned_columns(&change, &table)?;
     let numbers: Vec<i16> = assigned.iter().map(|(_, column)| column.number).collect();
-    writers.table.begins(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
+    writers.table.begin_statement(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
     for (row_key, old) in children {
         queue.borrow_mut().count_action()?;
-        let place = writers.of_key(&row_key)?;
-        let old = place.whole(old);
+        let destination = writers.of_key(&row_key)?;
+        let old = destination.to_table_row(old);
         if deletes {
             super::delete_row(&writers, &row_key, &old)?;
             continue;
@@ -251,16 +255,16 @@ fn run_action(
                 env.check_domain(column.type_oid, &Datum::Null)?;
             }
         }
-        writers.update(&place, &row_key, (&old, new), &[], &|_| Ok(()))?;
+        writers.update(&destination, &row_key, (&old, new), &[], &|_| Ok(()))?;
     }
     if action == ReferentialAction::SetDefault {
-        // The default may be the very value that is gone.
+        // The default may be the key value that was just removed.
         queue.borrow_mut().last.push(change);
     }
     Ok(())
 }
 
-/// The columns of `table` that an action sets, each with its place in the key.
+/// Returns the columns of `table` that an action sets, each with its position in the key.
 fn assigned_columns<'t>(
     change: &ParentChange,
     table: &'t Relation,
@@ -288,7 +292,7 @@ fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResul
 }
 
 fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
-    // Another row may have taken the values over.
+    // The check passes if another parent row now has the same key.
     let key = foreign_key(&change.key.constraint.kind)?;
     let place = change.parent.indexes.iter().position(|index| index.oid == key.parent_index);
     if let Some(place) = place {
@@ -311,7 +315,8 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
         .iter()
         .find(|outgoing| outgoing.constraint.oid == change.key.constraint.oid)
         .ok_or_else(|| internal("foreign key not found on the referencing table"))?;
-    // Children of another type than their parent may differ in their values.
+    // If the child columns have another type than the parent's, children of one parent can have
+    // different values.
     let mut deferred = KeySet::default();
     for (row_key, row) in find_children(env, change, None)? {
         let values: Row = outgoing
@@ -333,11 +338,11 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
     Ok(())
 }
 
-/// A deferred constraint or trigger, at the end of the transaction.
+/// Runs a deferred constraint check or trigger.
 pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<()> {
     let target = env.target(check.child)?;
-    if let Some(waiting) = &check.trigger {
-        return triggers::run_deferred(env, &target.relation, check.constraint, waiting);
+    if let Some(pending) = &check.trigger {
+        return triggers::run_deferred(env, &target.relation, check.constraint, pending);
     }
     let mut exclusions = target.exclusions.iter();
     if let Some(found) = exclusions.find(|known| known.constraint == check.constraint) {
@@ -350,7 +355,7 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         return Ok(());
     };
     let rows = (check.rows, &check.row_key);
-    // Locking the parent of a deleted row could wait, or deadlock, for nothing.
+    // If the child row was deleted, locking its parent could wait or deadlock needlessly.
     if locking::for_writes(env).is_some()
         && children::is_obsolete(env, &target.relation, &key.columns, &check.values, rows)?
     {
@@ -372,7 +377,7 @@ fn require_parent(
     {
         return Ok(());
     }
-    // The parent may have been committed since the statement began. No lock tells of that.
+    // The parent may have been committed after the statement began, which no lock would reveal.
     if let Some(locks) = locking::for_writes(env)
         && locks.refresh_latest()?
         && mark_parent(env, child, key, values)?
@@ -382,7 +387,8 @@ fn require_parent(
     Err(absent_parent(env, child, key, values)?)
 }
 
-/// Looks the parent up and marks it; `false` if there is none.
+/// Looks up the parent row and registers a key share claim on it. Returns `false` if it does not
+/// exist.
 fn mark_parent(
     env: &dyn Environment,
     child: &Relation,
@@ -406,7 +412,8 @@ fn mark_parent(
     mark_in(env, &key.parent, key.parent_index, values)
 }
 
-/// As [`mark_parent`], in the partition that a row with these values would be in: a unique key has the partition key.
+/// As [`mark_parent`], for a partitioned parent. A unique key includes the partition key, so
+/// `values` determine the partition.
 fn mark_in_partition(
     env: &dyn Environment,
     key: &OutgoingKey,
@@ -499,7 +506,8 @@ fn absent_parent(
         .detail(format!("{text} is not present in table \"{}\".", key.parent.name)))
 }
 
-/// The child, or the partitioned table that it has the key from.
+/// Returns the table that declares the foreign key: the child, or the partitioned ancestor from
+/// which it inherits the key.
 fn named_child(env: &dyn Environment, key: &IncomingKey) -> SqlResult<Arc<Relation>> {
     let (mut child, mut constraint) = (Arc::clone(&key.child), key.constraint.oid);
     loop {

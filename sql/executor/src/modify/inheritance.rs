@@ -13,12 +13,12 @@ use types::{Oid, Row, SqlError, SqlResult, sqlstate};
 
 use super::foreign_keys::EventQueue;
 use super::partitions::Leaf;
-use super::writer::{Held, TableWriter};
+use super::writer::{TableWriter, TargetRef};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::Scope;
 
-/// The descendants of one table, each opened for its first row.
+/// Writers for the descendants of one table, each opened on first use.
 pub struct ChildWriters<'a> {
     env: &'a dyn Environment,
     scope: Box<dyn Fn() -> Scope<'a> + 'a>,
@@ -40,7 +40,7 @@ impl<'a> ChildWriters<'a> {
         ChildWriters { env, scope: Box::new(scope), events, parent, descendants, open }
     }
 
-    /// The descendant that stores a row, and that row.
+    /// Returns the descendant that stores the row at `key`, and the complete row.
     pub fn of_key(&self, key: &Bytes) -> SqlResult<(Rc<Leaf<'a>>, Row)> {
         let table = protocol::key::table_of(key).ok_or_else(|| internal("a key has no table"))?;
         let child = self.writer(table)?;
@@ -57,7 +57,7 @@ impl<'a> ChildWriters<'a> {
         if let Some(known) = self.open.borrow().get(&table) {
             return Ok(Rc::clone(known));
         }
-        let target = Held::Shared(self.env.target(self.descendant(table)?)?);
+        let target = TargetRef::Shared(self.env.target(self.descendant(table)?)?);
         let writer = TableWriter::new(self.env, (self.scope)(), target, self.events)?;
         let child = Rc::new(Leaf::of_child(&self.parent.relation, writer));
         self.open.borrow_mut().insert(table, Rc::clone(&child));

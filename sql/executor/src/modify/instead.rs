@@ -1,15 +1,15 @@
-//! INSERT, UPDATE and DELETE of a view whose triggers say what becomes of its rows.
+//! INSERT, UPDATE and DELETE on a view with INSTEAD OF triggers.
 
 use planner::plan::{Delete, Insert, Target, Update};
 use types::{Row, SqlResult};
 
 use super::triggers::{self, Event};
-use super::{Run, assign, numbers};
+use super::{Modification, assign, numbers};
 use crate::evaluate::evaluate;
 use crate::node::Input;
 
-impl Run<'_> {
-    fn begins_instead(&self, target: &Target, event: Event, columns: &[i16]) -> SqlResult<()> {
+impl Modification<'_> {
+    fn begin_instead(&self, target: &Target, event: Event, columns: &[i16]) -> SqlResult<()> {
         let relation = &target.relation;
         self.context.events.borrow_mut().triggers.statement(relation, event, columns);
         triggers::before_statement(self.context.env(), relation, event, columns)
@@ -28,20 +28,20 @@ impl Run<'_> {
     }
 
     pub(super) fn insert_instead(&mut self, insert: &Insert) -> SqlResult<()> {
-        self.begins_instead(&insert.target, Event::Insert, &[])?;
+        self.begin_instead(&insert.target, Event::Insert, &[])?;
         let mut input = Input::new(&insert.input);
         while let Some(row) = input.next_row(&insert.input, self.context)? {
             if let Some(row) = self.instead(&insert.target, Event::Insert, None, Some(row))? {
                 self.check_view(&insert.view_checks, &insert.target, &row)?;
                 self.affected += 1;
-                self.give_back(insert.returning.as_deref(), &row)?;
+                self.emit_returning(insert.returning.as_deref(), &row)?;
             }
         }
         Ok(())
     }
 
     pub(super) fn update_instead(&mut self, update: &Update) -> SqlResult<()> {
-        self.begins_instead(&update.target, Event::Update, &numbers(&update.assignments))?;
+        self.begin_instead(&update.target, Event::Update, &numbers(&update.assignments))?;
         let scope = self.context.scope();
         let width = update.target.relation.columns.len();
         let mut input = Input::new(&update.input);
@@ -57,14 +57,14 @@ impl Run<'_> {
             self.affected += 1;
             if update.returning.is_some() {
                 new.extend(row);
-                self.give_back(update.returning.as_deref(), &new)?;
+                self.emit_returning(update.returning.as_deref(), &new)?;
             }
         }
         Ok(())
     }
 
     pub(super) fn delete_instead(&mut self, delete: &Delete) -> SqlResult<()> {
-        self.begins_instead(&delete.target, Event::Delete, &[])?;
+        self.begin_instead(&delete.target, Event::Delete, &[])?;
         let width = delete.target.relation.columns.len();
         let mut input = Input::new(&delete.input);
         while let Some(row) = input.next_row(&delete.input, self.context)? {
@@ -75,7 +75,7 @@ impl Run<'_> {
             self.affected += 1;
             if delete.returning.is_some() {
                 both.extend(row);
-                self.give_back(delete.returning.as_deref(), &both)?;
+                self.emit_returning(delete.returning.as_deref(), &both)?;
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
-//! Rows of partitioned tables: each goes to the partition that its key belongs to, and moves when its key changes.
+//! Routes rows to the partitions of a table, and moves a row when its partition key changes.
 //!
-//! A statement names the whole table, whose row has one order of columns. A partition may have another: it was attached, or
-//! has lost other columns. So each has a [`Layout`] between its row and the table's.
+//! A statement uses the column order of the table that it names. A partition's order can differ,
+//! because the partition was attached or has other dropped columns. A [`Layout`] converts between
+//! the two.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -17,16 +18,16 @@ use super::errors;
 use super::foreign_keys::EventQueue;
 use super::inheritance::ChildWriters;
 use super::triggers::Event;
-use super::writer::{Held, TableWriter};
+use super::writer::{TableWriter, TargetRef};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::{Scope, evaluate};
 use crate::keys::FastMap;
 
-/// Refuses rows of the whole table that the writer may not make.
+/// A callback that rejects rows, in the table's layout, that the user may not write.
 pub type Allowed<'x> = &'x dyn Fn(&[Datum]) -> SqlResult<()>;
 
-/// Where the columns of the whole table are in a partition's row, and the other way round.
+/// The mapping between the column positions of a table and those of a partition.
 pub struct Layout {
     /// By position in the partition's row; `None` for dropped columns.
     from_table: Vec<Option<usize>>,
@@ -64,7 +65,8 @@ impl Layout {
         if self.is_same { row } else { Self::picked(&self.to_table, &row) }
     }
 
-    /// The child's row `stored` with the values that its parent's `row` has for the inherited columns.
+    /// Returns the child's row `stored` with its inherited columns replaced from `row`, which has
+    /// the parent's layout.
     fn overlay(&self, stored: &[Datum], row: &[Datum]) -> Row {
         let pairs = self.from_table.iter().zip(stored);
         pairs
@@ -84,7 +86,7 @@ impl Layout {
 pub struct Leaf<'a> {
     pub writer: TableWriter<'a>,
     pub layout: Layout,
-    /// Positions of the whole table's indexes with those of the partition that are their parts.
+    /// For each index of the table, the position of the corresponding index of the partition.
     indexes: Vec<Option<usize>>,
 }
 
@@ -98,7 +100,7 @@ impl<'a> Leaf<'a> {
         self.writer.complete_if(row, |row| allowed(&self.layout.as_in_table(row)))
     }
 
-    /// The indexes that stand for the given ones of the whole table.
+    /// Maps index positions of the table to those of the partition.
     pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
         of_table
             .iter()
@@ -107,7 +109,7 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// All partitions of a table that one statement may write to, opened when the first row comes.
+/// Writers for the partitions of a table, each opened on first use.
 pub struct PartitionWriters<'a> {
     env: &'a dyn Environment,
     scope: Box<dyn Fn() -> Scope<'a> + 'a>,
@@ -118,7 +120,7 @@ pub struct PartitionWriters<'a> {
 }
 
 impl<'a> PartitionWriters<'a> {
-    /// `None` if the table has rows of its own.
+    /// Returns `None` if the table is not partitioned.
     pub fn new(
         env: &'a dyn Environment,
         scope: impl Fn() -> Scope<'a> + 'a,
@@ -140,19 +142,20 @@ impl<'a> PartitionWriters<'a> {
             table.indexes.iter().map(|index| part_of(self.env, table, index.oid, &relation));
         let indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
         let layout = Layout::new(table, &relation);
-        let writer = TableWriter::new(self.env, (self.scope)(), Held::Shared(target), self.events)?;
+        let writer =
+            TableWriter::new(self.env, (self.scope)(), TargetRef::Shared(target), self.events)?;
         let leaf = Rc::new(Leaf { writer, layout, indexes });
         self.leaves.borrow_mut().insert(partition, Rc::clone(&leaf));
         Ok(leaf)
     }
 
-    /// The partition of a new row of the whole table.
+    /// Routes a new row, in the table's layout, to its partition.
     pub fn for_row(&self, row: &[Datum]) -> SqlResult<Rc<Leaf<'a>>> {
         let scope = (self.scope)();
         self.open(route(self.env, &scope, self.table, self.partitions, row)?)
     }
 
-    /// The partition that a stored row is in.
+    /// Returns the partition that stores the row at `key`.
     pub fn of_key(&self, key: &Bytes) -> SqlResult<Rc<Leaf<'a>>> {
         let leaves = &self.partitions.leaves;
         let found = protocol::key::table_of(key)
@@ -161,8 +164,8 @@ impl<'a> PartitionWriters<'a> {
         self.open(leaves[found].oid)
     }
 
-    /// Moves a row that no longer belongs to its partition: it is deleted there and inserted where it belongs. `old` is
-    /// the partition's row; `new` and the answer are the whole table's. `None` if a trigger did not want the insertion.
+    /// Moves a row to another partition, as a delete and an insert. `old` has the layout of `from`;
+    /// `new` and the result have the table's. Returns `None` if a trigger skipped the insert.
     pub fn move_row(
         &self,
         from: &Leaf<'a>,
@@ -184,7 +187,7 @@ impl<'a> PartitionWriters<'a> {
     }
 }
 
-/// The leaf that a row belongs to, also through partitions that are partitioned themselves.
+/// Returns the leaf partition for a row, descending through subpartitions.
 pub fn route(
     env: &dyn Environment,
     scope: &Scope<'_>,
@@ -205,7 +208,7 @@ pub fn route(
     }
 }
 
-/// Whether a row of a partition is one that the tables above would put there.
+/// Whether a row satisfies the bounds of its partition and of all ancestors.
 pub fn belongs(bounds: &[PartitionBound], row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
     for bound in bounds {
         let key = key_of(&bound.key, row, scope)?;
@@ -254,14 +257,15 @@ fn no_partition(env: &dyn Environment, table: &Relation, key: &[Datum]) -> SqlEr
     ))
 }
 
-/// The position of the partition's index that is a part of an index of a table above it.
+/// Returns the position of the partition's index that is attached to `index` of the ancestor
+/// `table`.
 pub fn part_of(
     env: &dyn Environment,
     table: &Relation,
     index: Oid,
     partition: &Relation,
 ) -> SqlResult<Option<usize>> {
-    // From the partition up to the table, then the index on the way down again.
+    // Walk up from the partition to the table, then follow the index back down.
     let mut way = vec![partition.partition.clone()];
     while let Some(Some(above)) = way.last() {
         if above.parent == table.oid {
@@ -280,15 +284,15 @@ pub fn part_of(
     Ok(partition.indexes.iter().position(|index| index.oid == current))
 }
 
-/// All that a statement writes to: one table with its inheritance children, or the partitions of one.
+/// The writers of a statement: a table with either its inheritance children or its partitions.
 pub struct Writers<'a> {
     pub table: TableWriter<'a>,
     partitions: Option<PartitionWriters<'a>>,
     children: Option<ChildWriters<'a>>,
 }
 
-/// Where one row is written.
-pub enum Place<'w, 'a> {
+/// The table, partition or inheritance child that stores a row.
+pub enum Destination<'w, 'a> {
     Table(&'w TableWriter<'a>),
     Partition(Rc<Leaf<'a>>),
     /// An inheritance child, and the stored row for the columns that the parent lacks.
@@ -302,7 +306,7 @@ impl<'a> Writers<'a> {
         target: &'a Target,
         events: &'a RefCell<EventQueue>,
     ) -> SqlResult<Writers<'a>> {
-        let table = TableWriter::new(env, scope(), Held::Borrowed(target), events)?;
+        let table = TableWriter::new(env, scope(), TargetRef::Borrowed(target), events)?;
         let (partitions, children) = match target.relation.inheritance.children().is_empty() {
             true => (PartitionWriters::new(env, scope, target, events), None),
             false => (None, Some(ChildWriters::new(env, scope, target, events))),
@@ -310,84 +314,87 @@ impl<'a> Writers<'a> {
         Ok(Writers { table, partitions, children })
     }
 
-    /// Where a new row goes.
-    pub fn for_row(&self, row: &[Datum]) -> SqlResult<Place<'_, 'a>> {
+    /// Returns the destination of a new row.
+    pub fn for_row(&self, row: &[Datum]) -> SqlResult<Destination<'_, 'a>> {
         match &self.partitions {
-            Some(partitions) => partitions.for_row(row).map(Place::Partition),
-            None => Ok(Place::Table(&self.table)),
+            Some(partitions) => partitions.for_row(row).map(Destination::Partition),
+            None => Ok(Destination::Table(&self.table)),
         }
     }
 
-    /// Where a stored row is.
-    pub fn of_key(&self, key: &Bytes) -> SqlResult<Place<'_, 'a>> {
+    /// Returns the location of the stored row at `key`.
+    pub fn of_key(&self, key: &Bytes) -> SqlResult<Destination<'_, 'a>> {
         let is_own = || protocol::key::table_of(key) == Some(self.table.relation().table_id);
         match (&self.partitions, &self.children) {
-            (Some(partitions), _) => partitions.of_key(key).map(Place::Partition),
+            (Some(partitions), _) => partitions.of_key(key).map(Destination::Partition),
             (None, Some(children)) if !is_own() => {
-                children.of_key(key).map(|(child, stored)| Place::Child(child, stored))
+                children.of_key(key).map(|(child, stored)| Destination::Child(child, stored))
             }
-            (None, _) => Ok(Place::Table(&self.table)),
+            (None, _) => Ok(Destination::Table(&self.table)),
         }
     }
 
-    /// Writes the new version of a row, in another partition if it belongs there now; the stored row with its key, or `None` if
-    /// a trigger did not want it. Rows are the whole table's.
+    /// Updates a row, and moves it if it now belongs to another partition. Returns the stored row
+    /// and its key, or `None` if a trigger skipped the update. All rows have the table's layout.
     pub fn update(
         &self,
-        place: &Place<'_, 'a>,
+        destination: &Destination<'_, 'a>,
         key: &Bytes,
         (old, new): (&Row, Row),
         additions: &[usize],
         allowed: Allowed<'_>,
     ) -> SqlResult<Option<(Row, Bytes)>> {
-        let is_named = matches!(place, Place::Table(_));
+        let is_named = matches!(destination, Destination::Table(_));
         if !is_named {
-            place.writer().assigns_as(&self.table);
+            destination.writer().inherit_assigned_columns(&self.table);
         }
-        let own_old = place.own_view(old);
-        let Some(mut new) = place.writer().before_update(&own_old, place.own(new))? else {
+        let own_old = destination.as_leaf_row(old);
+        let Some(mut new) =
+            destination.writer().before_update(&own_old, destination.to_leaf_row(new))?
+        else {
             return Ok(None);
         };
-        if let (Place::Partition(leaf), Some(partitions)) = (place, &self.partitions)
+        if let (Destination::Partition(leaf), Some(partitions)) = (destination, &self.partitions)
             && !leaf.writer.belongs(&new)?
         {
             if !leaf.writer.before_delete(&own_old)? {
                 return Ok(None);
             }
-            let rows = (&own_old[..], place.whole(new));
+            let rows = (&own_old[..], destination.to_table_row(new));
             let moved = partitions.move_row(leaf, key, rows, allowed)?;
             self.changed(Event::Update, Some(old), moved.as_ref().map(|moved| &moved.0))?;
             return Ok(moved);
         }
-        let writer = place.writer();
-        place.complete(&mut new, allowed)?;
+        let writer = destination.writer();
+        destination.complete(&mut new, allowed)?;
         let key = if is_named && writer.add(key, &own_old, &new, additions)? {
             key.clone()
         } else {
             writer.update(key, &own_old, &new)?
         };
-        let new = place.whole(new);
-        self.changed_in(place, Event::Update, Some(old), Some(&new))?;
+        let new = destination.to_table_row(new);
+        self.changed_in(destination, Event::Update, Some(old), Some(&new))?;
         Ok(Some((new, key)))
     }
 
-    /// The named table's transition tables include the rows of its partitions and children.
+    /// Adds a row of a partition or child to the transition tables of the table that the statement
+    /// names.
     pub fn changed_in(
         &self,
-        place: &Place<'_, 'a>,
+        destination: &Destination<'_, 'a>,
         event: Event,
         old: Option<&[Datum]>,
         new: Option<&Row>,
     ) -> SqlResult<()> {
-        match place {
-            Place::Table(_) => Ok(()),
-            Place::Partition(_) | Place::Child(..) => {
+        match destination {
+            Destination::Table(_) => Ok(()),
+            Destination::Partition(_) | Destination::Child(..) => {
                 self.table.capture_transition(event, old, new)
             }
         }
     }
 
-    /// Statement triggers of a partitioned table may want to see rows of its partitions.
+    /// Adds a row to the transition tables of a partitioned table, for its statement triggers.
     pub fn changed(&self, event: Event, old: Option<&[Datum]>, new: Option<&Row>) -> SqlResult<()> {
         match self.partitions {
             Some(_) => self.table.queue_triggers(event, old, new),
@@ -396,53 +403,55 @@ impl<'a> Writers<'a> {
     }
 }
 
-impl<'a> Place<'_, 'a> {
+impl<'a> Destination<'_, 'a> {
     pub fn writer(&self) -> &TableWriter<'a> {
         match self {
-            Place::Table(writer) => writer,
-            Place::Partition(leaf) | Place::Child(leaf, _) => &leaf.writer,
+            Destination::Table(writer) => writer,
+            Destination::Partition(leaf) | Destination::Child(leaf, _) => &leaf.writer,
         }
     }
 
     /// As [`TableWriter::complete_if`].
     pub fn complete(&self, row: &mut Row, allowed: Allowed<'_>) -> SqlResult<()> {
         match self {
-            Place::Table(writer) => writer.complete_if(row, |row| allowed(row)),
-            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.complete(row, allowed),
+            Destination::Table(writer) => writer.complete_if(row, |row| allowed(row)),
+            Destination::Partition(leaf) | Destination::Child(leaf, _) => {
+                leaf.complete(row, allowed)
+            }
         }
     }
 
-    /// The row as it is stored there.
-    pub fn own(&self, row: Row) -> Row {
+    /// Converts a row from the table's layout to the destination's.
+    pub fn to_leaf_row(&self, row: Row) -> Row {
         match self {
-            Place::Table(_) => row,
-            Place::Partition(leaf) => leaf.layout.to_partition(row),
-            Place::Child(child, stored) => child.layout.overlay(stored, &row),
+            Destination::Table(_) => row,
+            Destination::Partition(leaf) => leaf.layout.to_partition(row),
+            Destination::Child(child, stored) => child.layout.overlay(stored, &row),
         }
     }
 
-    /// As [`Place::own`], of a row that is only looked at.
-    pub fn own_view<'r>(&self, row: &'r [Datum]) -> Cow<'r, [Datum]> {
+    /// As [`Destination::to_leaf_row`], for a borrowed row.
+    pub fn as_leaf_row<'r>(&self, row: &'r [Datum]) -> Cow<'r, [Datum]> {
         match self {
-            Place::Table(_) => Cow::Borrowed(row),
-            Place::Partition(leaf) => Cow::Owned(leaf.layout.to_partition(row.to_vec())),
-            Place::Child(child, stored) => Cow::Owned(child.layout.overlay(stored, row)),
+            Destination::Table(_) => Cow::Borrowed(row),
+            Destination::Partition(leaf) => Cow::Owned(leaf.layout.to_partition(row.to_vec())),
+            Destination::Child(child, stored) => Cow::Owned(child.layout.overlay(stored, row)),
         }
     }
 
-    /// The row as the whole table has it.
-    pub fn whole(&self, row: Row) -> Row {
+    /// Converts a row from the destination's layout to the table's.
+    pub fn to_table_row(&self, row: Row) -> Row {
         match self {
-            Place::Table(_) => row,
-            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.layout.to_table(row),
+            Destination::Table(_) => row,
+            Destination::Partition(leaf) | Destination::Child(leaf, _) => leaf.layout.to_table(row),
         }
     }
 
-    /// The indexes there that stand for these of the whole table.
+    /// Maps index positions of the table to those of the destination.
     pub fn indexes(&self, of_table: &[usize]) -> Vec<usize> {
         match self {
-            Place::Table(_) => of_table.to_vec(),
-            Place::Partition(leaf) | Place::Child(leaf, _) => leaf.indexes(of_table),
+            Destination::Table(_) => of_table.to_vec(),
+            Destination::Partition(leaf) | Destination::Child(leaf, _) => leaf.indexes(of_table),
         }
     }
 }

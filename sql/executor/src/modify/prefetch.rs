@@ -11,7 +11,8 @@ use crate::rows::RowCodec;
 /// Local storage reads this many keys faster together than one by one.
 const LOCAL_ROWS_MIN: Threshold = Threshold::new(64, 1..=4);
 
-/// Only a hint: triggers and generated columns may change the keys, and invalid rows fail when they are inserted.
+/// Prefetches the unique keys of new rows. This is only a hint: triggers and generated columns may
+/// change the keys, and invalid rows fail when they are inserted.
 pub fn unique_keys<'a>(
     env: &dyn Environment,
     codec: &RowCodec,
@@ -25,7 +26,8 @@ pub fn unique_keys<'a>(
     env.prefetch(keys_of(codec, rows))
 }
 
-/// Locks the keys up to the first that exists, if they are final. The insertion of each row checks them again.
+/// Locks the unique keys of new rows, up to the first key that exists. Does nothing if triggers or
+/// generated columns could change the keys. Each insert checks its keys again.
 pub fn lock_new_keys<'a>(
     env: &dyn Environment,
     codec: &RowCodec,

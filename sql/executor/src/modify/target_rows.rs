@@ -24,8 +24,9 @@ impl<'a> TargetRows<'a> {
 
     /// Calls `change` with each row and its key.
     ///
-    /// When a statement runs again, PostgreSQL's result is that of the rows which qualified both times. That also keeps a
-    /// third run from being needed. It holds only if a row qualifies by its own values.
+    /// When a statement is retried, it changes only the rows that qualified in both runs, as
+    /// PostgreSQL does. This also avoids a third run. The rule applies only if the filter depends
+    /// on nothing but the row's own values.
     pub fn for_each(
         mut self,
         context: &Context,
@@ -49,7 +50,7 @@ impl<'a> TargetRows<'a> {
         };
         while let Some((rows, keys)) = self.next_batch(context, candidates)? {
             if let Err(error) = change_batch(rows, keys) {
-                // The next run needs the candidates that this one has not reached.
+                // The retry also needs the candidates that this run has not reached.
                 while candidates.is_some_and(|locks| locks.awaits_candidates())
                     && self.next_batch(context, candidates)?.is_some()
                 {}
@@ -59,7 +60,7 @@ impl<'a> TargetRows<'a> {
         if is_outdated { Err(locking::outdated()) } else { Ok(()) }
     }
 
-    /// The next rows and their keys; only those that `candidates` admits.
+    /// Returns the next rows and their keys, restricted to the candidates if `candidates` is given.
     fn next_batch(
         &mut self,
         context: &Context,

@@ -1,8 +1,8 @@
-//! Triggers: which fire when, and the rows that wait for those after the statement.
+//! Selects and fires triggers, and queues the rows for AFTER triggers.
 //!
-//! A row trigger that fires before sees one row and may change it or leave it out. Those after, of rows and of the
-//! statement, wait in the queue of events until the statement with all its foreign keys is done; what they do is a
-//! statement of its own.
+//! A BEFORE ROW trigger can change or skip its row. AFTER triggers, both row and statement, are
+//! queued until the statement and its foreign key work are complete. Each then runs as a separate
+//! statement.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use types::{Datum, Oid, Row, SqlError, SqlResult};
 use crate::environment::{CheckedRows, DeferredCheck, DeferredTrigger, Environment};
 use crate::memory::row_bytes;
 
-/// Rows that may wait for triggers of one statement.
-const MAXIMUM_WAITING_ROWS: usize = 4_000_000;
-/// Bytes of such rows.
-const MAXIMUM_WAITING_BYTES: usize = 512 << 20;
+/// The maximum number of rows queued for the AFTER triggers of one statement.
+const MAXIMUM_PENDING_ROWS: usize = 4_000_000;
+/// The maximum total size of the queued rows.
+const MAXIMUM_PENDING_BYTES: usize = 512 << 20;
 
-/// What happened, as a bit of `pg_trigger.tgtype`.
+/// A trigger event. Each corresponds to a bit of `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     Insert,
@@ -37,7 +37,7 @@ impl Event {
         }
     }
 
-    /// As TG_OP says it.
+    /// The value of `TG_OP`.
     pub fn word(self) -> &'static str {
         match self {
             Event::Insert => "INSERT",
@@ -62,30 +62,30 @@ pub struct Firing<'a> {
     pub new_rows: Arc<Vec<Row>>,
 }
 
-/// A row that was changed.
-struct Waiting {
+/// A changed row that is queued for AFTER triggers.
+struct PendingRow {
     /// Its position among all rows that the statement changed.
     sequence: usize,
-    /// The row triggers that fire for it. It may have none and be only in the transition tables.
+    /// The row triggers to fire. Empty if the row is needed only for transition tables.
     triggers: Vec<Oid>,
     old: Option<Row>,
     new: Option<Row>,
 }
 
-/// All that one statement did to a table in one way.
+/// The changes of one statement to one table, for one event.
 struct Group {
     relation: Arc<Relation>,
     event: Event,
     /// Columns that UPDATE set, 1-based.
     columns: Vec<i16>,
-    rows: Vec<Waiting>,
+    rows: Vec<PendingRow>,
     /// The statement names this table. Statement triggers of its descendants do not fire.
     is_named: bool,
     /// Its BEFORE STATEMENT triggers have fired.
     has_begun: bool,
 }
 
-/// What waits for the end of the statement.
+/// The AFTER triggers queued for the end of a statement.
 #[derive(Default)]
 pub struct TriggerQueue {
     groups: Vec<Group>,
@@ -118,7 +118,7 @@ fn names_columns(relation: &Relation, trigger: &Trigger, event: Event, columns: 
             .any(|column| columns.contains(column) || is_generated_from(relation, *column, columns))
 }
 
-fn wanted<'r>(
+fn matching<'r>(
     relation: &'r Relation,
     event: Event,
     columns: &'r [i16],
@@ -139,7 +139,7 @@ fn fires(env: &dyn Environment, trigger: &Trigger) -> bool {
     trigger.enabled == 'A' || trigger.enabled == if env.is_replica() { 'R' } else { 'O' }
 }
 
-fn none() -> Arc<Vec<Row>> {
+fn no_rows() -> Arc<Vec<Row>> {
     Arc::new(Vec::new())
 }
 
@@ -150,7 +150,7 @@ pub fn before_statement(
     event: Event,
     columns: &[i16],
 ) -> SqlResult<()> {
-    for trigger in wanted(relation, event, columns, true, false).filter(|one| fires(env, one)) {
+    for trigger in matching(relation, event, columns, true, false).filter(|one| fires(env, one)) {
         let firing = Firing {
             relation,
             trigger,
@@ -158,8 +158,8 @@ pub fn before_statement(
             columns,
             old: None,
             new: None,
-            old_rows: none(),
-            new_rows: none(),
+            old_rows: no_rows(),
+            new_rows: no_rows(),
         };
         if env.trigger_applies(&firing)? {
             env.fire_trigger(&firing)?;
@@ -177,7 +177,7 @@ pub fn after_row(
     (old, new): (Option<&[Datum]>, Option<&Row>),
 ) -> SqlResult<Vec<Oid>> {
     let mut firing = Vec::new();
-    for trigger in wanted(relation, event, columns, false, true).filter(|one| fires(env, one)) {
+    for trigger in matching(relation, event, columns, false, true).filter(|one| fires(env, one)) {
         let applies = trigger.when.is_none()
             || env.trigger_applies(&Firing {
                 relation,
@@ -186,15 +186,15 @@ pub fn after_row(
                 columns,
                 old: old.map(<[_]>::to_vec).as_ref(),
                 new,
-                old_rows: none(),
-                new_rows: none(),
+                old_rows: no_rows(),
+                new_rows: no_rows(),
             })?;
         firing.extend(applies.then_some(trigger.oid));
     }
     Ok(firing)
 }
 
-/// BEFORE … FOR EACH ROW: the row to go on with; `None` leaves the row as it is.
+/// Fires BEFORE ROW triggers. Returns the row to continue with, or `None` to skip the operation.
 pub fn before_row(
     env: &dyn Environment,
     relation: &Arc<Relation>,
@@ -203,11 +203,12 @@ pub fn before_row(
     old: Option<&Row>,
     new: Option<Row>,
 ) -> SqlResult<Option<Row>> {
-    let triggers = wanted(relation, event, columns, true, true);
-    in_turn(env, relation, event, columns, triggers, old, new)
+    let triggers = matching(relation, event, columns, true, true);
+    fire_in_order(env, relation, event, columns, triggers, old, new)
 }
 
-/// INSTEAD OF: what the triggers say became of the row of a view; `None` if nothing did.
+/// Fires the INSTEAD OF triggers of a view. Returns the resulting row, or `None` if a trigger
+/// skipped it.
 pub fn instead_of_row(
     env: &dyn Environment,
     relation: &Arc<Relation>,
@@ -216,11 +217,11 @@ pub fn instead_of_row(
     new: Option<Row>,
 ) -> SqlResult<Option<Row>> {
     let triggers = relation.triggers.iter().filter(|trigger| trigger.is_instead(event.bit()));
-    in_turn(env, relation, event, &[], triggers, old, new)
+    fire_in_order(env, relation, event, &[], triggers, old, new)
 }
 
-/// Each trigger gets the row that the one before it answered.
-fn in_turn<'r>(
+/// Fires triggers in order, passing each the row that the previous one returned.
+fn fire_in_order<'r>(
     env: &dyn Environment,
     relation: &Arc<Relation>,
     event: Event,
@@ -238,8 +239,8 @@ fn in_turn<'r>(
             columns,
             old,
             new: current.as_ref(),
-            old_rows: none(),
-            new_rows: none(),
+            old_rows: no_rows(),
+            new_rows: no_rows(),
         };
         if !env.trigger_applies(&firing)? {
             continue;
@@ -273,7 +274,8 @@ impl TriggerQueue {
         &mut self.groups[position]
     }
 
-    /// The statement does this to the table, if perhaps to no row.
+    /// Registers an event on a table, so that its AFTER STATEMENT triggers fire even if no row
+    /// changes.
     pub fn statement(&mut self, relation: &Arc<Relation>, event: Event, columns: &[i16]) {
         if any(relation, event) {
             self.group(relation, event, columns).is_named = true;
@@ -287,7 +289,8 @@ impl TriggerQueue {
         !std::mem::replace(&mut group.has_begun, true)
     }
 
-    /// A row was changed. `triggers` are from [`after_row`]; a descendant's row has none here, and the columns of `relation`.
+    /// Queues a changed row. `triggers` is the result of [`after_row`]. For a descendant's row it
+    /// is empty, and the row has the layout of `relation`.
     pub fn row(
         &mut self,
         relation: &Arc<Relation>,
@@ -304,15 +307,15 @@ impl TriggerQueue {
             return Ok(());
         }
         let (old, new) = (old.map(<[_]>::to_vec), new.cloned());
-        let waiting = Waiting { sequence: self.rows, triggers, old, new };
+        let pending = PendingRow { sequence: self.rows, triggers, old, new };
         self.rows += 1;
         self.bytes +=
-            waiting.old.as_ref().map_or(0, row_bytes) + waiting.new.as_ref().map_or(0, row_bytes);
-        if self.rows > MAXIMUM_WAITING_ROWS || self.bytes > MAXIMUM_WAITING_BYTES {
+            pending.old.as_ref().map_or(0, row_bytes) + pending.new.as_ref().map_or(0, row_bytes);
+        if self.rows > MAXIMUM_PENDING_ROWS || self.bytes > MAXIMUM_PENDING_BYTES {
             return Err(SqlError::new("54000", "too many pending trigger events in one statement")
                 .hint("Change fewer rows at a time."));
         }
-        self.group(relation, event, columns).rows.push(waiting);
+        self.group(relation, event, columns).rows.push(pending);
         Ok(())
     }
 
@@ -320,27 +323,27 @@ impl TriggerQueue {
         self.groups.is_empty()
     }
 
-    /// How many kinds of changes have begun.
-    pub fn begun(&self) -> usize {
+    /// The number of registered pairs of table and event.
+    pub fn group_count(&self) -> usize {
         self.groups.len()
     }
 
-    /// Changes that WITH made for a statement came to their end before it: theirs are the first triggers. The statement's own are
-    /// `own` from `first` on.
-    pub fn ended(&mut self, first: usize, own: usize) {
+    /// Moves the statement's `own` groups, which start at `first`, behind those of its WITH
+    /// queries. Those finished earlier, so their triggers fire first.
+    pub fn move_behind_ctes(&mut self, first: usize, own: usize) {
         if let Some(since) = self.groups.get_mut(first..).filter(|since| since.len() >= own) {
             since.rotate_left(own);
         }
     }
 }
 
-/// Fires all that waits.
+/// Fires all queued AFTER triggers.
 pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<()> {
     let (mut statements, mut changes) = (Vec::new(), Vec::new());
     for group in &queue.groups {
         let Group { relation, event, columns, rows, is_named, .. } = group;
-        let all = |row: bool| wanted(relation, *event, columns, false, row);
-        let gathered = |names: fn(&Trigger) -> bool, pick: fn(&Waiting) -> Option<&Row>| {
+        let all = |row: bool| matching(relation, *event, columns, false, row);
+        let gathered = |names: fn(&Trigger) -> bool, pick: fn(&PendingRow) -> Option<&Row>| {
             let named = all(true).chain(all(false)).any(names);
             let rows = rows.iter().filter(|_| named).filter_map(pick);
             Arc::new(rows.cloned().collect::<Vec<Row>>())
@@ -357,9 +360,9 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
             old_rows: Arc::clone(&old_rows),
             new_rows: Arc::clone(&new_rows),
         };
-        let own = rows.iter().filter(|waiting| !waiting.triggers.is_empty());
+        let own = rows.iter().filter(|pending| !pending.triggers.is_empty());
         changes.extend(
-            own.map(|waiting| (waiting, group, Arc::clone(&old_rows), Arc::clone(&new_rows))),
+            own.map(|pending| (pending, group, Arc::clone(&old_rows), Arc::clone(&new_rows))),
         );
         for firing in all(false).filter(|one| *is_named && fires(env, one)).map(firing) {
             if env.trigger_applies(&firing)? {
@@ -368,12 +371,12 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
         }
     }
     changes.sort_by_key(|change| change.0.sequence);
-    for (waiting, Group { relation, event, .. }, old_rows, new_rows) in changes {
-        for trigger in relation.triggers.iter().filter(|one| waiting.triggers.contains(&one.oid)) {
+    for (pending, Group { relation, event, .. }, old_rows, new_rows) in changes {
+        for trigger in relation.triggers.iter().filter(|one| pending.triggers.contains(&one.oid)) {
             env.check_interrupts()?;
             let deferrable = trigger.constraint && trigger.deferrable;
             if deferrable && env.is_deferred(trigger.oid, trigger.initially_deferred()) {
-                env.defer(deferred(relation, trigger, *event, waiting))?;
+                env.defer(deferred(relation, trigger, *event, pending))?;
                 continue;
             }
             env.fire_trigger(&Firing {
@@ -381,26 +384,26 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
                 trigger,
                 event: *event,
                 columns: &[],
-                old: waiting.old.as_ref(),
-                new: waiting.new.as_ref(),
+                old: pending.old.as_ref(),
+                new: pending.new.as_ref(),
                 old_rows: Arc::clone(&old_rows),
                 new_rows: Arc::clone(&new_rows),
             })?;
         }
     }
-    // Those of the statement come after those of all its rows.
+    // Statement triggers fire after all row triggers.
     for firing in &statements {
         env.fire_trigger(firing)?;
     }
     Ok(())
 }
 
-/// A constraint trigger that waits for the end of the transaction.
+/// Builds the deferred check that fires a constraint trigger at the end of the transaction.
 fn deferred(
     relation: &Arc<Relation>,
     trigger: &Trigger,
     event: Event,
-    waiting: &Waiting,
+    pending: &PendingRow,
 ) -> DeferredCheck {
     DeferredCheck {
         constraint: trigger.oid,
@@ -410,8 +413,8 @@ fn deferred(
         rows: CheckedRows::One,
         trigger: Some(Arc::new(DeferredTrigger {
             event,
-            old: waiting.old.clone(),
-            new: waiting.new.clone(),
+            old: pending.old.clone(),
+            new: pending.new.clone(),
         })),
     }
 }
@@ -421,7 +424,7 @@ pub fn run_deferred(
     env: &dyn Environment,
     relation: &Arc<Relation>,
     oid: Oid,
-    waiting: &DeferredTrigger,
+    pending: &DeferredTrigger,
 ) -> SqlResult<()> {
     let Some(trigger) = relation.triggers.iter().find(|trigger| trigger.oid == oid) else {
         return Ok(());
@@ -429,12 +432,12 @@ pub fn run_deferred(
     env.fire_trigger(&Firing {
         relation,
         trigger,
-        event: waiting.event,
+        event: pending.event,
         columns: &[],
-        old: waiting.old.as_ref(),
-        new: waiting.new.as_ref(),
-        old_rows: none(),
-        new_rows: none(),
+        old: pending.old.as_ref(),
+        new: pending.new.as_ref(),
+        old_rows: no_rows(),
+        new_rows: no_rows(),
     })?;
     Ok(())
 }

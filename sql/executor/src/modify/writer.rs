@@ -1,5 +1,5 @@
-//! Writes rows of one table: constraints, the row, its index entries, and the foreign keys to be
-//! looked at later.
+//! Writes the rows of one table: checks constraints, writes the row and its index entries, and
+//! queues foreign key work. The conflict classes are:
 //!
 //! | change                          | row                    | unique entry     | other entry |
 //! | ------------------------------- | ---------------------- | ---------------- | ----------- |
@@ -30,24 +30,26 @@ use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::locking::{self, Mode};
 use crate::rows::RowCodec;
 
-/// The largest amount of one addition. 2^31 of them, committed while one transaction lives, move a counter by 2^62.
+/// The largest delta. Even 2^31 deltas committed during one transaction move a counter by at most
+/// 2^62.
 pub const MAXIMUM_DELTA: i64 = 1 << 31;
-/// How far from zero a counter may be for an addition that does not conflict: 2^62 more are still a `bigint`.
+/// The largest absolute counter value that still takes deltas. Another 2^62 cannot overflow a
+/// `bigint`.
 const MAXIMUM_COUNTER: u64 = 1 << 62;
 
-/// A target that the plan has, or that was looked up for a partition.
-pub enum Held<'a> {
+/// A target borrowed from the plan, or one looked up for a partition or child.
+pub enum TargetRef<'a> {
     Borrowed(&'a Target),
     Shared(Arc<Target>),
 }
 
-impl std::ops::Deref for Held<'_> {
+impl std::ops::Deref for TargetRef<'_> {
     type Target = Target;
 
     fn deref(&self) -> &Target {
         match self {
-            Held::Borrowed(target) => target,
-            Held::Shared(target) => target,
+            TargetRef::Borrowed(target) => target,
+            TargetRef::Shared(target) => target,
         }
     }
 }
@@ -56,12 +58,12 @@ impl std::ops::Deref for Held<'_> {
 pub struct TableWriter<'a> {
     env: &'a dyn Environment,
     scope: Scope<'a>,
-    target: Held<'a>,
+    target: TargetRef<'a>,
     codec: Arc<RowCodec>,
     events: &'a RefCell<EventQueue>,
     outgoing: Vec<Arc<OutgoingKey>>,
     incoming: Vec<Arc<IncomingKey>>,
-    /// Per column: a member of a unique index that is neither partial nor over expressions.
+    /// For each column, whether it belongs to a unique index that has no predicate or expressions.
     is_key: Vec<bool>,
     secondary: Vec<usize>,
     /// Columns that UPDATE sets, by number.
@@ -81,11 +83,11 @@ impl Drop for TableWriter<'_> {
 }
 
 impl<'a> TableWriter<'a> {
-    /// `scope` is what checks, generated columns and index expressions are evaluated in.
+    /// Checks, generated columns and index expressions are evaluated in `scope`.
     pub fn new(
         env: &'a dyn Environment,
         scope: Scope<'a>,
-        target: Held<'a>,
+        target: TargetRef<'a>,
         events: &'a RefCell<EventQueue>,
     ) -> SqlResult<TableWriter<'a>> {
         let codec = RowCodec::cached(&target.relation)?;
@@ -144,8 +146,9 @@ impl<'a> TableWriter<'a> {
         &self.codec
     }
 
-    /// The statement is about to do this to rows of the table, perhaps to none.
-    pub fn begins(&self, event: Event, columns: &[i16]) -> SqlResult<()> {
+    /// Starts a statement-level event: fires BEFORE STATEMENT triggers and registers AFTER
+    /// STATEMENT triggers.
+    pub fn begin_statement(&self, event: Event, columns: &[i16]) -> SqlResult<()> {
         let relation = &self.target.relation;
         if event == Event::Update {
             *self.assigned.borrow_mut() = columns.to_vec();
@@ -159,12 +162,12 @@ impl<'a> TableWriter<'a> {
         triggers::before_statement(self.env, relation, event, columns)
     }
 
-    /// As [`TableWriter::begins`], for what fires after only.
-    pub fn announce(&self, event: Event, columns: &[i16]) {
+    /// Registers only the AFTER STATEMENT triggers, which fixes their order.
+    pub fn register_statement(&self, event: Event, columns: &[i16]) {
         self.events.borrow_mut().triggers.statement(&self.target.relation, event, columns);
     }
 
-    /// The row as triggers want it, or none.
+    /// Fires BEFORE INSERT row triggers. Returns the row to insert, or `None` to skip it.
     pub fn before_insert(&self, row: Row) -> SqlResult<Option<Row>> {
         if self.target.relation.triggers.is_empty() {
             return Ok(Some(row));
@@ -201,7 +204,7 @@ impl<'a> TableWriter<'a> {
             return Ok(Some(new));
         }
         let columns = self.assigned.borrow().clone();
-        // Generated columns are computed from what the triggers leave.
+        // Generated columns are computed after the triggers have run.
         for (position, _) in &self.target.generated {
             new[*position] = Datum::Null;
         }
@@ -209,7 +212,7 @@ impl<'a> TableWriter<'a> {
         triggers::before_row(self.env, relation, Event::Update, &columns, Some(&old), Some(new))
     }
 
-    /// Whether triggers let the row be deleted.
+    /// Fires BEFORE DELETE row triggers. Returns `false` if one skips the row.
     pub fn before_delete(&self, old: &[Datum]) -> SqlResult<bool> {
         let relation = &self.target.relation;
         if relation.triggers.is_empty() {
@@ -246,8 +249,9 @@ impl<'a> TableWriter<'a> {
         self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
     }
 
-    /// Tells `UPDATE OF` triggers which columns the statement sets through an ancestor.
-    pub(super) fn assigns_as(&self, ancestor: &TableWriter<'_>) {
+    /// Copies the columns that the statement sets on an ancestor, for this table's `UPDATE OF`
+    /// triggers.
+    pub(super) fn inherit_assigned_columns(&self, ancestor: &TableWriter<'_>) {
         if self.relation().triggers.is_empty() {
             return;
         }
@@ -261,12 +265,13 @@ impl<'a> TableWriter<'a> {
         *self.assigned.borrow_mut() = ancestor.assigned.borrow().iter().filter_map(own).collect();
     }
 
-    /// Computes generated columns, then looks at NOT NULL and CHECK.
+    /// Computes generated columns, then checks NOT NULL, CHECK and the partition bounds.
     pub fn complete(&self, row: &mut Row) -> SqlResult<()> {
         self.complete_if(row, |_| Ok(()))
     }
 
-    /// As [`TableWriter::complete`]; `allowed` may refuse the row before its constraints do.
+    /// As [`TableWriter::complete`], but `allowed` can reject the row before the constraints are
+    /// checked.
     pub fn complete_if(
         &self,
         row: &mut Row,
@@ -286,7 +291,7 @@ impl<'a> TableWriter<'a> {
         }
         for check in &self.target.checks {
             let value = evaluate_borrowed(&check.condition, row, &self.scope)?;
-            // An unknown check is passed.
+            // A check that returns NULL passes.
             if matches!(*value, Datum::Bool(false)) {
                 return Err(errors::check(self.env, &self.target, &check.name, row)?);
             }
@@ -297,7 +302,7 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Whether a row of a partition is one that the tables above would put there.
+    /// Whether a row satisfies this table's partition bounds.
     pub fn belongs(&self, row: &[Datum]) -> SqlResult<bool> {
         partitions::belongs(&self.target.bounds, row, &self.scope)
     }
@@ -313,9 +318,9 @@ impl<'a> TableWriter<'a> {
         let key = self.codec.row_key(row, id)?;
         let value = self.codec.stamped_value(row, self.stamp)?;
         if self.codec.primary().is_some() {
-            self.refuse_duplicate_row(&key, row)?;
+            self.check_primary_key(&key, row)?;
         }
-        self.refuse_excluded(None, row, &[], &key)?;
+        self.check_exclusions(None, row, &[], &key)?;
         self.write(key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
         for &position in &self.secondary {
             let Some((entries, values)) = self.entries(position, row, &key)? else { continue };
@@ -348,8 +353,7 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Writes the new version of a row that is there; answers with its key, which is new if the
-    /// primary key changed.
+    /// Updates an existing row. Returns its key, which changes with the primary key.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
         self.count(Event::Update);
@@ -362,7 +366,7 @@ impl<'a> TableWriter<'a> {
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
         let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
         let value = self.codec.stamped_value(new, self.stamp)?;
-        self.refuse_excluded(Some(old), new, &[key], &new_key)?;
+        self.check_exclusions(Some(old), new, &[key], &new_key)?;
         if new_key == *key {
             let touches_key =
                 changed.iter().zip(&self.is_key).any(|(changed, is_key)| *changed && *is_key);
@@ -374,7 +378,7 @@ impl<'a> TableWriter<'a> {
             self.write(key.clone(), Some(value), Some(class))?;
         } else {
             locking::lock_key(self.env, key, Mode::KeyWrite)?;
-            self.refuse_duplicate_row(&new_key, new)?;
+            self.check_primary_key(&new_key, new)?;
             self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
             self.write(new_key.clone(), Some(value), Some(ConflictClass::Exclusive))?;
             locking::note_new_key(self.env, &new_key);
@@ -398,8 +402,9 @@ impl<'a> TableWriter<'a> {
         Ok(new_key)
     }
 
-    /// Writes the new version of a row as an addition to its counters, if that is possible: they are there, and sums and
-    /// amounts are so small that those of all transactions that may commit meanwhile cannot leave the type.
+    /// Tries to write an update as deltas on the `counters` columns. Returns `false` if a counter
+    /// is NULL, or if a value or an amount is so large that concurrent deltas could overflow the
+    /// column.
     pub fn add(
         &self,
         key: &Bytes,
@@ -438,14 +443,16 @@ impl<'a> TableWriter<'a> {
         self.queue_triggers(Event::Delete, Some(old), None)
     }
 
-    /// As [`TableWriter::delete`], for a row that goes on in another partition. [`TableWriter::queue_move`] must follow.
+    /// As [`TableWriter::delete`], for a row that moves to another partition.
+    /// [`TableWriter::queue_move`] must follow.
     pub(super) fn delete_for_move(&self, key: &Bytes, old: &[Datum]) -> SqlResult<()> {
         self.remove(key, old)?;
         self.queue_triggers(Event::Delete, Some(old), None)
     }
 
-    /// Queues the foreign key actions for a row that has left this partition. `to` is where and how it is stored now, unless a
-    /// trigger has discarded it. The move is an update for a key that references both partitions, and a deletion for others.
+    /// Queues the foreign key actions for a row that has left this partition. `to` is its new
+    /// partition and row, or `None` if a trigger discarded it. The move is an update for a foreign
+    /// key that references both partitions, and a deletion for others.
     pub(super) fn queue_move(&self, old: &[Datum], to: Option<(&TableWriter<'_>, &Row)>) {
         for key in &self.incoming {
             let new = to.and_then(|(writer, row)| {
@@ -490,7 +497,8 @@ impl<'a> TableWriter<'a> {
         crate::row_versions::is_own(self.env, &stored)
     }
 
-    /// `changed` limits the checks to the keys with a changed column.
+    /// Queues parent checks for this table's foreign keys. If `changed` is given, only for keys
+    /// with a changed column.
     fn queue_outgoing(
         &self,
         changed: Option<&[bool]>,
@@ -520,7 +528,7 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// `new` has the key's new values, or is `None` if the row is gone.
+    /// `new` has the key's new values, or is `None` if the row was deleted.
     fn queue_change(&self, key: &Arc<IncomingKey>, old_row: &[Datum], new: Option<Row>) {
         let old = referenced_values(key, old_row);
         if !old.iter().any(Datum::is_null) {
@@ -534,7 +542,7 @@ fn referenced_values(key: &IncomingKey, row: &[Datum]) -> Row {
     key.columns.iter().map(|&column| row.get(column).cloned().unwrap_or_default()).collect()
 }
 
-/// The values of an index's columns in a row; `None` if a partial index leaves the row out.
+/// Returns the values of an index's columns for a row; `None` if a partial index excludes the row.
 pub fn index_values(
     codec: &RowCodec,
     bound: Option<&TargetIndex>,

@@ -1,9 +1,10 @@
 //! GROUP BY, by hashing or over sorted rows, with grouping sets.
 //!
-//! The hash table holds as many groups as the budget allows. When it is full, rows of groups that
-//! it does not have go to disk by hash, rows of those it has are still taken in; then the table's
-//! groups are yielded, and each partition is aggregated by itself. At twice the budget the
-//! groups spill what their ORDER BY and DISTINCT hold. Only a huge result, as of `array_agg`, fails with 53200.
+//! The hash table holds as many groups as the budget allows. Once it is full, rows of new groups
+//! are partitioned to disk by hash, while existing groups still accumulate. The table's groups are
+//! returned first, and each partition is then aggregated separately. At twice the budget, groups
+//! spill the inputs buffered for ORDER BY and DISTINCT. Only a huge result, as of `array_agg`,
+//! fails with 53200.
 
 use std::sync::Arc;
 
@@ -24,13 +25,13 @@ use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
     input: Input,
-    /// What helpers of the scan below may do.
+    /// The partial aggregation that the helper threads of the input scan may run.
     partial: Option<Arc<PartialProgram>>,
     groups: std::vec::IntoIter<Group>,
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
     started: bool,
-    /// Of sorted input: the group being built.
+    /// For sorted input, the current group.
     open: Option<Group>,
     size: BatchSize,
     any_row: bool,
@@ -39,7 +40,7 @@ pub struct AggregateState {
 
 struct Group {
     set: usize,
-    /// Of the set and its keys.
+    /// The hash of the grouping set and its keys.
     hash: u64,
     /// One value per key, NULL for keys that are not in the set.
     keys: Row,
@@ -48,7 +49,7 @@ struct Group {
     has_failed: bool,
 }
 
-/// What is grouped by what.
+/// The keys, grouping sets and aggregates of an aggregation.
 #[derive(Clone, Copy)]
 pub(super) struct Grouping<'a> {
     pub keys: &'a [Expr],
@@ -68,8 +69,9 @@ impl<'a> Grouping<'a> {
         }
     }
 
-    /// Whether the error only marks its group. Values cause those of these classes: data exceptions, violated domain
-    /// constraints, unknown names and unsupported arguments. Cancellation and lack of resources still fail the statement.
+    /// Whether an error only marks its group as failed. That applies to the classes that input
+    /// values can cause: data exceptions, domain violations, unknown names and unsupported
+    /// arguments. Cancellation and lack of resources still fail the statement.
     pub(super) fn marks(&self, error: &SqlError) -> bool {
         self.marks_failed_groups
             && matches!(error.sqlstate().get(..2), Some("22" | "23" | "3F" | "42" | "0A"))
@@ -183,7 +185,7 @@ fn spill_groups(
     Ok(())
 }
 
-/// Spills the rest of groups that have spilled, so that they can be finished.
+/// If any group has spilled, spills the remaining inputs too, as the final merge requires.
 fn complete_runs(
     groups: &mut [Group],
     aggregates: &[Aggregate],
@@ -195,7 +197,8 @@ fn complete_runs(
     }
 }
 
-/// Charges `bytes` to `groups`, and makes room if they hold too much.
+/// Charges `bytes` to the reservation, and spills the inputs of `groups` if they use too much
+/// memory.
 fn grow(
     groups: &mut [Group],
     reservation: &mut Reservation,
@@ -207,7 +210,7 @@ fn grow(
         return Ok(());
     }
     reservation.grow(bytes);
-    let is_too_large = reservation.is_beyond_hope();
+    let is_too_large = reservation.exceeds_hard_limit();
     if !is_too_large && !reservation.is_forced_to_spill() {
         return Ok(());
     }
@@ -223,7 +226,8 @@ fn grow(
     }
 }
 
-/// A bit per key, the first key's the highest: set if the key is not in the grouping set.
+/// Returns a mask with one bit per key, set if the key is not in the grouping set. The first key
+/// has the highest bit.
 fn grouping_mask(keys: usize, set: &[usize]) -> i32 {
     (0..keys).fold(0, |mask, key| (mask << 1) | i32::from(!set.contains(&key)))
 }
@@ -231,7 +235,7 @@ fn grouping_mask(keys: usize, set: &[usize]) -> i32 {
 /// The groups being built.
 struct Table {
     /// Positions in `groups`.
-    places: HashTable<usize>,
+    positions: HashTable<usize>,
     groups: Vec<Group>,
     /// The group of the previous row, which is tried before the hash table.
     last: usize,
@@ -243,7 +247,7 @@ struct Table {
 impl Table {
     fn new(context: &Context, depth: u32) -> Table {
         Table {
-            places: HashTable::new(),
+            positions: HashTable::new(),
             groups: Vec::new(),
             last: 0,
             reservation: Reservation::new(context.memory()),
@@ -254,21 +258,21 @@ impl Table {
 
     fn insert(&mut self, group: Group) {
         let groups = &self.groups;
-        self.places.insert_unique(group.hash, groups.len(), |&place| groups[place].hash);
+        self.positions.insert_unique(group.hash, groups.len(), |&position| groups[position].hash);
         self.groups.push(group);
     }
 
-    /// The place of a group.
-    fn find(&self, set: usize, hash: u64, is_its: impl Fn(&Row) -> bool) -> Option<usize> {
+    /// Returns the position of a group in `groups`.
+    fn find(&self, set: usize, hash: u64, is_same_group: impl Fn(&Row) -> bool) -> Option<usize> {
         let groups = &self.groups;
-        let place = self.places.find(hash, |&place| {
-            let group = &groups[place];
-            group.hash == hash && group.set == set && is_its(&group.keys)
+        let position = self.positions.find(hash, |&position| {
+            let group = &groups[position];
+            group.hash == hash && group.set == set && is_same_group(&group.keys)
         });
-        place.copied()
+        position.copied()
     }
 
-    /// Whether a new group still has room here.
+    /// Whether a new group is kept in memory rather than partitioned to disk.
     fn has_room(&self) -> bool {
         let may_spill = self.depth < MAXIMUM_PARTITION_DEPTH && !self.groups.is_empty();
         !(may_spill && (self.overflow.is_some() || self.reservation.should_spill()))
@@ -278,7 +282,7 @@ impl Table {
         self.overflow.get_or_insert_with(|| Partitions::new(self.depth))
     }
 
-    /// Takes a row into the group of one grouping set.
+    /// Adds a row to its group in one grouping set.
     fn add(
         &mut self,
         grouping: &Grouping<'_>,
@@ -291,7 +295,7 @@ impl Table {
         let same_keys = |of: &Row| in_set.iter().all(|&key| same(&of[key], &keys[key]));
         let last =
             self.groups.get(self.last).filter(|last| last.set == set && same_keys(&last.keys));
-        let (place, hash) = match last {
+        let (position, hash) = match last {
             Some(last) => (Some(self.last), last.hash),
             None => {
                 let hash = hash_of(set, in_set, keys);
@@ -299,9 +303,9 @@ impl Table {
             }
         };
         let scope = context.scope();
-        if let Some(place) = place {
-            self.last = place;
-            let grown = self.groups[place].add(grouping, row, &scope)?;
+        if let Some(position) = position {
+            self.last = position;
+            let grown = self.groups[position].add(grouping, row, &scope)?;
             return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
@@ -315,7 +319,7 @@ impl Table {
         self.insert_grown(group, bytes + grown)
     }
 
-    /// Takes in what some rows of a group amount to.
+    /// Merges a partial group from a helper thread.
     fn merge(
         &mut self,
         grouping: &Grouping<'_>,
@@ -325,8 +329,8 @@ impl Table {
         let in_set = grouping.set(partial.set);
         let same_keys = |of: &Row| in_set.iter().all(|&key| same(&of[key], &partial.keys[key]));
         let scope = context.scope();
-        if let Some(place) = self.find(partial.set, partial.hash, same_keys) {
-            let grown = self.groups[place].merge(grouping, &partial.states, &scope)?;
+        if let Some(position) = self.find(partial.set, partial.hash, same_keys) {
+            let grown = self.groups[position].merge(grouping, &partial.states, &scope)?;
             return grow(&mut self.groups, &mut self.reservation, grown, grouping, context);
         }
         if !self.has_room() {
@@ -345,7 +349,7 @@ impl Table {
     fn insert_grown(&mut self, group: Group, bytes: usize) -> SqlResult<()> {
         let may_spill = self.depth < MAXIMUM_PARTITION_DEPTH && !self.groups.is_empty();
         self.reservation.grow(bytes);
-        if !may_spill && self.reservation.is_beyond_hope() {
+        if !may_spill && self.reservation.exceeds_hard_limit() {
             return Err(out_of_memory(self.reservation.budget()));
         }
         self.insert(group);
@@ -353,7 +357,7 @@ impl Table {
     }
 }
 
-/// Of a grouping set and the values of its keys.
+/// Hashes a grouping set's number and the values of its keys.
 pub(super) fn hash_of(set: usize, in_set: &[usize], keys: &BorrowedKeys<'_>) -> u64 {
     let set = Datum::Int8(i64::try_from(set).unwrap_or(i64::MAX));
     hash_all(in_set.iter().map(|&key| &*keys[key]).chain([&set]))
@@ -391,7 +395,7 @@ impl AggregateState {
 
     pub fn next(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<Option<Batch>> {
         if !self.started {
-            // One group of all rows need not wait for their order.
+            // Without grouping keys, the order of the input does not matter.
             self.partial = match node.sorted && !node.sets[0].is_empty() {
                 true => None,
                 false => PartialProgram::of(node, context),
@@ -424,7 +428,7 @@ impl AggregateState {
     fn hash_input(&mut self, node: &AggregateNode, context: &Context) -> SqlResult<()> {
         let grouping = Grouping::of(node);
         let mut table = Table::new(context, 0);
-        // A set without keys is one group even of no rows.
+        // An empty grouping set produces one group even if there are no rows.
         for (set, keys) in node.sets.iter().enumerate() {
             if keys.is_empty() {
                 table.insert(Group::empty(&grouping, set));
@@ -433,7 +437,7 @@ impl AggregateState {
         let scope = context.scope();
         let input = &mut self.input.node;
         if let Some(partial) = &self.partial {
-            input.take_partial_program(partial);
+            input.set_partial_program(partial);
         }
         loop {
             let rows = input.next(&node.input, context)?;
@@ -520,10 +524,10 @@ impl AggregateState {
             };
             self.any_row = true;
             let keys = borrowed_keys(&node.keys, &row, &scope)?;
-            let goes_on = self.open.as_ref().is_some_and(|group| {
+            let continues_group = self.open.as_ref().is_some_and(|group| {
                 node.sets[0].iter().all(|&key| same(&group.keys[key], &keys[key]))
             });
-            if !goes_on {
+            if !continues_group {
                 let keys = keys_of_set(&node.sets[0], &keys);
                 complete_runs(self.open.as_mut_slice(), &node.aggregates, context)?;
                 if let Some(group) = self.open.replace(Group::new(&grouping, 0, 0, keys)) {

@@ -12,7 +12,7 @@ use planner::expression::{Aggregate, SortKey};
 use types::text_search::sort_key;
 use types::{Datum, Row, SqlResult};
 
-use super::sort::{Keyed, Merge, append_run, sort};
+use super::sort::{Keyed, RowMerge, append_run, sort};
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
 use crate::inspect::expression_type;
@@ -25,7 +25,8 @@ pub struct AggregateCall {
     distinct: Option<KeySet>,
     /// Sort keys and arguments of the rows so far, if they must be sorted first.
     collected: Option<Vec<Keyed>>,
-    /// Oldest first. Under DISTINCT a row without arguments is one that the accumulator has seen.
+    /// Spilled runs, oldest first. Under DISTINCT, a row without arguments marks a value that the
+    /// accumulator has already received.
     runs: Vec<SpillFile>,
     size: usize,
 }
@@ -48,7 +49,8 @@ impl AggregateCall {
         self.size + 64
     }
 
-    /// What the rows so far amount to, for [`AggregateCall::merge`]; `None` if this call cannot be divided.
+    /// Returns the partial state for [`AggregateCall::merge`]; `None` if this call does not support
+    /// partial aggregation.
     pub fn state(&self) -> Option<Row> {
         if self.distinct.is_some() || self.collected.is_some() {
             return None;
@@ -56,7 +58,7 @@ impl AggregateCall {
         self.accumulator.state()
     }
 
-    /// Takes in the state of rows that come after those added here; answers by how many bytes the own one grew.
+    /// Merges the partial state of later rows. Returns the state's growth in bytes.
     pub fn merge(&mut self, state: &[Datum], session: &dyn EvalContext) -> SqlResult<usize> {
         self.accumulator.merge(session, state)?;
         Ok(self.grown())
@@ -67,7 +69,7 @@ impl AggregateCall {
         size.saturating_sub(std::mem::replace(&mut self.size, size))
     }
 
-    /// Takes a row in; answers by how many bytes the state grew.
+    /// Adds a row. Returns the state's growth in bytes.
     pub fn add(
         &mut self,
         aggregate: &Aggregate,
@@ -141,7 +143,8 @@ impl AggregateCall {
         Ok(grown)
     }
 
-    /// Appends what can be spilled to `writer` as one run, and returns where it is. [`AggregateCall::add_run`] must follow.
+    /// Appends the buffered inputs to `writer` as one sorted run, and returns its offsets.
+    /// [`AggregateCall::add_run`] must follow.
     pub fn spill(
         &mut self,
         aggregate: &Aggregate,
@@ -177,7 +180,8 @@ impl AggregateCall {
         !self.runs.is_empty()
     }
 
-    /// `group` begins with the group's keys. A call that has spilled must have nothing left in memory.
+    /// Returns the aggregate's result. `group` begins with the group's keys. A call that has
+    /// spilled must have no inputs left in memory.
     pub fn finish(
         &mut self,
         aggregate: &Aggregate,
@@ -208,7 +212,7 @@ impl AggregateCall {
         }
         assert!(collected.is_empty(), "the last run is spilled before the merge");
         let (order, mut last) = (run_order(aggregate), None::<Row>);
-        let mut merge = Merge::new(&self.runs, run_keys(aggregate).count())?;
+        let mut merge = RowMerge::new(&self.runs, run_keys(aggregate).count());
         while let Some((keys, arguments)) = merge.next(&order)? {
             let is_repeated = last.as_ref().is_some_and(|last| order.compare(last, &keys).is_eq());
             if !(aggregate.distinct && (is_repeated || arguments.is_empty())) {
@@ -225,7 +229,7 @@ fn normalized<'a>(arguments: &'a [Datum], aggregate: &'a Aggregate) -> impl Iter
     typed.map(|(value, argument)| normalize(value.clone(), expression_type(argument).oid))
 }
 
-/// What runs are sorted by: ORDER BY, then the arguments under DISTINCT.
+/// The sort keys of a run: ORDER BY, then the arguments under DISTINCT.
 fn run_keys(aggregate: &Aggregate) -> impl Iterator<Item = SortKey> {
     let arguments = aggregate.arguments.iter().filter(|_| aggregate.distinct).cloned();
     let ascending = |expression| SortKey { expression, descending: false, nulls_first: false };

@@ -1,9 +1,9 @@
-//! Which rows inverted indexes, or several indexes together, name for a condition.
+//! Bitmap scans: finds candidate rows in inverted indexes, or by combining several indexes.
 //!
-//! An entry's rows are one range of keys, in the order of the rows. For AND the shortest of them is
-//! read first and the others are asked for its rows only, if those are few. Rows are kept as the
-//! suffixes of their keys; if they need more memory than the statement has, the table is read as a
-//! whole instead: the condition is tested on each row anyway.
+//! The posting list of an entry is one key range, in row key order. For AND, the shortest list is
+//! read first; if it is short, the others are only probed for its rows. Rows are represented by
+//! their key suffixes. If those exceed the memory budget, the whole table is scanned instead, which
+//! is correct because the condition is rechecked on each row.
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
@@ -20,24 +20,30 @@ use crate::node::BATCH_ROWS;
 use crate::ranges::{KeyRange, index_ranges, whole};
 use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix_of};
 
-/// What a `Bytes` costs beside what it holds.
+/// The memory overhead of a `Bytes`.
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
 
-/// Rows by the suffixes of their keys, sorted; `None` is all of them.
+/// Sorted row key suffixes; `None` means all rows.
 type Rows = Option<Vec<Bytes>>;
 
-/// The keys of the rows that a scan's bitmap names, in their order, holding their memory.
+/// Returns the keys of a bitmap scan's candidate rows in order, and the reservation for their
+/// memory.
 pub(crate) fn bitmap_ranges(
     scan: &Scan,
     source: &BitmapSource,
     codec: &RowCodec,
     context: &Context,
 ) -> SqlResult<(Vec<KeyRange>, Reservation)> {
-    let mut reader =
-        Reader { scan, codec, context, memory: Reservation::new(context.memory()), beyond: false };
+    let mut reader = Reader {
+        scan,
+        codec,
+        context,
+        memory: Reservation::new(context.memory()),
+        has_overflowed: false,
+    };
     let rows = reader.source(source)?;
     let ranges = match rows {
-        Some(rows) if !reader.beyond => rows
+        Some(rows) if !reader.has_overflowed => rows
             .into_iter()
             .map(|suffix| KeyRange::Point(codec.row_key_from_suffix(&suffix)))
             .collect(),
@@ -54,11 +60,11 @@ struct Reader<'a> {
     codec: &'a RowCodec,
     context: &'a Context,
     memory: Reservation,
-    /// There was not enough memory: the answer is all rows.
-    beyond: bool,
+    /// The candidates exceeded the memory budget, so the result is all rows.
+    has_overflowed: bool,
 }
 
-/// What was read of one entry's rows.
+/// A posting list, or its first rows.
 struct Posting {
     rows: Vec<Bytes>,
     complete: bool,
@@ -107,7 +113,7 @@ impl Reader<'_> {
         let (mut rows, mut points) = (Vec::new(), Vec::new());
         for range in ranges {
             match range {
-                _ if self.beyond => return Ok(None),
+                _ if self.has_overflowed => return Ok(None),
                 KeyRange::Point(key) if index.primary => rows.push(key.slice(PREFIX_BYTES..)),
                 KeyRange::Point(key) => points.push(key),
                 KeyRange::Range { start, end } => {
@@ -124,7 +130,7 @@ impl Reader<'_> {
     }
 
     fn query(&mut self, index: usize, column: usize, query: &EntryQuery) -> SqlResult<Rows> {
-        if self.beyond {
+        if self.has_overflowed {
             return Ok(None);
         }
         match query {
@@ -173,7 +179,7 @@ impl Reader<'_> {
                 other => others.push(other),
             }
         }
-        // Complete ones first, and of those the shortest.
+        // Complete lists first, shortest first.
         first.sort_by_key(|(_, posting)| (!posting.complete, posting.rows.len()));
         let mut found: Rows = None;
         for (start, posting) in first {
@@ -197,7 +203,7 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// Those of the rows that an entry has.
+    /// Returns those of `rows` that are in the posting list with the prefix `start`.
     fn among(&self, start: &Bytes, rows: Vec<Bytes>) -> SqlResult<Vec<Bytes>> {
         let keys: Vec<Bytes> =
             rows.iter().map(|suffix| Bytes::from([&start[..], &suffix[..]].concat())).collect();
@@ -217,18 +223,19 @@ impl Reader<'_> {
         Ok(start.into())
     }
 
-    /// The rows of the entries whose keys start so, at least so many if there are.
+    /// Reads the posting lists with the prefix `start`. May stop after `wanted` rows.
     fn posting(&mut self, start: Bytes, wanted: usize) -> SqlResult<Posting> {
         self.postings(start.clone(), &start, wanted)
     }
 
-    /// The same for all keys from `start` through those that begin with `last`.
+    /// As [`Self::posting`], for all keys from `start` through those with the prefix `last`.
     fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
         let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
         self.entries((start, end.into()), wanted, false)
     }
 
-    /// The same for a range of keys, which with `are_rows` are those of the rows themselves.
+    /// As [`Self::posting`], for a key range. `are_rows` means that the keys are row keys rather
+    /// than index entries.
     fn entries(
         &mut self,
         (start, end): (Bytes, Bytes),
@@ -257,7 +264,7 @@ impl Reader<'_> {
             }
             self.memory.grow(bytes);
             if self.memory.should_spill() {
-                self.beyond = true;
+                self.has_overflowed = true;
                 self.memory.clear();
                 return Ok(Posting { rows: Vec::new(), complete: false });
             }
@@ -274,7 +281,7 @@ fn sorted(mut rows: Vec<Bytes>) -> Vec<Bytes> {
     rows
 }
 
-/// Both are sorted.
+/// Intersects two sorted lists.
 fn intersection(left: Rows, right: Rows) -> Rows {
     let (left, right) = match (left, right) {
         (Some(left), Some(right)) => (left, right),

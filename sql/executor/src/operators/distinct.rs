@@ -10,8 +10,8 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{Batch, BatchSize, Input, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
-/// Yields each row when it is first seen. Once the table is full, rows that are not in it go to
-/// disk by hash, and each partition is looked at by itself afterwards.
+/// Returns each row when it is first seen. Once the hash table is full, unseen rows are partitioned
+/// to disk by hash, and each partition is processed separately afterwards.
 pub struct DistinctState {
     input: Node,
     seen: KeySet,

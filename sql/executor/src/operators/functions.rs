@@ -10,7 +10,7 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input};
 use crate::spill::{BufferCursor, RowBuffer};
 
-/// Calls the function and hands each of its rows to `take` until that says `false`.
+/// Calls the function and passes each result row to `take`, until `take` returns `false`.
 fn call(
     set: &SetCall,
     row: &[Datum],
@@ -85,7 +85,7 @@ fn call(
 
 #[derive(Default)]
 pub struct FunctionScanState {
-    /// The only function is a series: nothing is kept.
+    /// Set if the only function is an integer `generate_series`, whose rows need no buffer.
     series: Option<Series>,
     results: Option<Vec<(RowBuffer, BufferCursor)>>,
     ordinal: i64,
@@ -137,7 +137,7 @@ impl FunctionScanState {
         let mut parts = Vec::with_capacity(results.len());
         for (buffer, cursor) in results.iter_mut() {
             let mut rows = Vec::new();
-            // A buffer may answer with fewer rows where it goes over from memory to disk.
+            // A read can return fewer rows at the boundary between memory and disk.
             while rows.len() < BATCH_ROWS.get() {
                 match buffer.read(cursor, BATCH_ROWS.get() - rows.len())? {
                     Some(more) => rows.extend(more),
@@ -166,7 +166,7 @@ impl FunctionScanState {
     }
 }
 
-/// `generate_series` over integers, computed as far as it is read.
+/// `generate_series` over integers, computed lazily.
 struct Series {
     next: i128,
     stop: i128,
@@ -175,7 +175,8 @@ struct Series {
 }
 
 impl Series {
-    /// `None` unless the call is such a series; a step of zero is left to the function, which refuses it.
+    /// Returns `None` unless the call is an integer series. A step of zero is left to the function,
+    /// which rejects it.
     fn of(set: &SetCall, row: &[Datum], context: &Context) -> SqlResult<Option<Series>> {
         let is_builtin =
             set.function.oid < oid::FIRST_USER_OID && set.function.name == "generate_series";
@@ -185,8 +186,8 @@ impl Series {
         let scope = context.scope();
         let mut numbers = [0, 0, 1];
         let mut wide = false;
-        for (place, argument) in set.arguments.iter().enumerate() {
-            numbers[place] = match evaluate(argument, row, &scope)? {
+        for (position, argument) in set.arguments.iter().enumerate() {
+            numbers[position] = match evaluate(argument, row, &scope)? {
                 Datum::Int4(number) => i128::from(number),
                 Datum::Int8(number) => {
                     wide = true;
@@ -223,7 +224,7 @@ pub struct ProjectSetState {
     yielded: usize,
 }
 
-/// What one input row yields, as far as it has not been yielded.
+/// The remaining output of one input row.
 struct Expansion {
     row: Row,
     columns: Vec<Column>,
@@ -302,7 +303,8 @@ impl ProjectSetState {
 }
 
 impl Expansion {
-    /// The next row; as many as the longest set, shorter ones end in NULL.
+    /// Returns the next row. The longest set determines the number of rows, and shorter sets are
+    /// padded with NULL.
     fn next(&mut self, items: &[ProjectSetItem], context: &Context) -> SqlResult<Option<Row>> {
         let mut values = vec![Datum::Null; items.len()];
         let mut any = false;
@@ -369,14 +371,15 @@ fn expand(items: &[ProjectSetItem], row: Row, context: &Context) -> SqlResult<Ex
     Ok(Expansion { row, columns, _reservation: reservation })
 }
 
-/// A function of several columns yields a record where one value is wanted.
+/// Converts a function's result row to one value: a record if it has several columns.
 fn one_value(set: &SetCall, row: Row) -> Datum {
     if set.columns.len() <= 1 && !set.function.gives_row() {
         return row.into_iter().next().unwrap_or_default();
     }
-    let type_of = |place: usize| set.columns.get(place).map_or(oid::TEXT, |column| column.oid);
+    let type_of =
+        |position: usize| set.columns.get(position).map_or(oid::TEXT, |column| column.oid);
     Datum::Record(
-        row.into_iter().enumerate().map(|(place, value)| (type_of(place), value)).collect(),
+        row.into_iter().enumerate().map(|(position, value)| (type_of(position), value)).collect(),
     )
 }
 

@@ -1,8 +1,8 @@
 //! Hash joins of every kind.
 //!
-//! The right side becomes a hash table. If it does not fit the budget, both sides are cut by the
-//! hash of their keys into partitions on disk, and each pair of partitions is joined by itself; a
-//! partition that still does not fit is cut again by other bits of the hash.
+//! The right side is the build side. If its hash table exceeds the budget, both sides are
+//! partitioned to disk by key hash, and each pair of partitions is joined separately. A partition
+//! that is still too large is partitioned again by other bits of the hash.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::inspect::mark_columns;
 use crate::keys::{BorrowedKeys, borrowed_keys, hash_all, plain_columns, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input};
-use crate::operators::key_filter::{KEYS_MAX, KeyFilter, KnownKeys};
+use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
-/// Right sides smaller than this are put into the table as they are.
-const LOOK_LEFT_FROM: Threshold = Threshold::new(20_000, 1..=16);
-/// Left rows held back at most.
+/// Smaller build sides are not worth filtering by the left side's keys.
+const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
+/// The maximum number of left rows buffered to filter the build side.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
 
 pub struct HashJoinState {
@@ -34,8 +34,8 @@ pub struct HashJoinState {
     table: Option<Table>,
     phase: Phase,
     probe: Probe,
-    work: Vec<Work>,
-    /// For NOT IN, which looks at the right side as a whole.
+    work: Vec<PartitionPair>,
+    /// For NOT IN, whose result depends on the entire right side.
     right_has_null: bool,
     right_is_empty: bool,
     pending: std::vec::IntoIter<Row>,
@@ -57,34 +57,35 @@ enum Probe {
 }
 
 /// A pair of partitions still to be joined.
-struct Work {
+struct PartitionPair {
     left: Option<SpillFile>,
     right: Option<SpillFile>,
     depth: u32,
 }
 
-/// The right side's rows by their keys. Rows of one key are a chain, in the order they came.
+/// The hash table of the right side. Rows with equal keys form a chain, in input order.
 struct Table {
-    rows: Vec<Held>,
+    rows: Vec<BuildRow>,
     /// The first row of each chain.
     chains: HashTable<u32>,
-    /// The columns of the rows that are the keys, if they are columns: then keys are not stored beside the rows.
+    /// The key columns, if all keys are plain columns. The keys are then not stored separately.
     key_columns: Option<Vec<usize>>,
     reservation: Reservation,
 }
 
-struct Held {
+struct BuildRow {
     row: Row,
     hash: u64,
     /// Empty where the keys are columns of the row.
     key: Row,
-    /// The next row of the chain, and in the first one the last; [`NOBODY`] at the end.
+    /// The next row of the chain, or [`END_OF_CHAIN`]. `last` is valid only in the chain's first
+    /// row.
     next: u32,
     last: u32,
     matched: bool,
 }
 
-const NOBODY: u32 = u32::MAX;
+const END_OF_CHAIN: u32 = u32::MAX;
 
 impl Table {
     fn new(join: &HashJoin, context: &Context) -> Table {
@@ -96,15 +97,22 @@ impl Table {
         }
     }
 
-    /// Takes a row in under its key, or without one if that has a NULL, because then it equals none.
+    /// Inserts a row. `key` is `None` if it contains a NULL, and such a row matches nothing.
     fn insert(&mut self, key: Option<(u64, Row)>, row: Row) {
         let (hash, key, is_findable) = match key {
             Some((hash, key)) => (hash, key, true),
             None => (0, Row::new(), false),
         };
         self.reservation.grow(row_bytes(&row) + row_bytes(&key) + 48);
-        let number = u32::try_from(self.rows.len()).unwrap_or(NOBODY);
-        self.rows.push(Held { row, hash, key, next: NOBODY, last: number, matched: false });
+        let number = u32::try_from(self.rows.len()).unwrap_or(END_OF_CHAIN);
+        self.rows.push(BuildRow {
+            row,
+            hash,
+            key,
+            next: END_OF_CHAIN,
+            last: number,
+            matched: false,
+        });
         if !is_findable {
             return;
         }
@@ -125,10 +133,10 @@ impl Table {
         }
     }
 
-    fn key_values<'a>(&'a self, held: &'a Held) -> KeyValues<'a> {
+    fn key_values<'a>(&'a self, entry: &'a BuildRow) -> KeyValues<'a> {
         match &self.key_columns {
-            Some(columns) => KeyValues::Columns(&held.row, columns),
-            None => KeyValues::Stored(&held.key),
+            Some(columns) => KeyValues::Columns(&entry.row, columns),
+            None => KeyValues::Stored(&entry.key),
         }
     }
 
@@ -142,7 +150,7 @@ impl Table {
     }
 }
 
-/// Where the values of a row's key are.
+/// A row's key values, either in its columns or stored separately.
 #[derive(Clone, Copy)]
 enum KeyValues<'a> {
     Columns(&'a [Datum], &'a [usize]),
@@ -189,19 +197,19 @@ impl HashJoinState {
         }
     }
 
-    /// Passes on what a join above this one knows to the side that has the columns. A left row that is left out there takes
-    /// along the rows that it would have given, whose columns are its own.
-    pub fn offer(&mut self, join: &HashJoin, filter: &KeyFilter) {
+    /// Pushes the key filter of a parent join down to the side that has its columns. Dropping a
+    /// left row there is safe, because all its join results would fail the same filter.
+    pub fn push_key_filter(&mut self, join: &HashJoin, filter: &KeyFilter) {
         let width = join.left.columns.len();
         let keeps_rights = matches!(join.kind, JoinKind::Right | JoinKind::Full);
         let is_left = |column: usize| (column < width).then_some(column);
         let is_right = |column: usize| column.checked_sub(width);
         if let Some(filter) = filter.through(is_left).filter(|_| !keeps_rights) {
-            self.left.node.offer(&join.left, filter);
+            self.left.node.push_key_filter(&join.left, filter);
         } else if let Some(filter) =
             filter.through(is_right).filter(|_| join.kind == JoinKind::Inner)
         {
-            self.right.node.offer(&join.right, filter);
+            self.right.node.push_key_filter(&join.right, filter);
         }
     }
 
@@ -234,36 +242,38 @@ impl HashJoinState {
         }
     }
 
-    /// Where few left rows are expected and many right ones, reads the left ones first: right rows that none of them looks
-    /// for need not be put into the table.
-    fn look_left(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
+    /// If few left rows and many right rows are expected, buffers the left rows and pushes a filter
+    /// of their keys into the right side, which shrinks the hash table.
+    fn filter_build_side(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let (left_rows, right_rows) = (join.left.estimate.rows, join.right.estimate.rows);
         let drops_rights =
             matches!(join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
         let is_catalog = matches!(join.right.operator, planner::plan::Operator::VirtualScan { .. });
-        let pays = (right_rows > LOOK_LEFT_FROM.get() as f64 || is_catalog)
+        let is_worthwhile = (right_rows > FILTER_BUILD_FROM_ROWS.get() as f64 || is_catalog)
             && left_rows * 4.0 < right_rows;
-        let Some(columns) = plain_columns(&join.right_keys).filter(|_| drops_rights && pays) else {
+        let Some(columns) =
+            plain_columns(&join.right_keys).filter(|_| drops_rights && is_worthwhile)
+        else {
             return Ok(());
         };
         let scope = context.scope();
-        let mut held = Reservation::new(context.memory());
+        let mut reservation = Reservation::new(context.memory());
         let mut hashes = Vec::new();
         while let Some(row) = self.left.next_row(&join.left, context)? {
-            held.grow(row_bytes(&row));
+            reservation.grow(row_bytes(&row));
             hashes.push(left_hash(join, &row, &scope)?);
             self.buffered.push_back(row);
-            if hashes.len() >= BUFFERED_MAX.get() || held.should_spill() {
+            if hashes.len() >= BUFFERED_MAX.get() || reservation.should_spill() {
                 return Ok(());
             }
         }
-        let keys = Arc::new(KnownKeys::new(hashes.len(), hashes.into_iter()));
-        self.right.node.offer(&join.right, KeyFilter { keys, columns });
+        let keys = Arc::new(KeyBloomFilter::new(hashes.len(), hashes.into_iter()));
+        self.right.node.push_key_filter(&join.right, KeyFilter { keys, columns });
         Ok(())
     }
 
     fn build(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
-        self.look_left(join, context)?;
+        self.filter_build_side(join, context)?;
         let scope = context.scope();
         let mut table = Table::new(join, context);
         let mut partitions: Option<Partitions> = None;
@@ -286,7 +296,7 @@ impl HashJoinState {
         }
         let Some(rights) = partitions else {
             if let Some(filter) = key_filter(join, &table) {
-                self.left.node.offer(&join.left, filter);
+                self.left.node.push_key_filter(&join.left, filter);
             }
             self.table = Some(table);
             self.phase = Phase::Probe;
@@ -305,7 +315,7 @@ impl HashJoinState {
         let depth = rights.depth();
         for (left, right) in lefts.finish()?.into_iter().zip(rights.finish()?) {
             if left.is_some() || right.is_some() {
-                self.work.push(Work { left, right, depth });
+                self.work.push(PartitionPair { left, right, depth });
             }
         }
         Ok(())
@@ -335,8 +345,9 @@ impl HashJoinState {
             table.insert(key, row);
             if table.reservation.should_spill() {
                 if work.depth + 1 >= MAXIMUM_PARTITION_DEPTH {
-                    // All of these rows have one key: no cut makes them fewer.
-                    if table.reservation.is_beyond_hope() {
+                    // These rows presumably share one key, so further partitioning would not
+                    // separate them.
+                    if table.reservation.exceeds_hard_limit() {
                         return Err(out_of_memory(table.reservation.budget()));
                     }
                     continue;
@@ -366,7 +377,7 @@ impl HashJoinState {
         };
     }
 
-    /// Takes some left rows and leaves what they yield in `pending`.
+    /// Probes the table with a batch of left rows, and stores the results in `pending`.
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
         let mut output = Vec::with_capacity(BATCH_ROWS.get().min(join.left.estimate.rows as usize));
@@ -417,7 +428,7 @@ impl HashJoinState {
         Ok(())
     }
 
-    /// Right rows that no left row met.
+    /// Emits the right rows without a match, starting at position `from`.
     fn unmatched(&mut self, join: &HashJoin, from: usize) {
         let Some(table) = &mut self.table else {
             self.phase = Phase::NextPartition;
@@ -426,10 +437,10 @@ impl HashJoinState {
         let end = (from + BATCH_ROWS.get()).min(table.rows.len());
         let width = join.left.columns.len();
         let mut output = Vec::new();
-        for held in &mut table.rows[from..end] {
-            if !held.matched {
+        for entry in &mut table.rows[from..end] {
+            if !entry.matched {
                 let mut padded = vec![Datum::Null; width];
-                padded.append(&mut held.row);
+                padded.append(&mut entry.row);
                 output.push(padded);
             }
         }
@@ -448,9 +459,9 @@ fn spill_table(
 ) -> SqlResult<Partitions> {
     let scope = context.scope();
     let mut partitions = Partitions::new(depth);
-    for held in table.rows.drain(..) {
-        let keys = borrowed_keys(&join.right_keys, &held.row, &scope)?;
-        partitions.append(context, hash_of(&keys), &held.row)?;
+    for entry in table.rows.drain(..) {
+        let keys = borrowed_keys(&join.right_keys, &entry.row, &scope)?;
+        partitions.append(context, hash_of(&keys), &entry.row)?;
     }
     table.chains = HashTable::new();
     table.rows.shrink_to_fit();
@@ -458,16 +469,17 @@ fn spill_table(
     Ok(partitions)
 }
 
-/// The keys of the right side, where left rows without a partner are dropped and the keys are columns.
+/// Builds a filter of the right side's keys, if the join drops unmatched left rows and the left
+/// keys are plain columns.
 fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
     let drops = matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right);
     if !drops || table.rows.len() > KEYS_MAX.get() {
         return None;
     }
     let columns = plain_columns(&join.left_keys)?;
-    // Rows with a NULL in their keys have no hash of their own; what they add is one key too many.
-    let hashes = table.rows.iter().map(|held| held.hash);
-    Some(KeyFilter { keys: Arc::new(KnownKeys::new(table.rows.len(), hashes)), columns })
+    // Rows with a NULL key have the hash 0, which only adds one false positive.
+    let hashes = table.rows.iter().map(|entry| entry.hash);
+    Some(KeyFilter { keys: Arc::new(KeyBloomFilter::new(table.rows.len(), hashes)), columns })
 }
 
 fn hash_of(keys: &BorrowedKeys<'_>) -> u64 {
@@ -478,7 +490,8 @@ fn left_hash(join: &HashJoin, row: &Row, scope: &Scope<'_>) -> SqlResult<u64> {
     Ok(hash_of(&borrowed_keys(&join.left_keys, row, scope)?))
 }
 
-/// Hash and key of a right row, the key empty if it is found in the row; nothing if it has a NULL.
+/// Returns the hash and key of a right row; `None` if the key contains a NULL. The key is empty if
+/// it consists of plain columns.
 fn built_key(
     table: &Table,
     join: &HashJoin,
@@ -497,14 +510,14 @@ fn built_key(
     Ok(Some((hash, stored)))
 }
 
-/// Rows with a NULL in their keys meet nobody, wherever they are.
+/// Rows with a NULL key match nothing, so any partition will do.
 fn partition_hash(key: Option<&(u64, Row)>) -> u64 {
     key.map_or(0, |(hash, _)| *hash)
 }
 
-/// Pairs of rows that are looked at by the join's further condition.
+/// A reusable row for evaluating the residual join condition on a pair of rows.
 struct Candidate {
-    /// As wide as both rows; only what the condition looks at is filled in.
+    /// As wide as both inputs. Only the columns that the condition reads are filled in.
     row: Row,
     from_left: Vec<usize>,
     from_right: Vec<usize>,
@@ -524,7 +537,7 @@ impl Candidate {
         Candidate { row, from_left, from_right }
     }
 
-    /// Whether the condition takes the pair whose left row is filled in already.
+    /// Evaluates the condition for `right` and the left row that is already filled in.
     fn holds(&mut self, join: &HashJoin, right: &Row, scope: &Scope<'_>) -> SqlResult<bool> {
         let Some(condition) = &join.condition else {
             return Ok(true);
@@ -534,21 +547,21 @@ impl Candidate {
             self.row[column] = right[column - width].clone();
         }
         if join.kind == JoinKind::NullAwareAnti {
-            // Of NOT IN, unknown counts as a match.
+            // For NOT IN, unknown counts as a match.
             let value = evaluate_borrowed(condition, &self.row, scope)?;
             return Ok(!matches!(*value, Datum::Bool(false)));
         }
         is_true(condition, &self.row, scope)
     }
 
-    /// Joins a left row with the right rows of its key; whether one matched. What is yielded with the last of them takes
-    /// the left row along.
+    /// Joins a left row with the chain at `first`, and returns whether any row matched. The left
+    /// values are moved, not copied, into the result for the chain's last row.
     fn join(
         &mut self,
         join: &HashJoin,
         left: &mut Row,
         first: u32,
-        rows: &mut [Held],
+        rows: &mut [BuildRow],
         context: &Context,
         output: &mut Batch,
     ) -> SqlResult<bool> {
@@ -559,27 +572,27 @@ impl Candidate {
         let yields =
             !matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
         let (mut matched, mut next, mut count) = (false, first, 0usize);
-        while let Some(held) = rows.get_mut(next as usize) {
-            next = held.next;
+        while let Some(entry) = rows.get_mut(next as usize) {
+            next = entry.next;
             count += 1;
             if count.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            if !self.holds(join, &held.row, &scope)? {
+            if !self.holds(join, &entry.row, &scope)? {
                 continue;
             }
             matched = true;
-            held.matched = true;
+            entry.matched = true;
             if !yields {
                 return Ok(true);
             }
-            let mut row = Vec::with_capacity(left.len() + held.row.len());
-            if next == NOBODY {
+            let mut row = Vec::with_capacity(left.len() + entry.row.len());
+            if next == END_OF_CHAIN {
                 row.append(left);
             } else {
                 row.extend_from_slice(left);
             }
-            row.extend_from_slice(&held.row);
+            row.extend_from_slice(&entry.row);
             output.push(row);
         }
         Ok(matched)

@@ -23,13 +23,13 @@ pub struct IndexJoinState {
     left: Input,
     ready: std::vec::IntoIter<Row>,
     done: bool,
-    /// Left rows of a round.
+    /// The number of left rows per round.
     size: BatchSize,
-    /// The last left row of the previous round, if not all of its partners were read.
+    /// The last left row of the previous round, if not all of its matches were read.
     unfinished: Option<Probe>,
 }
 
-/// The search for the partners of one left row.
+/// The index lookup for one left row.
 struct Probe {
     row: Row,
     ranges: std::vec::IntoIter<KeyRange>,
@@ -39,7 +39,7 @@ struct Probe {
     has_matched: bool,
 }
 
-/// What the left rows of a round have found.
+/// One batch of left rows and the results of their lookups.
 struct Round {
     lefts: Vec<Row>,
     points: Vec<(usize, Bytes)>,
@@ -47,7 +47,7 @@ struct Round {
     reservation: Reservation,
 }
 
-/// Something found for the left row of this number.
+/// A row or index entry found for the left row at position `left`.
 struct Found {
     left: usize,
     row: StoredRow,
@@ -109,7 +109,7 @@ impl IndexJoinState {
                     Probe { row, ranges, cursor: None, read: 0, has_matched: false }
                 }
             };
-            if probe.read_on(join, &mut round, entries, context)? {
+            if probe.read_more(join, &mut round, entries, context)? {
                 round.lefts.push(probe.row);
             } else {
                 round.lefts.push(probe.row.clone());
@@ -146,7 +146,7 @@ impl IndexJoinState {
         }
         let ends = (first_has_matched, self.unfinished.is_some());
         let (output, last_has_matched) = combine(join, lefts, (&owners, rights), ends, context)?;
-        if last_has_matched && needs_one_partner(join) {
+        if last_has_matched && needs_one_match(join) {
             self.unfinished = None;
         } else if let Some(probe) = &mut self.unfinished {
             probe.has_matched = last_has_matched;
@@ -174,14 +174,14 @@ impl IndexJoinState {
     }
 }
 
-fn needs_one_partner(join: &IndexJoin) -> bool {
+fn needs_one_match(join: &IndexJoin) -> bool {
     matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
 }
 
 impl Probe {
-    /// Reads until the round has `entries`, or until a semi- or anti-join should look for a match. True if nothing is left
-    /// to read.
-    fn read_on(
+    /// Reads until the round has `entries` entries, or until a semi- or anti-join should test for a
+    /// match. Returns `true` if the lookup is complete.
+    fn read_more(
         &mut self,
         join: &IndexJoin,
         round: &mut Round,
@@ -190,8 +190,8 @@ impl Probe {
     ) -> SqlResult<bool> {
         let left = round.lefts.len();
         let is_any_enough =
-            needs_one_partner(join) && join.scan.filter.is_none() && join.condition.is_none();
-        let mut room = match needs_one_partner(join) {
+            needs_one_match(join) && join.scan.filter.is_none() && join.condition.is_none();
+        let mut room = match needs_one_match(join) {
             true if is_any_enough => 1,
             true => self.read.max(FIRST_CANDIDATES.get()).min(MAXIMUM_ROUND_ENTRIES.get()),
             false => entries - round.found.len(),
@@ -230,13 +230,14 @@ impl Probe {
     }
 }
 
-/// Joins the round's rows; `rights` are grouped by the left row they belong to. The first left row may have matched in an
-/// earlier round, and the last may go on in the next. Also tells whether the last one has matched.
+/// Joins the round's rows; `rights` are grouped by their left row. The first left row may have
+/// matched in an earlier round, and the last may continue in the next. Also returns whether the
+/// last left row has matched.
 fn combine(
     join: &IndexJoin,
     lefts: Vec<Row>,
     (owners, rights): (&[usize], Vec<Row>),
-    (first_has_matched, last_goes_on): (bool, bool),
+    (first_has_matched, last_continues): (bool, bool),
     context: &Context,
 ) -> SqlResult<(Batch, bool)> {
     let scope = context.scope();
@@ -247,7 +248,7 @@ fn combine(
     for (number, left) in lefts.into_iter().enumerate() {
         matched = number == 0 && first_has_matched;
         while let Some((_, right)) = rights.next_if(|(owner, _)| **owner == number) {
-            if matched && needs_one_partner(join) {
+            if matched && needs_one_match(join) {
                 continue;
             }
             if !holds(join.scan.filter.as_ref(), &right, &scope)? {
@@ -264,7 +265,7 @@ fn combine(
                 output.push(row);
             }
         }
-        if !matched && last_goes_on && number + 1 == count {
+        if !matched && last_continues && number + 1 == count {
             break;
         }
         match join.kind {

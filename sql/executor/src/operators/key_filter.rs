@@ -1,7 +1,7 @@
-//! What a hash join tells a scan below it: which keys can find a partner.
+//! A Bloom filter of a hash join's keys, pushed down into a scan.
 //!
-//! Rows that a join would drop are then dropped where they are read, before they are taken apart, and by the threads that
-//! read them. The keys are held as a Bloom filter, so that some rows pass that the join still drops; none is lost.
+//! The scan's threads discard rows that cannot match before decoding them. False positives reach
+//! the join, which drops them. There are no false negatives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,35 +15,35 @@ use types::{Datum, SqlResult};
 use crate::keys::hash_all;
 use crate::rows::RowCodec;
 
-/// Two bits are set for each key: about one row in sixty passes without a partner.
+/// With two bits set per key, about one in sixty rows without a match passes.
 const BITS_PER_KEY: usize = 16;
-/// More keys than this drop too little for what the filter occupies (2 MiB).
+/// Above this many keys (2 MiB), a filter is not worth its memory.
 pub const KEYS_MAX: Threshold = Threshold::new(1 << 20, 2..=64);
-/// After so many rows it is clear whether the filter is worth its time.
+/// The filter's selectivity is measured on this many rows.
 const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
-/// Up to so many keys are also listed, to be looked up.
+/// Up to this many hashes are also kept as a list, for direct lookups.
 const FEW_KEYS: Threshold = Threshold::new(64, 1..=8);
 
-/// The hashes of the keys on a join's right side.
-pub struct KnownKeys {
+/// A Bloom filter of the key hashes of one side of a join.
+pub struct KeyBloomFilter {
     words: Vec<u64>,
     few: Option<Vec<u64>>,
     tested: AtomicU32,
     passed: AtomicU32,
 }
 
-impl KnownKeys {
-    pub fn new(count: usize, hashes: impl Iterator<Item = u64>) -> KnownKeys {
+impl KeyBloomFilter {
+    pub fn new(count: usize, hashes: impl Iterator<Item = u64>) -> KeyBloomFilter {
         let words = (count * BITS_PER_KEY / 64).next_power_of_two().max(1);
         let mut words = vec![0u64; words];
         let mut few = (count <= FEW_KEYS.get()).then(Vec::new);
         for hash in hashes {
             few.iter_mut().for_each(|few| few.push(hash));
-            for bit in KnownKeys::bits(hash, words.len()) {
+            for bit in KeyBloomFilter::bits(hash, words.len()) {
                 words[bit / 64] |= 1 << (bit % 64);
             }
         }
-        KnownKeys { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
+        KeyBloomFilter { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
     }
 
     /// The hashes themselves, if they are few.
@@ -58,18 +58,18 @@ impl KnownKeys {
 
     fn may_have(&self, hash: u64) -> bool {
         let has = |bit: usize| self.words[bit / 64] >> (bit % 64) & 1 == 1;
-        KnownKeys::bits(hash, self.words.len()).into_iter().all(has)
+        KeyBloomFilter::bits(hash, self.words.len()).into_iter().all(has)
     }
 
-    /// Whether it drops at least a quarter of the rows, or has not seen enough of them.
-    fn is_worth_it(&self) -> bool {
+    /// Whether the filter rejects at least a quarter of the rows, or is still being measured.
+    fn is_selective(&self) -> bool {
         let tested = self.tested.load(Ordering::Relaxed);
         tested < TRIAL_ROWS.get() as u32
             || self.passed.load(Ordering::Relaxed) < tested - tested / 4
     }
 
     fn count(&self, passes: bool) {
-        // The ratio matters, not the sums: no more is counted than fits.
+        // Stop counting after the trial, so that the counters cannot overflow.
         if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
             self.tested.fetch_add(1, Ordering::Relaxed);
             self.passed.fetch_add(u32::from(passes), Ordering::Relaxed);
@@ -77,28 +77,28 @@ impl KnownKeys {
     }
 }
 
-/// The known keys of a join, and where a node below it has the columns that they are compared with.
+/// A join's Bloom filter, and the positions of the key columns in the node that receives it.
 #[derive(Clone)]
 pub struct KeyFilter {
-    pub keys: Arc<KnownKeys>,
+    pub keys: Arc<KeyBloomFilter>,
     pub columns: Vec<usize>,
 }
 
 impl KeyFilter {
-    /// The same for an input whose columns are found by `place`; `None` if it does not have all of them.
+    /// Maps the filter's columns to those of an input; `None` if the input lacks one of them.
     pub fn through(&self, place: impl Fn(usize) -> Option<usize>) -> Option<KeyFilter> {
         let columns = self.columns.iter().map(|&column| place(column)).collect::<Option<_>>()?;
         Some(KeyFilter { keys: Arc::clone(&self.keys), columns })
     }
 
-    /// Whether a stored row may have a partner. The filter's columns are positions among `columns`.
+    /// Whether a stored row may have a match. The filter's columns are positions in `columns`.
     pub fn passes(
         &self,
         columns: &[ScanColumn],
         codec: &RowCodec,
         view: &RowView<'_>,
     ) -> SqlResult<bool> {
-        if !self.keys.is_worth_it() {
+        if !self.keys.is_selective() {
             return Ok(true);
         }
         let mut values: SmallVec<[Datum; 4]> = SmallVec::new();
@@ -123,10 +123,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_keys_are_never_missed_and_few_others_are_found() {
+    fn bloom_filter_has_no_false_negatives_and_few_false_positives() {
         let hash = |number: i64| hash_all([&Datum::Int8(number)]);
         for count in [0, 1, 100, 10_000] {
-            let keys = KnownKeys::new(count as usize, (0..count).map(hash));
+            let keys = KeyBloomFilter::new(count as usize, (0..count).map(hash));
             assert!((0..count).all(|number| keys.may_have(hash(number))));
             let wrong = (count..count + 10_000).filter(|number| keys.may_have(hash(*number)));
             assert!(wrong.count() < 400, "of {count}");
@@ -134,12 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_that_drops_nothing_is_given_up() {
-        let keys = KnownKeys::new(1, [7].into_iter());
+    fn unselective_filter_is_disabled_after_trial() {
+        let keys = KeyBloomFilter::new(1, [7].into_iter());
         for _ in 0..TRIAL_ROWS.get() as u32 {
-            assert!(keys.is_worth_it());
+            assert!(keys.is_selective());
             keys.count(true);
         }
-        assert!(!keys.is_worth_it());
+        assert!(!keys.is_selective());
     }
 }

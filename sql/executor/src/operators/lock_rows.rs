@@ -11,7 +11,8 @@ use crate::node::{BATCH_ROWS, Batch, Input, Node};
 
 pub struct LockRowsState {
     input: Input,
-    /// Doubles with each batch, so that a reader who stops early leaves most rows unlocked.
+    /// Doubles with each batch, so that a client that stops fetching early leaves most rows
+    /// unlocked.
     batch_rows: usize,
 }
 
@@ -75,7 +76,7 @@ fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Loc
     Ok(result)
 }
 
-/// A row whose key is NULL comes from no table.
+/// Returns the row keys to lock. A NULL key, as from an outer join, is skipped.
 fn keys_of(rows: &[Row], table: &LockTarget) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(rows.len());
     for row in rows {
@@ -89,7 +90,8 @@ fn mode_and_class(table: &LockTarget) -> (Mode, ConflictClass) {
     match table.strength {
         LockStrength::Update => (Mode::Update, ConflictClass::Exclusive),
         LockStrength::NoKeyUpdate => (Mode::NoKeyUpdate, ConflictClass::NonKeyUpdate),
-        // The delta class conflicts with every write but a counter's, and not with itself.
+        // FOR SHARE uses the delta class, which conflicts with every write except deltas. A table
+        // with delta columns needs a stronger class.
         LockStrength::Share if table.relation.live_columns().any(|one| one.merges_deltas()) => {
             (Mode::Share, ConflictClass::NonKeyUpdate)
         }

@@ -1,4 +1,5 @@
-//! Merges inputs that are sorted alike, such as the partitions of a table. Equal rows come in the order of their inputs.
+//! Merges inputs with the same sort order, such as the partitions of a table. Equal rows keep the
+//! order of their inputs.
 
 use planner::expression::SortKey;
 use planner::partitions::Pruning;
@@ -14,7 +15,7 @@ use crate::node::{Batch, BatchSize, Input};
 pub struct MergeAppendState {
     inputs: Vec<Input>,
     order: SortOrder,
-    /// The next row of each input that has one, with the input's position. The least is the last.
+    /// The next row of each input, with the input's position, in descending order.
     heads: Vec<(Keyed, usize)>,
     /// The inputs that are missing from `heads` and have not ended; `None` before the first row.
     to_read: Option<Vec<usize>>,

@@ -124,7 +124,7 @@ impl MergeJoinState {
         Ok(())
     }
 
-    /// The group is over: of a RIGHT or FULL join its rows without a match are yielded.
+    /// Discards the current group. A RIGHT or FULL join first emits its unmatched rows.
     fn flush_group(&mut self, join: &MergeJoin, output: &mut Batch) {
         let rows = std::mem::take(&mut self.group.rows);
         if matches!(join.kind, JoinKind::Right | JoinKind::Full) {

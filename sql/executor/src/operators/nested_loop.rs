@@ -11,15 +11,15 @@ use crate::spill::{BufferCursor, RowBuffer};
 pub struct NestedLoopState {
     left: Input,
     right: Input,
-    /// The left row whose right side is running, and whether it has met a match.
+    /// The current left row, and whether it has matched.
     current: Option<(Row, bool)>,
     right_is_fresh: bool,
-    kept: Option<KeptRight>,
+    kept: Option<BufferedRight>,
     size: BatchSize,
 }
 
-/// The right side of a RIGHT or FULL join, with a mark per row.
-struct KeptRight {
+/// The buffered right side of a RIGHT or FULL join, with a match flag per row.
+struct BufferedRight {
     rows: RowBuffer,
     matched: Vec<bool>,
     cursor: BufferCursor,
@@ -28,11 +28,11 @@ struct KeptRight {
     left_is_done: bool,
 }
 
-/// What the condition said of a pair.
+/// The three-valued result of the join condition.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Yes,
-    No,
+enum Truth {
+    True,
+    False,
     Unknown,
 }
 
@@ -63,7 +63,7 @@ impl NestedLoopState {
 
     pub fn next(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {
         if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
-            return self.next_kept(join, context);
+            return self.next_buffered(join, context);
         }
         let width = join.right.columns.len();
         let mut output = Vec::new();
@@ -92,17 +92,16 @@ impl NestedLoopState {
                     let mut row = Vec::with_capacity(left.len() + width);
                     row.extend_from_slice(left);
                     row.extend(right);
-                    let verdict = judge(join, &row, context)?;
+                    let truth = evaluate_condition(join, &row, context)?;
                     match join.kind {
-                        JoinKind::NullAwareAnti => *matched |= verdict != Verdict::No,
-                        _ => *matched |= verdict == Verdict::Yes,
+                        JoinKind::NullAwareAnti => *matched |= truth != Truth::False,
+                        _ => *matched |= truth == Truth::True,
                     }
-                    if verdict == Verdict::Yes
-                        && matches!(join.kind, JoinKind::Inner | JoinKind::Left)
+                    if truth == Truth::True && matches!(join.kind, JoinKind::Inner | JoinKind::Left)
                     {
                         output.push(row);
                     }
-                    // Of the others one match decides.
+                    // For semi- and anti-joins, the first match decides.
                     *matched && !matches!(join.kind, JoinKind::Inner | JoinKind::Left)
                 }
                 None => true,
@@ -139,7 +138,7 @@ impl NestedLoopState {
         Ok(())
     }
 
-    fn next_kept(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {
+    fn next_buffered(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<Option<Batch>> {
         if self.kept.is_none() {
             let mut rows = RowBuffer::new(context);
             while let Some(row) = self.right.next_row(&join.right, context)? {
@@ -147,7 +146,7 @@ impl NestedLoopState {
             }
             rows.finish()?;
             let count = usize::try_from(rows.rows()).unwrap_or(usize::MAX);
-            self.kept = Some(KeptRight {
+            self.kept = Some(BufferedRight {
                 rows,
                 matched: vec![false; count],
                 cursor: BufferCursor::default(),
@@ -181,7 +180,7 @@ impl NestedLoopState {
                     let mut row = Vec::with_capacity(left_width + right_width);
                     row.extend_from_slice(left);
                     row.extend(right);
-                    if judge(join, &row, context)? == Verdict::Yes {
+                    if evaluate_condition(join, &row, context)? == Truth::True {
                         *matched = true;
                         kept.matched[number] = true;
                         output.push(row);
@@ -209,7 +208,7 @@ impl NestedLoopState {
     }
 }
 
-impl KeptRight {
+impl BufferedRight {
     fn restart(&mut self) {
         self.cursor = BufferCursor::default();
         self.pending = Vec::new().into_iter();
@@ -230,13 +229,13 @@ impl KeptRight {
     }
 }
 
-fn judge(join: &NestedLoop, row: &Row, context: &Context) -> SqlResult<Verdict> {
+fn evaluate_condition(join: &NestedLoop, row: &Row, context: &Context) -> SqlResult<Truth> {
     let Some(condition) = &join.condition else {
-        return Ok(Verdict::Yes);
+        return Ok(Truth::True);
     };
     Ok(match *evaluate_borrowed(condition, row, &context.scope())? {
-        Datum::Bool(true) => Verdict::Yes,
-        Datum::Bool(false) => Verdict::No,
-        _ => Verdict::Unknown,
+        Datum::Bool(true) => Truth::True,
+        Datum::Bool(false) => Truth::False,
+        _ => Truth::Unknown,
     })
 }

@@ -18,7 +18,7 @@ const PAGE_BYTES: Threshold = Threshold::new(4 << 10, 16..=256);
 /// Enough for the path of a binary search and a few sequential readers.
 const CACHED_PAGES: Threshold = Threshold::new(32, 1..=4);
 
-/// What a list can hold.
+/// A value that a [`Paged`] list can store and spill.
 pub trait Element: Sized {
     fn size_bytes(&self) -> usize;
     fn into_row(self) -> Row;
@@ -94,24 +94,24 @@ pub struct Paged<T> {
     file: Option<SpillFile>,
     /// The first position and the file offset of each page.
     pages: Vec<(usize, u64)>,
-    /// By their first positions, most recently used first.
+    /// Decoded pages with their first positions, most recently used first.
     cache: Mutex<VecDeque<(usize, Arc<[T]>)>>,
     len: usize,
 }
 
-/// An element of a list.
-pub enum Held<'a, T> {
+/// A reference to an element in memory or in a cached page.
+pub enum ElementRef<'a, T> {
     InMemory(&'a T),
     InPage(Arc<[T]>, usize),
 }
 
-impl<T> Deref for Held<'_, T> {
+impl<T> Deref for ElementRef<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
         match self {
-            Held::InMemory(element) => element,
-            Held::InPage(page, position) => &page[*position],
+            ElementRef::InMemory(element) => element,
+            ElementRef::InPage(page, position) => &page[*position],
         }
     }
 }
@@ -173,14 +173,14 @@ impl<T: Element> Paged<T> {
     }
 
     #[inline]
-    pub fn get(&self, position: usize) -> SqlResult<Held<'_, T>> {
+    pub fn get(&self, position: usize) -> SqlResult<ElementRef<'_, T>> {
         match self.memory.get(position) {
-            Some(element) => Ok(Held::InMemory(element)),
+            Some(element) => Ok(ElementRef::InMemory(element)),
             None => self.get_spilled(position),
         }
     }
 
-    fn get_spilled(&self, position: usize) -> SqlResult<Held<'_, T>> {
+    fn get_spilled(&self, position: usize) -> SqlResult<ElementRef<'_, T>> {
         let file = self.file.as_ref().filter(|_| position < self.len);
         let file = file.ok_or_else(|| internal("a position is beyond its list"))?;
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
@@ -201,10 +201,11 @@ impl<T: Element> Paged<T> {
         };
         cache.truncate(CACHED_PAGES.get() - 1);
         cache.push_front((first, Arc::clone(&page)));
-        Ok(Held::InPage(page, position - first))
+        Ok(ElementRef::InPage(page, position - first))
     }
 
-    /// The first position in `range` whose element is not `is_before`. All that are come first.
+    /// Returns the first position in `range` whose element fails `is_before`. The range must be
+    /// partitioned by that predicate.
     pub fn partition_point(
         &self,
         mut range: Range<usize>,

@@ -1,9 +1,9 @@
 //! A long scan read by several threads.
 //!
-//! The scan is cut into parts (`ScanCursor::split`). Helpers, threads that the environment lends, take one part after
-//! the other, read and decode it, and leave its batches for the statement's own thread, which yields them in the order of
-//! the parts: what comes out is what one thread alone would have read. The statement never waits for a helper that does
-//! not come: a part that nobody works on it reads itself. Helpers stop when they are [`AHEAD_BYTES`] ahead.
+//! The scan is split into parts (`ScanCursor::split`). Helper threads claim one part at a time,
+//! read and decode it, and queue its batches. The statement's thread returns the batches in the
+//! order of the parts, so the output equals that of a serial scan. It reads an unclaimed part
+//! itself rather than wait for a helper. Helpers pause when they are [`AHEAD_BYTES`] ahead.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -27,49 +27,50 @@ use crate::operators::partial_aggregate::{PartialGroup, PartialProgram};
 use crate::operators::scan::columns_of;
 use crate::rows::RowCodec;
 
-/// Parts for each thread: enough that all have work to the end although parts differ in size.
+/// Enough parts per thread to balance the load when parts differ in size.
 const PARTS_PER_THREAD: usize = 16;
-/// How much helpers may have read that the statement has not asked for.
+/// The maximum size of the batches that helpers read ahead.
 const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
 /// A batch is closed above this size.
 const BATCH_BYTES: Threshold = Threshold::new(256 << 10, 16..=512);
 /// Rows in a full batch of a part.
 const PART_ROWS: Threshold = Threshold::new(1024, 1..=16);
-/// After so many rows, wanted or not, it is time to look whether anybody still wants them.
+/// A batch ends after this many examined rows, so that a selective filter does not delay
+/// cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(32 << 10, 1..=16);
-/// How often the statement looks for a cancellation while it waits for a helper.
-const PATIENCE: Duration = Duration::from_millis(20);
+/// The interval of cancellation checks while the statement waits for a helper.
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How the rows of a scan are made from what is stored.
+/// Decodes and filters the stored rows of a scan.
 #[derive(Clone)]
 pub struct RowReader {
     pub codec: Arc<RowCodec>,
     pub columns: Arc<[ScanColumn]>,
-    /// What joins above know of the rows they will drop.
+    /// The key filters pushed down by parent joins.
     pub key_filters: Arc<[KeyFilter]>,
-    /// What an aggregation above makes of batches.
+    /// The partial aggregation to apply to each batch.
     pub partial: Option<Arc<PartialProgram>>,
 }
 
-/// A batch of a part, as helpers leave it.
+/// A batch queued by a helper.
 pub enum PartBatch {
     Rows(Batch),
-    /// Made of so many rows.
+    /// Partial groups, and the number of rows that they summarize.
     Groups(Vec<PartialGroup>, usize),
 }
 
-/// What a reader has read.
+/// The result of one read from a cursor.
 struct Read {
     batch: Batch,
     bytes: usize,
-    /// Rows, wanted or not.
+    /// Examined rows, including those rejected by filters.
     looked_at: u64,
     /// The cursor is not at its end.
     more: bool,
 }
 
 impl RowReader {
-    /// A row's columns, unless a join above would drop it.
+    /// Decodes a row; `None` if a key filter rejects it.
     #[inline]
     pub fn row(&self, key: &[u8], value: &[u8]) -> SqlResult<Option<Row>> {
         let view = RowView::new(value)?;
@@ -84,7 +85,7 @@ impl RowReader {
     /// The next rows of a cursor.
     fn read(&self, cursor: &mut dyn ScanCursor) -> SqlResult<Read> {
         let (mut batch, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-        // A few rows at a time, because a row may be as large as a batch should be.
+        // Visit few rows per call, because a single row can be as large as the batch limit.
         while batch.len() < PART_ROWS.get()
             && bytes < BATCH_BYTES.get()
             && looked_at < LOOKED_AT_MAX.get()
@@ -112,12 +113,12 @@ pub(crate) fn boxed(error: SqlError) -> Box<dyn Error + Send + Sync> {
     Box::new(error)
 }
 
-/// See the module.
+/// The statement's handle to a parallel scan. Dropping it stops the helpers.
 pub struct ParallelScan {
     shared: Arc<Shared>,
-    /// Helpers wanted.
+    /// The maximum number of helpers.
     helpers: usize,
-    /// What helpers may hold.
+    /// Reserves the memory for read-ahead.
     _held: Reservation,
 }
 
@@ -125,13 +126,13 @@ struct Shared {
     reader: RowReader,
     env: Arc<dyn Environment>,
     parts: Vec<Part>,
-    /// The part that is being yielded.
+    /// The position of the part that the statement is consuming.
     at: AtomicUsize,
     ahead_bytes: AtomicUsize,
     helpers: AtomicUsize,
-    /// Rows since [`ParallelScan::take_looked_at`].
+    /// Rows examined since the last [`ParallelScan::take_looked_at`].
     looked_at: AtomicU64,
-    /// No part is without a reader.
+    /// Every unfinished part has a reader.
     all_taken: AtomicBool,
     stopped: AtomicBool,
 }
@@ -144,7 +145,7 @@ struct Part {
 
 #[derive(Default)]
 struct PartState {
-    /// Absent while somebody reads, and at the end.
+    /// `None` while a thread reads the part, and after its end.
     cursor: Option<Box<dyn ScanCursor>>,
     being_read: bool,
     batches: VecDeque<(SqlResult<PartBatch>, usize)>,
@@ -157,7 +158,8 @@ impl Part {
 }
 
 impl ParallelScan {
-    /// Goes on with a scan in parallel; gives the cursor back if there is nobody to help or nothing to cut.
+    /// Continues a scan in parallel. Returns the cursor instead if there are no helpers, memory is
+    /// short, or the scan cannot be split.
     pub fn start(
         cursor: Box<dyn ScanCursor>,
         reader: &RowReader,
@@ -194,12 +196,12 @@ impl ParallelScan {
             stopped: AtomicBool::new(false),
         });
         let scan = ParallelScan { shared, helpers, _held: held };
-        scan.call_helpers();
+        scan.start_helpers();
         Ok(Ok(scan))
     }
 
-    /// Asks for help if there is something to do for helpers.
-    fn call_helpers(&self) {
+    /// Starts helpers if there are unclaimed parts and room for read-ahead.
+    fn start_helpers(&self) {
         let shared = &self.shared;
         if shared.all_taken.load(Ordering::Relaxed)
             || shared.ahead_bytes.load(Ordering::Relaxed) > AHEAD_BYTES.get() / 2
@@ -220,12 +222,12 @@ impl ParallelScan {
         }
     }
 
-    /// Rows that all readers have looked at since this was asked last.
+    /// Returns the number of rows that all threads have examined since the last call.
     pub fn take_looked_at(&self) -> u64 {
         self.shared.looked_at.swap(0, Ordering::Relaxed)
     }
 
-    /// The next batch, in the order of the keys; it has rows or groups.
+    /// Returns the next non-empty batch, in key order.
     pub fn next(&mut self, context: &Context) -> SqlResult<Option<PartBatch>> {
         let shared = &self.shared;
         loop {
@@ -238,11 +240,11 @@ impl ParallelScan {
             if let Some((batch, bytes)) = state.batches.pop_front() {
                 drop(state);
                 shared.ahead_bytes.fetch_sub(bytes, Ordering::Relaxed);
-                self.call_helpers();
+                self.start_helpers();
                 return batch.map(Some);
             }
             if state.being_read {
-                let waiting = part.changed.wait_timeout(state, PATIENCE);
+                let waiting = part.changed.wait_timeout(state, INTERRUPT_POLL_INTERVAL);
                 drop(waiting.unwrap_or_else(PoisonError::into_inner));
                 continue;
             }
@@ -257,7 +259,7 @@ impl ParallelScan {
             if more {
                 part.lock().cursor = Some(cursor);
             }
-            self.call_helpers();
+            self.start_helpers();
             if !batch.is_empty() {
                 return Ok(Some(PartBatch::Rows(batch)));
             }
@@ -272,15 +274,17 @@ impl Drop for ParallelScan {
 }
 
 impl Shared {
-    fn should_rest(&self) -> bool {
+    fn should_pause(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
             || self.ahead_bytes.load(Ordering::Relaxed) >= AHEAD_BYTES.get()
     }
 
-    /// Reads parts that nobody reads until there are none, or until it is far enough ahead.
+    /// A helper's main loop: reads unclaimed parts until none is left or the read-ahead limit is
+    /// reached.
     fn help(&self) {
-        while !self.should_rest() {
-            // The statement's own thread is at the first of them unless a helper was there before.
+        while !self.should_pause() {
+            // Parts before `at` are finished. The statement's thread is reading part `at`, unless a
+            // helper claimed it first.
             let from = self.at.load(Ordering::Relaxed);
             let free = self.parts.iter().skip(from).find_map(|part| {
                 let mut state = part.lock();
@@ -330,7 +334,7 @@ impl Shared {
                     false
                 }
             };
-            if !more || self.should_rest() {
+            if !more || self.should_pause() {
                 state.being_read = false;
                 if more {
                     state.cursor = Some(cursor);

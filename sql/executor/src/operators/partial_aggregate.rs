@@ -1,10 +1,10 @@
-//! Groups made where rows are read: what a helper of a parallel scan makes of a batch before the statement sees it.
+//! Partial aggregation on the helper threads of a parallel scan.
 //!
-//! A batch of a thousand rows often has a few groups only. The helper takes its rows into groups of their own and hands over
-//! what they amount to ([`functions::definition::Accumulator::state`]); the statement merges that into its groups.
-//! This is done for aggregates whose result is the same however the rows are divided, which sums of floating point numbers
-//! are not, and only while it pays: a batch with nearly as many groups as rows is handed over as it is, and so are all
-//! after it.
+//! A batch of a thousand rows often has only a few groups. The helper aggregates the batch and
+//! returns the partial states ([`functions::definition::Accumulator::state`]), which the statement
+//! merges into its own groups. This requires aggregates whose result does not depend on how the
+//! rows are divided, which excludes floating-point sums. Once a batch has too many groups to
+//! benefit, it and all later batches are returned as rows.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use crate::keys::{borrowed_keys, same};
 
 /// Shorter scans have no helpers.
 const ROWS_FROM: Threshold = Threshold::new(4096, 1..=16);
-/// A batch pays with at most one group for so many rows.
+/// Partial aggregation is worthwhile only with at least this many rows per group.
 const ROWS_PER_GROUP: usize = 3;
 
-/// What helpers need to know of an aggregation.
+/// The parts of an aggregation that helper threads need.
 pub struct PartialProgram {
     keys: Vec<Expr>,
     sets: Vec<Vec<usize>>,
@@ -38,11 +38,11 @@ pub struct PartialProgram {
     env: Arc<dyn Environment>,
     parameters: Arc<[Datum]>,
     exec: Vec<Datum>,
-    /// It has turned out not to pay.
-    useless: AtomicBool,
+    /// Set once a batch had too many groups.
+    is_disabled: AtomicBool,
 }
 
-/// What some rows of a group amount to.
+/// The aggregate states for some of a group's rows.
 pub struct PartialGroup {
     pub set: usize,
     pub hash: u64,
@@ -52,7 +52,7 @@ pub struct PartialGroup {
 }
 
 impl PartialProgram {
-    /// `None` if the aggregation cannot be divided, or if it will not be worth it.
+    /// Returns `None` if partial aggregation is impossible or unlikely to help.
     pub fn of(node: &AggregateNode, context: &Context) -> Option<Arc<PartialProgram>> {
         let is_scan = matches!(&node.input.operator, Operator::Scan(scan) if scan.limit.is_none());
         if !is_scan
@@ -77,13 +77,13 @@ impl PartialProgram {
             env: Arc::clone(context.shared_env()),
             parameters: Arc::clone(context.parameters()),
             exec: context.exec_parameters.borrow().clone(),
-            useless: AtomicBool::new(false),
+            is_disabled: AtomicBool::new(false),
         }))
     }
 
-    /// The groups of a batch; `None` if the batch should be handed over as it is.
+    /// Aggregates a batch; `None` if the batch should be returned as rows.
     pub fn groups(&self, rows: &[Row]) -> SqlResult<Option<Vec<PartialGroup>>> {
-        if self.useless.load(Ordering::Relaxed) || rows.is_empty() {
+        if self.is_disabled.load(Ordering::Relaxed) || rows.is_empty() {
             return Ok(None);
         }
         let grouping = Grouping {
@@ -94,43 +94,44 @@ impl PartialProgram {
         };
         let groups_max = rows.len() * self.sets.len() / ROWS_PER_GROUP + 1;
         let scope = Scope::detached(&*self.env, &self.parameters, &self.exec);
-        let mut places: HashTable<usize> = HashTable::new();
+        let mut positions: HashTable<usize> = HashTable::new();
         let mut groups: Vec<(usize, u64, Row, Vec<AggregateCall>)> = Vec::new();
         let mut last = None;
         for row in rows {
             let keys = borrowed_keys(grouping.keys, row, &scope)?;
             for (set, in_set) in grouping.sets.iter().enumerate() {
-                let is_its = |place: &usize| {
-                    let group = &groups[*place];
+                let is_same_group = |position: &usize| {
+                    let group = &groups[*position];
                     group.0 == set && in_set.iter().all(|&key| same(&group.2[key], &keys[key]))
                 };
-                // Neighbouring rows are often of one group.
-                let (place, hash) = match last.filter(is_its) {
-                    Some(place) => (Some(place), groups[place].1),
+                // Adjacent rows often belong to the same group.
+                let (position, hash) = match last.filter(is_same_group) {
+                    Some(position) => (Some(position), groups[position].1),
                     None => {
                         let hash = hash_of(set, in_set, &keys);
-                        (places.find(hash, is_its).copied(), hash)
+                        (positions.find(hash, is_same_group).copied(), hash)
                     }
                 };
-                let place = match place {
-                    Some(place) => place,
+                let position = match position {
+                    Some(position) => position,
                     None if groups.len() >= groups_max => {
-                        self.useless.store(true, Ordering::Relaxed);
+                        self.is_disabled.store(true, Ordering::Relaxed);
                         return Ok(None);
                     }
                     None => {
-                        let place = groups.len();
-                        places.insert_unique(hash, place, |&place| groups[place].1);
+                        let position = groups.len();
+                        positions.insert_unique(hash, position, |&position| groups[position].1);
                         let calls = grouping.aggregates.iter().map(AggregateCall::new).collect();
                         groups.push((set, hash, keys_of_set(in_set, &keys), calls));
-                        place
+                        position
                     }
                 };
-                last = Some(place);
-                for (call, aggregate) in groups[place].3.iter_mut().zip(grouping.aggregates) {
+                last = Some(position);
+                for (call, aggregate) in groups[position].3.iter_mut().zip(grouping.aggregates) {
                     match call.add(aggregate, row, &scope) {
                         Ok(_) => {}
-                        // The statement meets the error again, and marks the group.
+                        // Return the rows, so that the statement's thread hits the same error and
+                        // marks the group.
                         Err(error) if grouping.marks(&error) => return Ok(None),
                         Err(error) => return Err(error),
                     }
@@ -146,7 +147,7 @@ impl PartialProgram {
 }
 
 impl PartialGroup {
-    /// As one row, for disk: the keys, and each state behind its length.
+    /// Flattens the group for spilling: the keys, then each state preceded by its length.
     pub fn into_row(self) -> Row {
         let mut row = self.keys;
         for state in self.states {
@@ -156,7 +157,7 @@ impl PartialGroup {
         row
     }
 
-    /// As it went into [`PartialGroup::into_row`].
+    /// The inverse of [`PartialGroup::into_row`].
     pub(super) fn from_row(row: Row, set: usize, grouping: &Grouping<'_>) -> Option<PartialGroup> {
         let mut values = row.into_iter();
         let keys: Row = values.by_ref().take(grouping.keys.len()).collect();

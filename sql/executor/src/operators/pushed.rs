@@ -1,8 +1,9 @@
-//! Filters that run in storage, where the rows are.
+//! Filters that are pushed down into storage.
 //!
-//! A filter is a list of steps that must all hold. Most of them compare a column with constants or with another column:
-//! such a step reads the values where they lie, and comes before the others, which it cannot fail in the place of. Those
-//! are evaluated over a row that holds what steps have looked at so far.
+//! A filter is a conjunction of steps. Most steps compare a column with constants or with another
+//! column. They read the encoded row in place and run first, which is safe because they raise no
+//! errors of their own. The other steps are evaluated over a partial row, whose columns are decoded
+//! as needed.
 
 use std::cmp::Ordering;
 use std::error::Error;
@@ -26,7 +27,7 @@ use crate::operators::parallel_scan::boxed;
 use crate::operators::scan::column_of;
 use crate::rows::RowCodec;
 
-/// A filter fit to run in storage, made once per scan node.
+/// A compiled pushdown filter, built once per scan node.
 pub struct PushedProgram {
     steps: Vec<Step>,
     columns: Vec<ScanColumn>,
@@ -36,9 +37,9 @@ pub struct PushedProgram {
 
 struct Step {
     condition: Expr,
-    /// The same, if it is a comparison of what is found without a row.
+    /// The fast form of `condition`, if it can be evaluated without decoding a row.
     comparison: Option<Comparison>,
-    /// The scan columns that the condition looks at and no condition evaluated over the row before it did.
+    /// The scan columns that `condition` reads and that no earlier step has decoded.
     columns: Vec<usize>,
 }
 
@@ -49,20 +50,20 @@ enum Comparison {
         right: Operand,
     },
     /// Equal to one of several values, none of them NULL.
-    Among {
+    InList {
         operand: Operand,
         values: Vec<Datum>,
     },
 }
 
-/// What is compared. Blanks at the end of a `char(n)` do not count.
+/// An operand of a comparison. Trailing blanks of a `char(n)` are ignored.
 enum Operand {
     Attribute { position: usize, type_oid: Oid },
     Value(Datum),
     Parameter(usize),
 }
 
-/// The comparison that a function is, also of `char(n)`, whose values [`Operand`] cuts.
+/// As [`direct::test_of`], plus `=` and `<>` of `char(n)`, whose operands are trimmed.
 fn test_of(function: Oid) -> Option<Test> {
     match function {
         1048 => Some(Test::Equal),
@@ -71,7 +72,7 @@ fn test_of(function: Oid) -> Option<Test> {
     }
 }
 
-/// A constant as operands compare it.
+/// Returns the normalized value of a constant expression.
 fn constant_of(expression: &Expr) -> Option<Datum> {
     match expression {
         Expr::Constant { value, ty } => Some(normalize(value.clone(), ty.oid)),
@@ -121,7 +122,7 @@ impl Comparison {
                 let operand = Operand::of(operand, columns, codec)?;
                 let values: Option<Vec<Datum>> = list.iter().map(constant_of).collect();
                 let values = values.filter(|values| !values.iter().any(Datum::is_null))?;
-                Some(Comparison::Among { operand, values })
+                Some(Comparison::InList { operand, values })
             }
             _ => None,
         }
@@ -129,7 +130,7 @@ impl Comparison {
 }
 
 impl PushedProgram {
-    /// `None` if there is no filter, or if it must not run there.
+    /// Returns `None` if the scan has no filter, or if the filter cannot be pushed down.
     pub fn new(scan: &Scan, codec: &Arc<RowCodec>) -> Option<PushedProgram> {
         let filter = scan.filter.as_ref().filter(|filter| is_pushable(filter))?;
         let conditions = match filter {
@@ -210,7 +211,7 @@ impl PushedFilter {
         Ok(true)
     }
 
-    /// The comparison as another node can evaluate it, if it is one of a column with constants.
+    /// Converts a comparison of a column with constants to a form that another node can evaluate.
     fn column_test(&self, comparison: &Comparison) -> Option<ColumnTest> {
         let constant = |operand| match operand {
             &Operand::Parameter(number) => self.parameters.get(number).cloned(),
@@ -225,7 +226,7 @@ impl PushedFilter {
             Comparison::Pair { left, test, right } => {
                 (right, orders.map(|order| test.accepts(order.reverse())), vec![constant(left)?])
             }
-            Comparison::Among { operand, values } => {
+            Comparison::InList { operand, values } => {
                 (operand, orders.map(Ordering::is_eq), values.clone())
             }
         };
@@ -240,7 +241,7 @@ impl PushedFilter {
         is_small.then_some(ColumnTest { column: position, type_oid, accepted, values })
     }
 
-    /// Whether a comparison holds; `None` if it must be evaluated after all.
+    /// Evaluates a comparison in place; `None` if it needs the general evaluator.
     fn compare(&self, comparison: &Comparison, view: &RowView<'_>) -> SqlResult<Option<bool>> {
         match comparison {
             Comparison::Pair { left, test, right } => {
@@ -251,19 +252,19 @@ impl PushedFilter {
                 Ok(match left.order(&right) {
                     Order::Known(order) => Some(test.accepts(order)),
                     Order::Unknown => Some(false),
-                    Order::NotHere => None,
+                    Order::Unsupported => None,
                 })
             }
-            Comparison::Among { operand, values } => {
+            Comparison::InList { operand, values } => {
                 let Some(found) = self.found(operand, view)? else {
                     return Ok(None);
                 };
                 for value in values {
-                    match found.order(&Found::Value(value)) {
+                    match found.order(&OperandValue::Value(value)) {
                         Order::Known(Ordering::Equal) => return Ok(Some(true)),
                         Order::Known(_) => {}
                         Order::Unknown => return Ok(Some(false)),
-                        Order::NotHere => return Ok(None),
+                        Order::Unsupported => return Ok(None),
                     }
                 }
                 Ok(Some(false))
@@ -271,28 +272,28 @@ impl PushedFilter {
         }
     }
 
-    /// An operand's value; `None` for a column that the row was written without.
+    /// Returns an operand's value; `None` for a column that was added after the row was written.
     fn found<'a>(
         &'a self,
         operand: &'a Operand,
         view: &RowView<'a>,
-    ) -> SqlResult<Option<Found<'a>>> {
+    ) -> SqlResult<Option<OperandValue<'a>>> {
         Ok(match operand {
-            Operand::Value(value) => Some(Found::Value(value)),
-            Operand::Parameter(number) => self.parameters.get(*number).map(Found::Value),
+            Operand::Value(value) => Some(OperandValue::Value(value)),
+            Operand::Parameter(number) => self.parameters.get(*number).map(OperandValue::Value),
             Operand::Attribute { position, .. } if !view.has(*position) => None,
             Operand::Attribute { position, type_oid } if is_text(*type_oid) => {
                 let Some(mut text) = view.raw(*position)? else {
-                    return Ok(Some(Found::Own(Datum::Null)));
+                    return Ok(Some(OperandValue::Own(Datum::Null)));
                 };
                 if *type_oid == oid::BPCHAR {
                     let end = text.iter().rposition(|byte| *byte != b' ');
                     text = &text[..end.map_or(0, |last| last + 1)];
                 }
-                Some(Found::Text(text))
+                Some(OperandValue::Text(text))
             }
             Operand::Attribute { position, type_oid } => {
-                Some(Found::Own(view.get(*position, *type_oid)?))
+                Some(OperandValue::Own(view.get(*position, *type_oid)?))
             }
         })
     }
@@ -314,7 +315,7 @@ impl PushedFilter {
             fill(column)?;
         }
         if step.comparison.is_some() {
-            // Not expected to get here, so its columns are not kept.
+            // A comparison rarely needs this fallback, so its columns are not precomputed.
             let mut used = vec![false; program.columns.len()];
             mark_columns(&step.condition, &mut used);
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;
@@ -325,32 +326,32 @@ impl PushedFilter {
     }
 }
 
-/// A value that is compared.
-enum Found<'a> {
+/// The value of an operand for one row.
+enum OperandValue<'a> {
     Own(Datum),
     Value(&'a Datum),
-    /// Text where it lies.
+    /// Text borrowed from the encoded row.
     Text(&'a [u8]),
 }
 
 enum Order {
     Known(Ordering),
-    /// One of them is NULL.
+    /// An operand is NULL.
     Unknown,
-    NotHere,
+    Unsupported,
 }
 
-impl Found<'_> {
-    fn order(&self, other: &Found<'_>) -> Order {
-        fn datum<'a>(found: &'a Found<'_>) -> Option<&'a Datum> {
+impl OperandValue<'_> {
+    fn order(&self, other: &OperandValue<'_>) -> Order {
+        fn datum<'a>(found: &'a OperandValue<'_>) -> Option<&'a Datum> {
             match found {
-                Found::Own(value) => Some(value),
-                Found::Value(value) => Some(value),
-                Found::Text(_) => None,
+                OperandValue::Own(value) => Some(value),
+                OperandValue::Value(value) => Some(value),
+                OperandValue::Text(_) => None,
             }
         }
         let text = |found| match found {
-            &Found::Text(bytes) => Some(bytes),
+            &OperandValue::Text(bytes) => Some(bytes),
             other => match datum(other) {
                 Some(Datum::Text(text)) => Some(text.as_bytes()),
                 _ => None,
@@ -364,7 +365,7 @@ impl Found<'_> {
             (Some(left), Some(right)) => direct::order(left, right),
             _ => text(self).zip(text(other)).map(|(left, right)| left.cmp(right)),
         };
-        order.map_or(Order::NotHere, Order::Known)
+        order.map_or(Order::Unsupported, Order::Known)
     }
 }
 

@@ -1,4 +1,4 @@
-//! WITH queries: recursion, shared results, and remembered inputs.
+//! Recursive WITH queries, scans of WITH results, and the Materialize operator.
 
 use std::sync::Arc;
 
@@ -11,11 +11,12 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Node};
 use crate::spill::{BufferCursor, RowBuffer};
 
-/// WITH RECURSIVE: the step runs over the rows of the round before, until a round has none.
+/// WITH RECURSIVE: runs the recursive step over the previous iteration's rows, until an iteration
+/// produces none.
 pub struct RecursiveState {
     start: Node,
     started: bool,
-    /// The step's node of the present round.
+    /// The recursive step's node for the current iteration.
     step: Option<Node>,
     next: Option<RowBuffer>,
     seen: KeySet,
@@ -65,7 +66,7 @@ impl RecursiveState {
                 }
                 continue;
             }
-            // The round is over: what it yielded is the next round's working table.
+            // The iteration has ended, and its rows become the next working table.
             self.started = true;
             match self.next.take() {
                 None => self.done = true,
@@ -103,7 +104,7 @@ impl RecursiveState {
 pub struct BufferScanState {
     buffer: Option<Arc<RowBuffer>>,
     cursor: BufferCursor,
-    /// Of a WITH query: the chunk after `buffer`.
+    /// For a WITH query, the number of the chunk after `buffer`.
     next_chunk: usize,
 }
 
@@ -137,7 +138,7 @@ impl BufferScanState {
     }
 }
 
-/// Remembers its input, so that it can be read again without running it.
+/// Buffers its input, so that a rescan need not run it again.
 pub struct MaterializeState {
     input: Node,
     buffer: Option<RowBuffer>,
@@ -169,7 +170,7 @@ impl MaterializeState {
         if self.complete {
             return buffer.read(&mut self.cursor, BATCH_ROWS.get());
         }
-        // The first time, rows are passed on as they come.
+        // On the first pass, return rows while buffering them.
         match self.input.next(input, context)? {
             Some(batch) => {
                 for row in &batch {

@@ -3,15 +3,16 @@
 use types::{Datum, Row, SqlResult};
 
 use super::paged::{Paged, PagedBuilder};
-use super::sort::{Merge, write_run};
+use super::sort::{RowMerge, write_run};
 use crate::context::Context;
 use crate::keys::{HashKey, KeySet, SortOrder};
 use crate::memory::{Reservation, row_bytes};
 use crate::spill::SpillFile;
 
-/// The hash of every so many rows of the list stays in memory.
+/// The hash of every `SAMPLE_ROWS`th row of the list stays in memory, as a sparse index.
 const SAMPLE_ROWS: usize = 32;
-/// Other operators may have used up the budget. Runs of at least this part of it keep the number of files small.
+/// A run is at least the budget divided by this, even if other operators have exhausted the budget.
+/// That limits the number of files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
 
 pub struct RowSetBuilder {
@@ -59,7 +60,7 @@ impl RowSetBuilder {
             return Ok(RowSet::Hashed(self.keys, self.reservation));
         }
         self.spill(context)?;
-        let (mut merge, order) = (Merge::new(&self.runs, 1)?, SortOrder::ascending(1));
+        let (mut merge, order) = (RowMerge::new(&self.runs, 1), SortOrder::ascending(1));
         let (mut rows, mut samples) = (PagedBuilder::new(context), Vec::new());
         while let Some((hash, mut row)) = merge.next(&order)? {
             row.extend(hash);
@@ -99,7 +100,7 @@ impl RowSet {
         Ok(false)
     }
 
-    /// The first answer that `visit` has for a row.
+    /// Returns the first `Some` that `visit` returns for a row.
     pub fn find_map<T>(
         &self,
         mut visit: impl FnMut(&[Datum]) -> SqlResult<Option<T>>,

@@ -1,9 +1,11 @@
 //! Reading stored tables.
 //!
-//! Four ways: ranges of the rows themselves (the filter runs in storage), single keys (one
-//! `multi_get` for a batch of them), and ranges of a secondary index (entries first, then the rows
-//! of a batch of entries with one `multi_get`, unless the entries hold all that is needed), and the
-//! rows that a bitmap names ([`super::bitmap`]).
+//! There are four access paths:
+//! - a range of rows, with the filter pushed down into storage;
+//! - point lookups, with one `multi_get` per batch;
+//! - a range of a secondary index, with one `multi_get` per batch of entries unless the scan is
+//!   index-only;
+//! - the candidate rows of a bitmap ([`super::bitmap`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,9 +34,9 @@ use crate::ranges::{KeyRange, scan_ranges, whole};
 use crate::rows::{RowCodec, split_entry};
 
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
-/// A scan that has looked at more rows than this goes on with several threads.
+/// A scan becomes parallel after it has examined this many rows.
 const PARALLEL_FROM_ROWS: Threshold = Threshold::new(4096, 1..=16);
-/// Groups of helpers are handed on when there are so many.
+/// Partial groups are passed to the aggregation once this many have accumulated.
 const GROUPS_MAX: Threshold = Threshold::new(1024, 1..=8);
 
 #[derive(Default)]
@@ -43,9 +45,10 @@ pub struct ScanState {
     ranges: VecDeque<KeyRange>,
     started: bool,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// In place of the cursor, once the scan is known to be long.
+    /// Replaces `cursor` once the scan has become parallel.
     parallel: Option<ParallelScan>,
-    /// Rows read since the cursor was opened; no number once it is settled that one thread reads them.
+    /// Rows examined since the cursor was opened; `None` once the scan will not try to become
+    /// parallel.
     looked_at: Option<usize>,
     batch_rows: usize,
     expected_rows: Option<usize>,
@@ -53,18 +56,19 @@ pub struct ScanState {
     key_filters: Vec<KeyFilter>,
     partial: Option<Arc<PartialProgram>>,
     groups: Vec<PartialGroup>,
-    /// Rows that are in groups handed over.
+    /// The number of rows that `groups` summarize.
     grouped: usize,
-    /// What the keys of a bitmap occupy.
+    /// Reserves the memory of a bitmap's keys.
     held: Option<Reservation>,
     /// The search in an approximate index.
     search: Option<Search>,
-    /// All its lists were read and there were too few rows: those in no list follow.
+    /// The search has read all lists and found too few rows, so the rows that are in no list
+    /// follow.
     is_beyond_lists: bool,
-    /// Rows looked at that the environment was not told of.
-    untold: u64,
+    /// Examined rows not yet reported to the statistics.
+    unreported_rows: u64,
     /// Rows looked at since a scan of the whole table began.
-    passed: u64,
+    scanned_rows: u64,
 }
 
 struct Prepared {
@@ -91,18 +95,19 @@ impl ScanState {
         self.expected_rows = Some(rows);
     }
 
-    /// Has helpers, should there be any, make groups of what they read.
-    pub fn take_partial_program(&mut self, program: &Arc<PartialProgram>) {
+    /// Makes the helper threads, if any are started, aggregate the rows that they read.
+    pub fn set_partial_program(&mut self, program: &Arc<PartialProgram>) {
         self.partial = Some(Arc::clone(program));
     }
 
-    /// The groups made since this was asked last, and how many rows are in them.
+    /// Takes the partial groups produced since the last call, with the number of rows that they
+    /// summarize.
     pub fn partial_groups(&mut self) -> (Vec<PartialGroup>, usize) {
         (std::mem::take(&mut self.groups), std::mem::take(&mut self.grouped))
     }
 
-    /// Takes note of rows that a join above will drop. They may still be yielded.
-    pub fn take_key_filter(&mut self, filter: KeyFilter) {
+    /// Adds a parent join's key filter. Rows that fail it may still be returned.
+    pub fn add_key_filter(&mut self, filter: KeyFilter) {
         if !self.started {
             self.key_filters.push(filter);
         }
@@ -146,22 +151,23 @@ impl ScanState {
         Ok(())
     }
 
-    /// A batch without rows: there are [`ScanState::partial_groups`].
+    /// Returns the next batch. An empty batch signals that [`ScanState::partial_groups`] has
+    /// results.
     pub fn next(&mut self, scan: &Scan, context: &Context) -> SqlResult<Option<Batch>> {
         let begins = !self.started;
         if begins {
             self.start(scan, context)?;
         }
         let batch = self.next_inner(scan, context);
-        let rows = std::mem::take(&mut self.untold);
+        let rows = std::mem::take(&mut self.unreported_rows);
         if (begins || rows > 0)
             && let Some(prepared) = &self.prepared
         {
             let index = index_of(scan, &prepared.reader.codec);
             context.env().note_read(&scan.relation, index, u64::from(begins), rows);
             if index.is_none() {
-                self.passed = rows + if begins { 0 } else { self.passed };
-                context.env().note_scanned(&scan.relation, self.passed);
+                self.scanned_rows = rows + if begins { 0 } else { self.scanned_rows };
+                context.env().note_scanned(&scan.relation, self.scanned_rows);
             }
         }
         batch
@@ -184,7 +190,7 @@ impl ScanState {
             if let Some(search) = &mut self.search
                 && !self.is_beyond_lists
             {
-                if search.read_on(scan, &reader.codec, context, &mut batch)? {
+                if search.read_more(scan, &reader.codec, context, &mut batch)? {
                     if !batch.is_empty() {
                         return Ok(Some(batch));
                     }
@@ -198,7 +204,7 @@ impl ScanState {
             }
             if let Some(parallel) = &mut self.parallel {
                 let next = parallel.next(context)?;
-                self.untold += parallel.take_looked_at();
+                self.unreported_rows += parallel.take_looked_at();
                 match next {
                     Some(PartBatch::Rows(rows)) => batch = rows,
                     Some(PartBatch::Groups(groups, rows)) => {
@@ -211,14 +217,14 @@ impl ScanState {
                     None => self.parallel = None,
                 }
             } else if self.cursor.is_some() {
-                self.read_on(scan, &reader, pushed.is_some(), from_rows, context, &mut batch)?;
+                self.read_more(scan, &reader, pushed.is_some(), from_rows, context, &mut batch)?;
             } else {
                 match self.ranges.front() {
                     None => return Ok(None),
                     Some(KeyRange::Point(_)) => {
                         let keys = self.take_points();
                         read_points(scan, &reader.codec, from_rows, keys, context, &mut batch)?;
-                        self.untold += batch.len() as u64;
+                        self.unreported_rows += batch.len() as u64;
                     }
                     Some(KeyRange::Range { .. }) => {
                         self.open(scan, pushed.as_ref(), from_rows, context)?;
@@ -240,7 +246,7 @@ impl ScanState {
     }
 
     /// Reads a batch from the open cursor.
-    fn read_on(
+    fn read_more(
         &mut self,
         scan: &Scan,
         reader: &RowReader,
@@ -259,7 +265,7 @@ impl ScanState {
             if cursor.next_batch(&mut stored, wanted).map_err(read_error)? {
                 self.cursor = Some(cursor);
             }
-            self.untold += stored.len() as u64;
+            self.unreported_rows += stored.len() as u64;
             return read_entries(scan, &reader.codec, &stored, context, batch);
         }
         let filter = if is_filtered { None } else { scan.filter.as_ref() };
@@ -271,7 +277,7 @@ impl ScanState {
                 Ok(())
             })
             .map_err(read_error)?;
-        self.untold += visited.looked_at as u64;
+        self.unreported_rows += visited.looked_at as u64;
         if !visited.more {
             return Ok(());
         }
@@ -331,14 +337,14 @@ impl ScanState {
     }
 }
 
-/// The position of the index that leads to the scan's rows; none if all rows are read.
+/// Returns the position of the index that the scan uses; `None` for a sequential scan.
 pub(crate) fn index_of(scan: &Scan, codec: &RowCodec) -> Option<usize> {
     let of_bitmap = || scan.bitmap.as_ref().and_then(|bitmap| bitmap.source.first_index());
     let of_rows = || codec.indexes().iter().position(|index| index.primary);
     scan.index.or_else(of_bitmap).or_else(|| if scan.ranges.is_empty() { None } else { of_rows() })
 }
 
-/// Whether the scan's keys are those of the rows themselves.
+/// Whether the scan reads row keys rather than a secondary index.
 pub(crate) fn reads_rows(scan: &Scan, codec: &RowCodec) -> SqlResult<bool> {
     scan.index.map_or(Ok(true), |position| Ok(codec.index(position)?.primary))
 }
@@ -372,7 +378,7 @@ pub(crate) fn read_points(
     read_entries(scan, codec, &stored, context, batch)
 }
 
-/// From index entries to rows.
+/// Converts index entries to output rows, fetching the rows unless the scan is index-only.
 pub(super) fn read_entries(
     scan: &Scan,
     codec: &RowCodec,
@@ -394,7 +400,7 @@ pub(super) fn read_entries(
     Ok(())
 }
 
-/// What an index-only scan yields for an entry.
+/// Builds the output row of an index-only scan from an entry.
 pub(crate) fn entry_row(scan: &Scan, codec: &RowCodec, entry: &StoredRow) -> SqlResult<Row> {
     let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
     scan.columns
@@ -415,7 +421,7 @@ pub(crate) fn entry_row(scan: &Scan, codec: &RowCodec, entry: &StoredRow) -> Sql
         .collect()
 }
 
-/// The rows that index entries point to. One that is not there is corruption.
+/// Fetches the rows that index entries point to. A missing row is reported as corruption.
 pub(crate) fn fetch_rows(
     codec: &RowCodec,
     entries: &[StoredRow],

@@ -1,7 +1,7 @@
 //! UNION, INTERSECT and EXCEPT: rows are counted per side in a hash table.
 //!
-//! Spills as aggregation does: rows that the full table does not know go to disk by hash, with the
-//! side they came from.
+//! Spilling works as in hash aggregation: once the table is full, new rows are partitioned to disk
+//! by hash, tagged with their side.
 
 use planner::plan::{Plan, SetKind};
 use types::{Datum, Row, SqlResult};
@@ -24,7 +24,7 @@ pub struct SetOperationState {
 }
 
 struct Table {
-    places: KeyMap<usize>,
+    positions: KeyMap<usize>,
     rows: Vec<(Row, [u64; 2])>,
     reservation: Reservation,
     overflow: Option<Partitions>,
@@ -34,7 +34,7 @@ struct Table {
 impl Table {
     fn new(context: &Context, depth: u32) -> Table {
         Table {
-            places: KeyMap::default(),
+            positions: KeyMap::default(),
             rows: Vec::new(),
             reservation: Reservation::new(context.memory()),
             overflow: None,
@@ -49,8 +49,8 @@ impl Table {
             .map(|(value, column)| normalize(value.clone(), column.ty.oid))
             .collect();
         let key = HashKey::new(values);
-        if let Some(&place) = self.places.get(&key) {
-            self.rows[place].1[side] += 1;
+        if let Some(&position) = self.positions.get(&key) {
+            self.rows[position].1[side] += 1;
             return Ok(());
         }
         let full = self.overflow.is_some() || self.reservation.should_spill();
@@ -68,7 +68,7 @@ impl Table {
         }
         let mut counts = [0; 2];
         counts[side] = 1;
-        self.places.insert(key, self.rows.len());
+        self.positions.insert(key, self.rows.len());
         self.rows.push((row, counts));
         Ok(())
     }

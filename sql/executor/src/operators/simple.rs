@@ -1,4 +1,4 @@
-//! Operators that look at one row at a time: Values, Filter, Project and Append.
+//! Streaming operators: Values, Filter, Project and Append.
 
 use planner::expression::Expr;
 use planner::partitions::Pruning;
@@ -24,7 +24,7 @@ impl ValuesState {
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());
         let mut batch = Vec::with_capacity(end - self.position);
-        // The statement lists the functions of its subqueries too.
+        // `routines` includes the functions that subqueries call.
         let has_routines = !context.statement().routines.is_empty();
         let sees_earlier_rows = |expression: &Expr| {
             calls_volatile_routine(expression) || has_routines && has_subplan(expression)
@@ -46,7 +46,7 @@ impl ValuesState {
 
 pub struct FilterState {
     input: Input,
-    /// What a one-time condition said.
+    /// The cached result of a one-time condition.
     passes: Option<bool>,
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn project(
 pub struct AppendState {
     nodes: Vec<Node>,
     current: usize,
-    /// Which inputs are read, once that was decided.
+    /// The inputs that survive run-time partition pruning, once it has run.
     kept: Option<Vec<bool>>,
 }
 

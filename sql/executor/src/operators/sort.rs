@@ -1,13 +1,12 @@
 //! Sorting, with sorted runs on disk when the rows do not fit the budget.
 //!
-//! The order of equal rows is that of the input. An input already ordered by leading keys is
-//! sorted group by group, so that the first rows come early.
-
-use std::cmp::Ordering;
+//! The sort is stable. An input that is already ordered by the leading keys is sorted one group at
+//! a time, so that the first rows are returned early.
 
 use planner::expression::SortKey;
 use planner::plan::Plan;
 use protocol::threshold::Threshold;
+use spill::{Cursor, Merge, reduce_runs};
 use types::{Row, SqlResult};
 
 use crate::context::Context;
@@ -16,9 +15,10 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Batch, Input, Node};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
-/// Runs merged at a time.
+/// The maximum number of runs in one merge.
 const MERGE_FAN_IN: Threshold = Threshold::new(64, 2..=4);
 
+/// The evaluated sort keys of a row, and the row. See [`SortOrder::keys`].
 pub(super) type Keyed = (Row, Row);
 
 pub struct SortState {
@@ -32,7 +32,7 @@ pub struct SortState {
 
 enum Sorted {
     Memory(std::vec::IntoIter<Keyed>, #[expect(dead_code)] Reservation),
-    Runs(Merge),
+    Runs(RowMerge),
 }
 
 impl SortState {
@@ -146,40 +146,36 @@ impl SortState {
     }
 }
 
-/// Merges runs on disk until the rest can be read at once.
+/// Opens a merge of all `runs`, after as many merge passes as [`MERGE_FAN_IN`] requires.
 pub(super) fn merge_runs(
-    mut runs: Vec<SpillFile>,
+    runs: Vec<SpillFile>,
     keys: &[SortKey],
     order: &SortOrder,
     context: &Context,
-) -> SqlResult<Merge> {
+) -> SqlResult<RowMerge> {
     let key_columns = if order.is_plain() { 0 } else { keys.len() };
-    while runs.len() > MERGE_FAN_IN.get() {
-        // Neighbours only, so that equal rows keep their order.
-        let mut fewer = Vec::new();
-        for group in runs.chunks(MERGE_FAN_IN.get()) {
-            let mut merge = Merge::new(group, key_columns)?;
-            let mut writer = SpillWriter::create(context)?;
-            let mut count = 0usize;
-            while let Some((mut key, row)) = merge.next(order)? {
-                key.extend(row);
-                writer.append(&key)?;
-                count += 1;
-                if count.is_multiple_of(1024) {
-                    context.check_interrupts()?;
-                }
+    let runs = reduce_runs(runs, MERGE_FAN_IN.get(), |group| {
+        let mut merge = RowMerge::new(group, key_columns);
+        let mut writer = SpillWriter::create(context)?;
+        let mut count = 0usize;
+        while let Some((mut key, row)) = merge.next(order)? {
+            key.extend(row);
+            writer.append(&key)?;
+            count += 1;
+            if count.is_multiple_of(1024) {
+                context.check_interrupts()?;
             }
-            fewer.push(writer.finish()?);
         }
-        runs = fewer;
-    }
-    Merge::new(&runs, key_columns)
+        writer.finish()
+    })?;
+    Ok(RowMerge::new(&runs, key_columns))
 }
 
 pub(super) fn sort(rows: &mut [Keyed], order: &SortOrder) {
     rows.sort_by(|left, right| order.compare_keyed((&left.0, &left.1), (&right.0, &right.1)));
 }
 
+/// Sorts `rows` and moves them to a new file.
 pub(super) fn write_run(
     rows: &mut Vec<Keyed>,
     order: &SortOrder,
@@ -190,6 +186,7 @@ pub(super) fn write_run(
     writer.finish()
 }
 
+/// Sorts `rows` and moves them to `writer`, each as its keys followed by its columns.
 pub(super) fn append_run(
     rows: &mut Vec<Keyed>,
     order: &SortOrder,
@@ -203,81 +200,41 @@ pub(super) fn append_run(
     Ok(())
 }
 
-/// Merges sorted runs: a binary heap of the runs' next rows.
-pub(super) struct Merge {
-    readers: Vec<SpillReader>,
+/// A run that is being merged, with its current row decoded.
+struct RowCursor {
+    reader: SpillReader,
     key_columns: usize,
-    heap: Vec<(Keyed, usize)>,
-    started: bool,
+    current: Keyed,
 }
 
-impl Merge {
-    pub fn new(runs: &[SpillFile], key_columns: usize) -> SqlResult<Merge> {
-        let readers = runs.iter().map(SpillFile::reader).collect();
-        Ok(Merge { readers, key_columns, heap: Vec::new(), started: false })
-    }
-
-    fn read(&mut self, run: usize) -> SqlResult<Option<Keyed>> {
-        let Some(mut key) = self.readers[run].next_row()? else {
-            return Ok(None);
-        };
+impl Cursor for RowCursor {
+    #[inline]
+    fn advance(&mut self) -> SqlResult<bool> {
+        let Some(mut key) = self.reader.next_row()? else { return Ok(false) };
         let row = key.split_off(self.key_columns.min(key.len()));
-        Ok(Some((key, row)))
+        self.current = (key, row);
+        Ok(true)
+    }
+}
+
+/// A stable merge of sorted runs of rows.
+pub(super) struct RowMerge(Merge<RowCursor>);
+
+impl RowMerge {
+    /// The first `key_columns` values of each stored row are its sort keys.
+    pub fn new(runs: &[SpillFile], key_columns: usize) -> RowMerge {
+        RowMerge(Merge::new(runs.iter().map(|run| RowCursor {
+            reader: run.reader(),
+            key_columns,
+            current: Keyed::default(),
+        })))
     }
 
     pub fn next(&mut self, order: &SortOrder) -> SqlResult<Option<Keyed>> {
-        if !self.started {
-            self.started = true;
-            for run in 0..self.readers.len() {
-                if let Some(keyed) = self.read(run)? {
-                    self.heap.push((keyed, run));
-                    let last = self.heap.len() - 1;
-                    self.rise(last, order);
-                }
-            }
-        }
-        let Some(run) = self.heap.first().map(|entry| entry.1) else {
-            return Ok(None);
-        };
-        let result = match self.read(run)? {
-            Some(keyed) => std::mem::replace(&mut self.heap[0], (keyed, run)),
-            None => self.heap.swap_remove(0),
-        };
-        self.sink(order);
-        Ok(Some(result.0))
-    }
-
-    fn before(&self, left: usize, right: usize, order: &SortOrder) -> bool {
-        let (left, right) = (&self.heap[left], &self.heap[right]);
-        let keys = order.compare_keyed((&left.0.0, &left.0.1), (&right.0.0, &right.0.1));
-        keys.then(left.1.cmp(&right.1)) == Ordering::Less
-    }
-
-    fn rise(&mut self, mut place: usize, order: &SortOrder) {
-        while place > 0 {
-            let parent = (place - 1) / 2;
-            if !self.before(place, parent, order) {
-                break;
-            }
-            self.heap.swap(place, parent);
-            place = parent;
-        }
-    }
-
-    fn sink(&mut self, order: &SortOrder) {
-        let mut place = 0;
-        loop {
-            let mut least = place;
-            for child in [2 * place + 1, 2 * place + 2] {
-                if child < self.heap.len() && self.before(child, least, order) {
-                    least = child;
-                }
-            }
-            if least == place {
-                return;
-            }
-            self.heap.swap(place, least);
-            place = least;
-        }
+        let cursor = self.0.advance(|left, right| {
+            let (left, right) = (&left.current, &right.current);
+            order.compare_keyed((&left.0, &left.1), (&right.0, &right.1))
+        })?;
+        Ok(cursor.map(|cursor| std::mem::take(&mut cursor.current)))
     }
 }

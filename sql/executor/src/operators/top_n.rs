@@ -1,8 +1,7 @@
-//! The first rows of a sorted input, without sorting all of it.
+//! ORDER BY with LIMIT: returns the first rows without sorting the whole input.
 //!
-//! Keeps at most twice the wanted rows; whenever that many are held, they are sorted and the rest
-//! is dropped. With ties, rows equal to the last wanted one are kept too. Rows that do not fit the
-//! budget go to disk in sorted runs.
+//! Whenever the buffer holds twice the limit, it is sorted and truncated. WITH TIES also keeps the
+//! rows equal to the last one. Rows that exceed the memory budget are spilled as sorted runs.
 
 use planner::expression::{Expr, SortKey};
 use planner::plan::Plan;
@@ -10,7 +9,7 @@ use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
 use super::limit::row_count;
-use super::sort::{Keyed, Merge, merge_runs, write_run};
+use super::sort::{Keyed, RowMerge, merge_runs, write_run};
 use crate::context::Context;
 use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
@@ -28,14 +27,14 @@ enum Ready {
     Runs(Box<Runs>),
 }
 
-/// The rows on disk, which may be more than are wanted.
+/// The merge of the spilled runs, which may contain more rows than the limit.
 struct Runs {
-    merge: Merge,
+    merge: RowMerge,
     order: SortOrder,
-    /// How many rows are still wanted, without ties.
+    /// The number of rows still to return, not counting ties.
     left: usize,
     with_ties: bool,
-    /// The last of those, while rows equal to it may follow.
+    /// For WITH TIES, the last row within the limit.
     last: Option<Keyed>,
 }
 
@@ -121,9 +120,9 @@ impl TopNState {
         let (mut rows, mut runs): (Vec<Keyed>, _) = (Vec::new(), Vec::new());
         let mut reservation = Reservation::new(context.memory());
         let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
-        // Once `count` rows are known, a row after the last of them is not wanted.
+        // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
-        // Of a presorted input, the last row that can be wanted is in the group of the row with the number `count`.
+        // With presorted input, reading can stop after the group that contains row number `count`.
         let (mut read, mut last_group): (usize, Option<Row>) = (0, None);
         if presorted > 0 {
             self.input.expect_rows(input, count.saturating_add(1));

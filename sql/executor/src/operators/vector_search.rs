@@ -23,19 +23,19 @@ pub struct Search {
     /// The key ranges of the lists that are not read yet.
     lists: VecDeque<(Bytes, Bytes)>,
     cursor: Option<Box<dyn ScanCursor>>,
-    /// Lists still to be read however many rows are found.
+    /// The number of lists that must still be read, even if enough rows are found.
     least: usize,
     /// Rows still wanted.
     wanted: u64,
     class: VectorClass,
     /// The position of the vector among the scan's columns.
     column: usize,
-    /// The keys of the rows so far, if entries are only hints.
+    /// The row keys seen so far, if entries may be stale or duplicated.
     seen: Option<HashSet<Bytes>>,
 }
 
 impl Search {
-    /// `None` if the index is of no help: without a vector, and when all rows are wanted.
+    /// Returns `None` if the index cannot be used: the query vector or the limit is NULL.
     pub fn begin(
         scan: &Scan,
         nearest: &Nearest,
@@ -84,7 +84,7 @@ impl Search {
         Ok(Some(search))
     }
 
-    /// The nearest lists join those that must be read, and the others come last.
+    /// Queues the lists by distance. The nearest ones are mandatory, and the others go to the end.
     fn add_lists(&mut self, prefix: &[u8], lists: &Lists, vector: &[f32], nearest: &Nearest) {
         let least = nearest.effort.lists(lists.count());
         for (rank, list) in lists.by_distance(vector).into_iter().enumerate() {
@@ -107,8 +107,9 @@ impl Search {
         matches!(row.get(self.column), Some(Datum::Vector(vector)) if self.class.prepared(vector).is_some())
     }
 
-    /// Reads rows of the next list into an empty batch; `false` when enough were read, or all.
-    pub fn read_on(
+    /// Reads rows of the next list into an empty batch. Returns `false` once enough rows or all
+    /// lists have been read.
+    pub fn read_more(
         &mut self,
         scan: &Scan,
         codec: &RowCodec,
@@ -141,7 +142,7 @@ impl Search {
     }
 }
 
-/// The keys of the rows that the entries are the first to point to.
+/// Returns the row keys of `entries` that are not yet in `seen`, and adds them to it.
 fn new_rows(
     codec: &RowCodec,
     entries: &[StoredRow],

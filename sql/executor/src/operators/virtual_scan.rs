@@ -16,9 +16,10 @@ use crate::evaluate::{evaluate, holds};
 use crate::keys::{FastMap, hash_all};
 use crate::node::{BATCH_ROWS, Batch};
 
-/// A scan that computes no more rows than this has found them by a key.
+/// A scan that produces at most this many rows is assumed to be a key lookup, and does not lead to
+/// caching.
 const FEW_ROWS: Threshold = Threshold::new(32, 1..=8);
-/// The catalogs whose rows depend on nothing but the statement's definitions.
+/// The catalogs whose rows depend only on the statement's catalog snapshot.
 const STABLE_CATALOGS: [&str; 17] = [
     "pg_attrdef",
     "pg_attribute",
@@ -39,17 +40,18 @@ const STABLE_CATALOGS: [&str; 17] = [
     "pg_type",
 ];
 
-/// The catalogs that a statement has scanned at length; `None` after the first time.
+/// The catalogs that a statement has scanned in bulk. An entry is `None` until the second scan
+/// caches the rows.
 #[derive(Default)]
-pub struct KeptCatalogs(FastMap<Oid, Option<Kept>>);
+pub struct CachedCatalogs(FastMap<Oid, Option<CachedCatalog>>);
 
-struct Kept {
+struct CachedCatalog {
     rows: Vec<Row>,
-    /// For some columns, the positions of the rows by the hash of their values.
+    /// Hash indexes: for each set of columns, the row positions by hash.
     indexes: Vec<(Vec<usize>, FastMap<u64, Vec<usize>>)>,
 }
 
-impl Kept {
+impl CachedCatalog {
     /// The positions, ascending, of the rows whose `columns` have one of the `hashes`.
     fn look_up(&mut self, columns: Vec<usize>, hashes: &[u64]) -> Vec<usize> {
         let known = self.indexes.iter().position(|(known, _)| *known == columns);
@@ -72,13 +74,13 @@ impl Kept {
 
 #[derive(Default)]
 pub struct VirtualScanState {
-    /// With the scan's columns, not yet filtered.
+    /// The remaining rows, projected but not yet filtered.
     rows: Option<std::vec::IntoIter<Row>>,
     join_keys: Option<KeyFilter>,
 }
 
 impl VirtualScanState {
-    pub fn take_key_filter(&mut self, filter: KeyFilter) {
+    pub fn add_key_filter(&mut self, filter: KeyFilter) {
         if filter.keys.few().is_some() {
             self.join_keys = Some(filter);
         }
@@ -109,7 +111,7 @@ impl VirtualScanState {
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
-    /// At least the rows that the equalities and the join want.
+    /// Returns a superset of the rows that satisfy `equals` and the join's keys.
     fn read(
         &self,
         relation: &Relation,
@@ -124,14 +126,15 @@ impl VirtualScanState {
                 value => known.push((*column, value)),
             }
         }
-        let was_scanned = context.kept_catalogs.borrow().0.get(&relation.oid).map(Option::is_some);
+        let was_scanned =
+            context.cached_catalogs.borrow().0.get(&relation.oid).map(Option::is_some);
         match was_scanned {
             None => {
                 let rows = context.env().virtual_rows(relation, &known)?;
                 let is_stable = relation.schema == catalog::PG_CATALOG
                     && STABLE_CATALOGS.contains(&relation.name.as_str());
                 if is_stable && rows.len() > FEW_ROWS.get() {
-                    context.kept_catalogs.borrow_mut().0.insert(relation.oid, None);
+                    context.cached_catalogs.borrow_mut().0.insert(relation.oid, None);
                 }
                 let pick = |mut row: Row| {
                     columns
@@ -142,32 +145,35 @@ impl VirtualScanState {
                 return Ok(rows.into_iter().map(pick).collect());
             }
             Some(false) => {
-                let kept =
-                    Kept { rows: context.env().virtual_rows(relation, &[])?, indexes: Vec::new() };
-                context.kept_catalogs.borrow_mut().0.insert(relation.oid, Some(kept));
+                let cached = CachedCatalog {
+                    rows: context.env().virtual_rows(relation, &[])?,
+                    indexes: Vec::new(),
+                };
+                context.cached_catalogs.borrow_mut().0.insert(relation.oid, Some(cached));
             }
             Some(true) => {}
         }
-        let mut catalogs = context.kept_catalogs.borrow_mut();
-        let kept = catalogs.0.get_mut(&relation.oid).and_then(Option::as_mut).expect("kept above");
+        let mut catalogs = context.cached_catalogs.borrow_mut();
+        let cached =
+            catalogs.0.get_mut(&relation.oid).and_then(Option::as_mut).expect("cached above");
         let positions = match self
             .join_keys
             .as_ref()
             .and_then(|join| Some((&join.columns, join.keys.few()?)))
         {
             Some((joined, hashes)) => {
-                kept.look_up(joined.iter().map(|place| columns[*place]).collect(), hashes)
+                cached.look_up(joined.iter().map(|place| columns[*place]).collect(), hashes)
             }
-            None if known.is_empty() => (0..kept.rows.len()).collect(),
+            None if known.is_empty() => (0..cached.rows.len()).collect(),
             None => {
                 let hash = hash_all(known.iter().map(|(_, value)| value));
-                kept.look_up(known.iter().map(|(column, _)| *column).collect(), &[hash])
+                cached.look_up(known.iter().map(|(column, _)| *column).collect(), &[hash])
             }
         };
         let pick = |position: usize| {
             columns
                 .iter()
-                .map(|column| kept.rows[position].get(*column).cloned().unwrap_or_default())
+                .map(|column| cached.rows[position].get(*column).cloned().unwrap_or_default())
                 .collect()
         };
         Ok(positions.into_iter().map(pick).collect())

@@ -1,9 +1,10 @@
-//! Window functions: partitions are read whole, then every call is computed for each row. If few rows are expected and the
-//! calls look only so far ahead, they are computed over ever longer beginnings of a partition instead.
+//! Window functions. Each partition is read completely, then every call is computed for each row.
+//! If few rows are expected and the calls have bounded lookahead, they are instead computed over
+//! growing prefixes of the partition.
 //!
-//! Aggregates over frames whose start stays are carried on; moving frames take rows back where the
-//! accumulator can, else each frame is computed anew. What does not fit the budget is
-//! kept on disk.
+//! An aggregate over a frame with a fixed start accumulates incrementally. For a moving start, rows
+//! are removed from the accumulator if it supports that; otherwise each frame is recomputed. Data
+//! above the memory budget is spilled.
 
 use std::ops::Range;
 
@@ -28,19 +29,19 @@ pub struct WindowState {
     /// The rows of a partition, and each call's results for them.
     ready: Option<(Drain<Row>, Vec<Drain<Datum>>)>,
     done: bool,
-    /// With the length of the next beginning.
+    /// Set if prefixes are used: the calls' lookahead and the length of the next prefix.
     early: Option<(Lookahead, usize)>,
-    begun: Option<Begun>,
+    prefix: Option<PartitionPrefix>,
 }
 
-/// The beginning of a partition that has not been read to its end.
-struct Begun {
+/// The prefix of a partition that has not been read to its end.
+struct PartitionPrefix {
     key: HashKey,
     rows: Paged<Row>,
     yielded: usize,
 }
 
-/// Each beginning of a partition is so many times as long as the one before.
+/// The growth factor from one prefix of a partition to the next.
 const GROWTH: usize = 8;
 
 impl WindowState {
@@ -51,7 +52,7 @@ impl WindowState {
             ready: None,
             done: false,
             early: None,
-            begun: None,
+            prefix: None,
         }
     }
 
@@ -78,11 +79,11 @@ impl WindowState {
             if self.done {
                 return Ok(None);
             }
-            let yielded = self.begun.as_ref().map_or(0, |begun| begun.yielded);
+            let yielded = self.prefix.as_ref().map_or(0, |prefix| prefix.yielded);
             let Some((key, rows)) = self.read_partition(input, partition_by, context)? else {
                 return Ok(None);
             };
-            let partition = divide(rows, order_by, context)?;
+            let partition = find_peer_groups(rows, order_by, context)?;
             let results = calls.iter().map(|call| compute(call, &partition, context));
             let results: Vec<Paged<Datum>> = results.collect::<SqlResult<_>>()?;
             let count = partition.rows.count();
@@ -109,7 +110,8 @@ impl WindowState {
             })?;
             self.ready = Some((rows.drain(), Vec::new()));
             let yielded = end.max(yielded);
-            self.begun = (!is_whole).then_some(Begun { key, rows: partition.rows, yielded });
+            self.prefix =
+                (!is_whole).then_some(PartitionPrefix { key, rows: partition.rows, yielded });
         }
     }
 
@@ -135,12 +137,12 @@ impl WindowState {
     ) -> SqlResult<Option<(HashKey, Paged<Row>)>> {
         let scope = context.scope();
         let (mut rows, mut current) = (PagedBuilder::new(context), None);
-        if let Some(begun) = self.begun.take() {
-            let mut earlier = begun.rows.drain();
+        if let Some(prefix) = self.prefix.take() {
+            let mut earlier = prefix.rows.drain();
             while let Some(row) = earlier.take()? {
                 rows.push(row, context)?;
             }
-            current = Some(begun.key);
+            current = Some(prefix.key);
         }
         if let Some((key, row)) = self.ahead.take() {
             rows.push(row, context)?;
@@ -164,7 +166,11 @@ impl WindowState {
 }
 
 /// Finds the peer groups of a partition.
-fn divide(rows: Paged<Row>, order_by: &[SortKey], context: &Context) -> SqlResult<Partition> {
+fn find_peer_groups(
+    rows: Paged<Row>,
+    order_by: &[SortKey],
+    context: &Context,
+) -> SqlResult<Partition> {
     let scope = context.scope();
     let order = SortOrder::over_keys(order_by);
     let mut keys = PagedBuilder::new(context);
@@ -293,7 +299,8 @@ fn shift(
     })
 }
 
-/// The place of the n-th value that is not NULL before or behind a row.
+/// Returns the position of the `offset`th non-NULL value after `from`, or before it if `offset` is
+/// negative.
 fn skip_nulls(values: &Paged<Datum>, from: usize, offset: i64) -> SqlResult<Option<usize>> {
     let skipped = usize::try_from(offset.unsigned_abs() - 1).unwrap_or(usize::MAX);
     match offset > 0 {
@@ -348,7 +355,7 @@ fn pick(call: &WindowCall, partition: &Partition, context: &Context) -> SqlResul
     })
 }
 
-/// The arguments of the rows an aggregate takes in; `None` for rows it skips.
+/// Evaluates an aggregate's arguments for each row; `None` for rows that it skips.
 fn aggregate_inputs(
     call: &WindowCall,
     definition: &AggregateDef,
@@ -371,7 +378,7 @@ fn aggregate_inputs(
 }
 
 /// An aggregate that follows a moving frame.
-struct Follower<'a> {
+struct MovingAggregate<'a> {
     call: &'a WindowCall,
     definition: &'static AggregateDef,
     inputs: Paged<Option<Row>>,
@@ -380,7 +387,7 @@ struct Follower<'a> {
     can_remove: bool,
 }
 
-impl Follower<'_> {
+impl MovingAggregate<'_> {
     fn restart(&mut self, at: usize) {
         self.accumulator =
             self.call.function.accumulator(self.definition, &self.call.argument_types);
@@ -399,8 +406,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Moves to a frame that neither starts nor ends before the present one.
-    fn follow(&mut self, frame: &Range<usize>, context: &Context) -> SqlResult<()> {
+    /// Updates the accumulator to cover `frame`, incrementally if the frame has only moved forward.
+    fn move_to(&mut self, frame: &Range<usize>, context: &Context) -> SqlResult<()> {
         let disjoint = frame.start >= self.held.end;
         if frame.start < self.held.start || frame.end < self.held.end || disjoint {
             self.restart(frame.start);
@@ -434,7 +441,7 @@ fn aggregate(
     context: &Context,
 ) -> SqlResult<Paged<Datum>> {
     let frames = Frames::new(&call.frame, context)?;
-    let mut follower = Follower {
+    let mut moving = MovingAggregate {
         call,
         definition,
         inputs: aggregate_inputs(call, definition, partition, context)?,
@@ -447,18 +454,18 @@ fn aggregate(
         context.check_interrupts()?;
         let whole = frames.whole(partition, number, context)?;
         if frames.excludes() {
-            follower.restart(0);
+            moving.restart(0);
             for part in frames.parts(partition, number, &whole)? {
-                follower.add(part, context)?;
+                moving.add(part, context)?;
             }
-            return follower.accumulator.result(context.env());
+            return moving.accumulator.result(context.env());
         }
         // Peers often share a frame, and so the result.
         if let Some((_, value)) = last.as_ref().filter(|(frame, _)| *frame == whole) {
             return Ok(value.clone());
         }
-        follower.follow(&whole, context)?;
-        let value = follower.accumulator.result(context.env())?;
+        moving.move_to(&whole, context)?;
+        let value = moving.accumulator.result(context.env())?;
         last = Some((whole, value.clone()));
         Ok(value)
     })

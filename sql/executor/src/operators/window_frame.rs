@@ -1,4 +1,4 @@
-//! Which rows of a partition a window call looks at from each of its rows.
+//! Computes the window frame of each row in a partition.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -111,7 +111,8 @@ impl<'a> Frames<'a> {
         Ok(parts)
     }
 
-    /// The index of the first row (`is_start`), or of the first row behind the last.
+    /// Returns the position of the frame's first row if `is_start`, and otherwise the position
+    /// after its last row.
     fn edge(
         &self,
         partition: &Partition,
@@ -217,7 +218,7 @@ fn offset_of(
     Ok(Offset::Count(usize::try_from(count).unwrap_or(usize::MAX)))
 }
 
-/// The edge that lies `offset` away from the row's key in the order's direction.
+/// Returns the edge of a RANGE frame, at `offset` from the row's key in sort order.
 fn range_edge(
     partition: &Partition,
     row: usize,
@@ -230,13 +231,13 @@ fn range_edge(
     let key = &*partition.keys.get(row)?;
     let peers = partition.peers(row)?;
     if key.is_null() {
-        // NULLs are near to each other only.
+        // The frame of a NULL key is its peer group.
         return Ok(if is_start { peers.start } else { peers.end });
     }
     let grows = following != partition.descending;
     let function = if grows { &functions.add } else { &functions.subtract };
     let arguments = [key.clone(), offset.clone()];
-    // The operators on times wrap around at midnight; a frame ends there.
+    // Time arithmetic wraps around at midnight, but a frame must not.
     let shifted = |time: i64, by: &types::Interval| {
         let by = by.microseconds.clamp(-2 * DAY_MICROSECONDS, 2 * DAY_MICROSECONDS);
         if grows { time + by } else { time - by }
@@ -250,7 +251,7 @@ fn range_edge(
     };
     let bound = match bound {
         Ok(bound) => Some(bound),
-        // Beyond the type's range lies nothing: the bound is at the end of all values.
+        // On overflow, the bound lies beyond all values.
         Err(error)
             if [sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, sqlstate::DATETIME_FIELD_OVERFLOW]
                 .contains(&error.sqlstate()) =>

@@ -5,10 +5,11 @@
 //! generation  prefix(table, n) ‖ 3 ‖ number (4 bytes) ‖   centres and entries, as in the parent module
 //! ```
 //!
-//! Writers know only list 0, the *pending* list: they put a row's entry there whenever its vector changes, and delete it from
-//! there. The job moves entries to the nearest list of the current generation. When the table has grown, it trains the next
-//! generation and moves the entries of the previous one too. So no writer conflicts with it, and at every snapshot each row is
-//! pending or in the list of its present vector in one of two generations.
+//! Writers use only list 0, the *pending* list: they insert a row's entry there whenever its vector
+//! changes, and delete entries only from there. The job moves entries to the nearest list of the
+//! current generation. When the table has grown, the job trains the next generation and also moves
+//! the entries of the previous one. So writers do not conflict with the job, and at every snapshot
+//! each row is either pending or in the list for its current vector in one of two generations.
 //!
 //! An entry of a generation is a hint. Its row may have been deleted or changed, and may have other entries. A search reads
 //! the row itself, once, and the next generation drops the stale entries.
@@ -24,18 +25,19 @@ use crate::environment::ReadRequest;
 
 const STATE: u8 = 2;
 const GENERATION: u8 = 3;
-/// Fewer rows are searched exactly: centres made of them would not fit those to come.
+/// Smaller tables are searched exactly, because centres trained on so few rows would not fit later
+/// data.
 pub const TRAINING_ROWS_MIN: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// The generation that entries are moved to.
     pub current: u32,
-    /// Whether the one before it still has entries.
+    /// Whether the previous generation still has entries.
     pub has_previous: bool,
-    /// The rows that the current generation was trained on.
+    /// The number of rows when the current generation was trained.
     pub trained_rows: u64,
-    /// The entries that it has received, including stale ones.
+    /// The number of entries moved to the current generation, including stale ones.
     pub entries: u64,
 }
 
@@ -53,7 +55,7 @@ pub fn generation_prefix(index: &[u8], number: u32) -> Vec<u8> {
     [index, &[GENERATION], &number.to_be_bytes()].concat()
 }
 
-/// Whether a key of a vector index is the job's rather than a writer's.
+/// Whether a key of a vector index is written by the background job rather than by transactions.
 pub fn is_background_key(key: &[u8]) -> bool {
     key.get(PREFIX_BYTES).is_some_and(|kind| *kind > ENTRY)
 }

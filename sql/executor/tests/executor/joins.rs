@@ -1,5 +1,5 @@
-//! Every join kind of every join operator against the definition, on random rows with NULLs, with
-//! and without spilling.
+//! Compares every join operator and join kind with a reference implementation, on random rows with
+//! NULLs, with and without spilling.
 
 use crate::support::*;
 use planner::expression::Expr;
@@ -16,7 +16,7 @@ const KINDS: [JoinKind; 7] = [
     JoinKind::NullAwareAnti,
 ];
 
-/// `left.0 = right.0`, and `left.1 < right.1` if asked for.
+/// Evaluates `left.0 = right.0`, and also `left.1 < right.1` if `extra`.
 fn matches(left: &Row, right: &Row, extra: bool) -> Option<bool> {
     let both = |place: usize| !left[place].is_null() && !right[place].is_null();
     let equal = both(0).then(|| compare::equal(&left[0], &right[0]));
@@ -89,7 +89,8 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
             for extra in [false, true] {
                 let wanted = sorted(&expected(kind, &left, &right, extra));
                 let env = MemoryEnv::new(budget);
-                // The condition of a null-aware join is all of it, so hash joins get no extra one.
+                // A null-aware hash join treats keys and residual condition separately, so it is
+                // tested without `extra`.
                 if kind != JoinKind::NullAwareAnti || !extra {
                     let hash = plan(
                         Operator::HashJoin(Box::new(HashJoin {
@@ -140,17 +141,17 @@ fn check(budget: usize, sizes: &[(usize, usize)], distinct: i32) {
 }
 
 #[test]
-fn joins_agree_with_the_definition() {
+fn joins_match_reference() {
     check(64 << 20, &[(0, 0), (0, 5), (5, 0), (40, 60), (300, 20)], 12);
 }
 
 #[test]
-fn joins_that_spill_agree_with_the_definition() {
+fn spilled_joins_match_reference() {
     check(40_000, &[(700, 700)], 400);
 }
 
 #[test]
-fn a_lateral_join_runs_its_right_side_for_each_left_row() {
+fn lateral_join_rescans_right_side_per_left_row() {
     let right = plan(
         Operator::Values {
             rows: vec![

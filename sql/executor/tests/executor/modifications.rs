@@ -117,7 +117,7 @@ fn is(place: usize, number: i32) -> Option<Expr> {
 }
 
 #[test]
-fn rows_and_entries_follow_each_other() {
+fn writes_maintain_index_entries() {
     let (relation, target) = simple();
     let env = MemoryEnv::new(1 << 24);
     let null_unique = |id| vec![Datum::Int4(id), Datum::Null, Datum::Int4(7)];
@@ -125,13 +125,13 @@ fn rows_and_entries_follow_each_other() {
     assert_eq!(insert(&target, &rows, &env).expect("valid"), 4);
     assert_eq!((entries(&relation, 2, &env), entries(&relation, 3, &env)), (4, 4));
 
-    // No key column changes: the row is written as such, the index on v moves.
+    // No key column changes: the row gets a non-key update, and its entry in the index on v moves.
     assert_eq!(update(&target, is(0, 1), vec![(2, constant(8))], &env).expect("valid"), 1);
     let classes: Vec<_> = env.writes.lock().iter().map(|write| write.class).collect();
     assert_eq!(classes, vec![Some(ConflictClass::NonKeyUpdate), None, None]);
     env.end_statement();
 
-    // A new primary key rewrites all.
+    // A primary key change deletes and inserts the row, both exclusively.
     assert_eq!(update(&target, is(0, 2), vec![(0, constant(9))], &env).expect("valid"), 1);
     let classes: Vec<_> = env.writes.lock().iter().take(2).map(|write| write.class).collect();
     assert_eq!(classes, vec![Some(ConflictClass::Exclusive); 2]);
@@ -166,7 +166,7 @@ fn rows_and_entries_follow_each_other() {
 }
 
 #[test]
-fn primary_key_scans_go_both_ways() {
+fn primary_key_scan_runs_in_both_directions() {
     let (relation, target) = simple();
     let env = MemoryEnv::new(1 << 24);
     let rows: Vec<Row> = (0..1000).map(|id| ints(&[id, id, id % 10])).collect();
@@ -199,7 +199,7 @@ fn primary_key_scans_go_both_ways() {
 }
 
 #[test]
-fn constraints_are_told_in_postgres_words() {
+fn constraint_errors_match_postgres() {
     let (_, target) = simple();
     let env = MemoryEnv::new(1 << 24);
     insert(&target, &[ints(&[1, 10, 7])], &env).expect("valid");
@@ -223,7 +223,7 @@ fn constraints_are_told_in_postgres_words() {
         condition: call(&LESS, column(1), column(2)),
     });
     assert_eq!(insert(&checked, &[ints(&[8, 2, 1])], &env).unwrap_err().sqlstate(), "23514");
-    // Unknown passes.
+    // A check that returns NULL passes.
     let unknown = vec![Datum::Int4(8), Datum::Null, Datum::Int4(1)];
     assert_eq!(insert(&checked, &[unknown], &env).expect("valid"), 1);
 }
@@ -257,11 +257,11 @@ fn on_conflict_does_nothing_or_updates_once() {
 }
 
 #[test]
-fn an_update_touches_a_row_once() {
+fn update_changes_each_row_once() {
     let (relation, target) = simple();
     let env = MemoryEnv::new(1 << 24);
     insert(&target, &[ints(&[1, 10, 0])], &env).expect("valid");
-    // The same row comes twice, as from a join.
+    // The input produces the same row twice, as a join can.
     let twice = plan(
         Operator::Append {
             inputs: vec![filtered(&relation, None), filtered(&relation, None)],
@@ -345,7 +345,7 @@ fn populated(on_delete: ReferentialAction) -> (Target, Target, Arc<MemoryEnv>) {
 }
 
 #[test]
-fn a_child_needs_its_parent_and_marks_it() {
+fn foreign_key_requires_and_key_shares_parent() {
     let (_, child, env) = populated(ReferentialAction::NoAction);
     let error = insert(&child, &[ints(&[20, 5])], &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");
@@ -362,7 +362,7 @@ fn a_child_needs_its_parent_and_marks_it() {
 }
 
 #[test]
-fn deleting_a_parent_does_what_its_key_says() {
+fn parent_delete_runs_referential_action() {
     for action in [ReferentialAction::NoAction, ReferentialAction::Restrict] {
         let (parent, _, env) = populated(action);
         let error = delete(&parent, is(0, 1), &env).unwrap_err();
@@ -387,21 +387,21 @@ fn deleting_a_parent_does_what_its_key_says() {
 }
 
 #[test]
-fn set_default_gives_children_the_default_and_looks_for_its_parent() {
+fn set_default_action_checks_the_new_parent() {
     let (parent, mut child, env) = populated(ReferentialAction::SetDefault);
     child.defaults.push((1, constant(2)));
     env.targets.lock().insert(6001, Arc::new(child.clone()));
-    delete(&parent, is(0, 1), &env).expect("the last row that refers to it is gone");
+    delete(&parent, is(0, 1), &env).expect("the children now reference parent 2");
     env.end_statement();
     let wanted = [ints(&[10, 2]), ints(&[11, 2]), ints(&[12, 2])];
     assert_eq!(shown(&stored(&child.relation, &env)), shown(&wanted));
-    // The default is the parent that goes: nothing is left to refer to.
+    // The default refers to the parent that is being deleted.
     let error = delete(&parent, is(0, 2), &env).unwrap_err();
     assert_eq!(error.sqlstate(), "23503");
 }
 
 #[test]
-fn a_new_parent_key_cascades_to_its_children() {
+fn parent_key_update_cascades() {
     let (parent, child, env) = populated(ReferentialAction::NoAction);
     update(&parent, is(0, 2), vec![(0, constant(9))], &env).expect("valid");
     env.end_statement();
@@ -410,7 +410,7 @@ fn a_new_parent_key_cascades_to_its_children() {
 }
 
 #[test]
-fn a_deferred_key_is_looked_at_later() {
+fn deferred_foreign_key_is_checked_later() {
     let (parent, child) = family(ReferentialAction::NoAction, true);
     let env = MemoryEnv::new(1 << 24);
     env.targets.lock().insert(6001, Arc::new(child.clone()));
@@ -430,7 +430,7 @@ fn a_deferred_key_is_looked_at_later() {
 }
 
 #[test]
-fn oversized_keys_and_columns_are_refused() {
+fn oversized_keys_and_columns_are_rejected() {
     let relation = Arc::new(table(
         8000,
         "texts",

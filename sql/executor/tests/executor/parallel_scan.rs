@@ -1,4 +1,5 @@
-//! Long scans are read by several threads and yield what one thread would: in order, whole, and ending early where asked.
+//! Parallel scans return the same rows, in the same order, as serial scans, and stop when they are
+//! dropped.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ fn filled(budget: usize) -> (Arc<catalog::Relation>, Arc<MemoryEnv>) {
     (relation, env)
 }
 
-/// The numbers of rows, in the order they came.
+/// Extracts the id of each row, in result order.
 fn numbers(rows: &[types::Row]) -> Vec<i32> {
     let number = |row: &types::Row| match (&row[0], &row[1]) {
         (Datum::Int4(half), Datum::Int4(number)) if *half == number / 2 => *number,
@@ -56,7 +57,7 @@ fn scan(relation: &Arc<catalog::Relation>, direction: Direction, filter: Option<
 }
 
 #[test]
-fn parts_come_in_the_order_of_the_keys() {
+fn parallel_scan_preserves_key_order() {
     for budget in [64 << 20, 1 << 20] {
         let (relation, env) = filled(budget);
         let all = query(scan(&relation, Direction::Ascending, None), &env).expect("valid");
@@ -70,7 +71,7 @@ fn parts_come_in_the_order_of_the_keys() {
 }
 
 #[test]
-fn a_scan_that_nobody_reads_to_the_end_stops_its_helpers() {
+fn dropped_scan_stops_helper_threads() {
     let (relation, env) = filled(64 << 20);
     let statement = statement(scan(&relation, Direction::Ascending, None), StatementKind::Select);
     let shared: Arc<dyn Environment> = Arc::clone(&env) as Arc<dyn Environment>;
@@ -83,13 +84,13 @@ fn a_scan_that_nobody_reads_to_the_end_stops_its_helpers() {
     // Helpers hold the environment as long as they run.
     let started = std::time::Instant::now();
     while Arc::strong_count(&env) > 1 {
-        assert!(started.elapsed().as_secs() < 60, "a helper does not end");
+        assert!(started.elapsed().as_secs() < 60, "a helper thread is still running");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn an_error_in_a_part_is_the_statements_error_after_the_rows_before_it() {
+fn helper_error_is_returned_in_scan_order() {
     let (relation, env) = filled(64 << 20);
     let codec = RowCodec::new(&relation).expect("valid");
     let broken = codec.row_key(&ints(&[40_000, 0]), || unreachable!()).expect("valid");
@@ -114,14 +115,15 @@ fn an_error_in_a_part_is_the_statements_error_after_the_rows_before_it() {
 }
 
 #[test]
-fn joins_drop_rows_early_only_where_they_would_drop_them() {
+fn probe_side_key_filter_preserves_join_results() {
     let (relation, env) = filled(64 << 20);
     let wanted: Vec<i32> = vec![3, 3, 700, 29_999, 70_000];
     let join = |kind, nested: bool| {
         let rows: Vec<types::Row> = wanted.iter().map(|&key| ints(&[key])).collect();
         let mut left = scan(&relation, Direction::Ascending, None);
         if nested {
-            // A join below that loses nothing, whose columns the one above looks at.
+            // Adds a semi-join that keeps all rows, through which the outer join's key filter must
+            // be pushed.
             let keys: Vec<types::Row> = (0..ROWS / 2).map(|key| ints(&[key])).collect();
             left = plan(
                 Operator::HashJoin(Box::new(HashJoin {
@@ -147,7 +149,7 @@ fn joins_drop_rows_early_only_where_they_would_drop_them() {
         found.len()
     };
     for nested in [false, true] {
-        // Each half number is there twice, 3 is asked for twice, 70,000 is not there.
+        // Each key matches two rows, except 70,000, which matches none. Key 3 appears twice.
         assert_eq!(join(JoinKind::Inner, nested), 8);
         assert_eq!(join(JoinKind::Semi, nested), 6);
         assert_eq!(join(JoinKind::Right, nested), 9);
@@ -157,7 +159,7 @@ fn joins_drop_rows_early_only_where_they_would_drop_them() {
 }
 
 #[test]
-fn few_left_rows_leave_out_right_rows_that_none_of_them_looks_for() {
+fn build_side_key_filter_preserves_join_results() {
     let (relation, env) = filled(64 << 20);
     let count = |kind| {
         let rows: Vec<types::Row> = [3, 3, 29_999, 70_000].map(|key| ints(&[key])).to_vec();
@@ -181,7 +183,8 @@ fn few_left_rows_leave_out_right_rows_that_none_of_them_looks_for() {
     assert_eq!(count(JoinKind::Full), ROWS as usize + 3);
 }
 
-/// Groups by number of rows in each; sums of what is no key.
+/// An aggregation over the first `keys` columns, with two sums of the next column. `filter` applies
+/// to the first sum.
 fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) -> Plan {
     let mut sum = sum_of(keys);
     sum.filter = filter;
@@ -200,8 +203,9 @@ fn grouped(input: Plan, keys: usize, sets: &[&[usize]], filter: Option<Expr>) ->
 }
 
 #[test]
-fn groups_made_by_helpers_are_those_of_one_thread() {
-    // Batches of few groups, of as many as pays, of too many, and both among them.
+fn partial_aggregation_matches_serial_aggregation() {
+    // The divisors produce batches with few groups, with about the most that partial aggregation
+    // accepts, and with too many.
     for divisor in [1_000, 4, 1] {
         let columns = [("group", 1), ("other", 2), ("number", 3)]
             .map(|(name, at)| table_column(at, name, oid::INT4, true));
@@ -211,7 +215,7 @@ fn groups_made_by_helpers_are_those_of_one_thread() {
         let rows: Vec<types::Row> =
             (0..ROWS).map(|number| ints(&[number / divisor, number % 3, number])).collect();
         let mut expected = Vec::new();
-        // The smaller budget holds what helpers read ahead, and not all groups.
+        // The smaller budget fits the read-ahead, but not all groups.
         for budget in [64 << 20, 9 << 20] {
             let env = MemoryEnv::new(budget);
             for row in &rows {
@@ -250,7 +254,7 @@ fn groups_made_by_helpers_are_those_of_one_thread() {
                     let alone = query(build(values(&rows)), &MemoryEnv::new(256 << 20));
                     expected.push(sorted(&alone.expect("valid")));
                 }
-                // The rows are too many to be printed.
+                // `assert_eq!` would print too many rows.
                 assert!(sorted(&found) == expected[number], "{divisor} {budget} {number}");
             }
         }

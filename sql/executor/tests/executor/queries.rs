@@ -1,4 +1,4 @@
-//! Subqueries, WITH, set-returning functions, index joins, catalog scans; and resuming.
+//! Subqueries, WITH, set-returning functions, index joins, point lookups and suspended queries.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ fn small() -> Arc<MemoryEnv> {
 }
 
 #[test]
-fn quantified_subqueries_know_three_values() {
+fn quantified_subqueries_use_three_valued_logic() {
     let null = || vec![Datum::Null];
     for (inner, wanted) in [
         (vec![ints(&[1]), ints(&[2])], ["Bool(true)", "Bool(false)", "Null"]),
@@ -123,7 +123,7 @@ fn correlated_subqueries_run_for_each_row() {
 }
 
 #[test]
-fn long_lists_are_looked_up_by_hash() {
+fn long_in_list_is_hashed() {
     let list: Vec<Expr> = (0..100).map(|number| constant(number * 2)).collect();
     let condition = Expr::InList {
         operand: Box::new(column(0)),
@@ -137,7 +137,7 @@ fn long_lists_are_looked_up_by_hash() {
 }
 
 #[test]
-fn recursion_ends_when_a_round_yields_nothing_new() {
+fn recursive_cte_ends_after_empty_iteration() {
     for (distinct, wanted) in [(false, 10), (true, 10)] {
         let step = project(
             plan(
@@ -177,7 +177,7 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
 }
 
 #[test]
-fn a_with_query_is_computed_once_and_spills() {
+fn spilled_cte_can_be_scanned_twice() {
     let scan = || plan(Operator::CteScan { id: 0 }, 1);
     let root = plan(
         Operator::Append { inputs: vec![scan(), scan()], pruning: None, order: Vec::new() },
@@ -191,7 +191,7 @@ fn a_with_query_is_computed_once_and_spills() {
 }
 
 #[test]
-fn sets_in_select_lists_run_side_by_side() {
+fn select_list_set_functions_run_in_lockstep() {
     let items = vec![
         ProjectSetItem::Plain(column(0)),
         ProjectSetItem::Set(series(constant(1), column(0))),
@@ -204,7 +204,7 @@ fn sets_in_select_lists_run_side_by_side() {
 }
 
 #[test]
-fn a_query_may_stop_and_go_on() {
+fn query_resumes_between_batches() {
     fn assert_send<T: Send>(_: &T) {}
     let env: Arc<dyn Environment> = small() as Arc<dyn Environment>;
     let statement = statement(series_plan(1, 1000), StatementKind::Select);
@@ -223,7 +223,7 @@ fn a_query_may_stop_and_go_on() {
 }
 
 #[test]
-fn index_joins_agree_with_the_definition() {
+fn index_joins_match_reference() {
     let relation = Arc::new(table(
         5100,
         "t",
@@ -287,7 +287,7 @@ fn index_joins_agree_with_the_definition() {
 }
 
 #[test]
-fn columns_added_later_have_their_missing_value() {
+fn added_column_reads_missing_value_in_old_rows() {
     let before = Arc::new(table(
         5200,
         "t",
@@ -308,7 +308,7 @@ fn columns_added_later_have_their_missing_value() {
 }
 
 #[test]
-fn a_point_look_up_takes_the_short_way_and_the_long_one_alike() {
+fn point_lookup_fast_path_matches_general_path() {
     let relation = Arc::new(table(
         5300,
         "t",
@@ -349,7 +349,7 @@ fn a_point_look_up_takes_the_short_way_and_the_long_one_alike() {
 }
 
 #[test]
-fn errors_of_evaluation_point_nowhere() {
+fn evaluation_errors_have_no_position() {
     static FAILS: FunctionDef = FunctionDef {
         oid: 0,
         name: Cow::Borrowed("fails"),

@@ -1,4 +1,5 @@
-//! Operators that spill yield with a tiny budget what they yield with a large one.
+//! Operators return the same rows with a tiny memory budget, which makes them spill, as with a
+//! large one.
 
 use crate::support::*;
 use planner::plan::{AggregateNode, Operator, Plan, SetKind};
@@ -31,7 +32,7 @@ fn group_by(input: Plan, keys: usize, sets: Vec<Vec<usize>>, sorted: bool) -> Pl
 }
 
 #[test]
-fn sorts_that_spill_keep_order_and_stability() {
+fn spilled_sort_is_ordered_and_stable() {
     let rows: Vec<Row> = random_rows(5_000, 2, 50)
         .into_iter()
         .enumerate()
@@ -61,7 +62,7 @@ fn sorts_that_spill_keep_order_and_stability() {
 }
 
 #[test]
-fn a_presorted_input_is_sorted_group_by_group() {
+fn incremental_sort_matches_full_sort() {
     let mut rows = random_rows(500, 2, 9);
     rows.sort_by_key(|row| format!("{:?}", row[0]));
     rows.sort_by(|left, right| types::compare::compare(&left[0], &right[0]));
@@ -75,7 +76,7 @@ fn a_presorted_input_is_sorted_group_by_group() {
 }
 
 #[test]
-fn groups_that_spill_are_complete() {
+fn spilled_aggregation_matches_in_memory() {
     let rows = random_rows(6_000, 2, 3_000);
     same_rows(|| group_by(values(&rows), 1, vec![vec![0]], false));
     let sets = vec![vec![0, 1], vec![0], vec![]];
@@ -107,7 +108,7 @@ fn sorted_and_hashed_aggregation_agree() {
 }
 
 #[test]
-fn distinct_and_set_operations_that_spill_are_complete() {
+fn spilled_distinct_and_set_operations_match_in_memory() {
     let left = random_rows(4_000, 2, 60);
     let right = random_rows(4_000, 2, 60);
     same_rows(|| plan(Operator::Distinct { input: Box::new(values(&left)) }, 2));
@@ -136,7 +137,7 @@ fn distinct_and_set_operations_that_spill_are_complete() {
 }
 
 #[test]
-fn the_first_rows_are_those_of_the_whole_sort() {
+fn top_n_matches_sort_with_limit() {
     let rows = random_rows(3_000, 2, 200);
     // Many ties, in which the second column shows the order of the input.
     let keys = || vec![ascending(0)];
@@ -170,7 +171,7 @@ fn the_first_rows_are_those_of_the_whole_sort() {
 }
 
 #[test]
-fn a_single_group_spills_its_distinct_values() {
+fn distinct_aggregate_spills_within_one_group() {
     let rows = random_rows(8_000, 2, 3_000);
     let mut aggregate = sum_of(1);
     aggregate.distinct = true;
@@ -189,7 +190,7 @@ fn a_single_group_spills_its_distinct_values() {
 }
 
 #[test]
-fn the_tiny_budget_spills_and_a_failing_disk_is_told() {
+fn missing_spill_directory_fails_only_spilling_queries() {
     let rows = random_rows(6_000, 2, 3_000);
     let sort = || {
         let (input, keys) = (Box::new(values(&rows)), vec![ascending(0)]);

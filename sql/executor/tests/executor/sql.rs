@@ -109,7 +109,7 @@ impl Catalog {
 }
 
 #[test]
-fn statements_go_end_to_end() {
+fn sql_statements_run_end_to_end() {
     let catalog = Catalog::new();
     catalog.run("INSERT INTO t VALUES (1, 10, 'x'), (2, 20, 'y'), (3, NULL, 'z'), (4, 20, NULL)");
     catalog.run("INSERT INTO u SELECT id + 1, a, b FROM t WHERE id < 4");
@@ -152,7 +152,7 @@ fn statements_go_end_to_end() {
 }
 
 #[test]
-fn windows_not_in_and_ordered_aggregates_that_spill_give_the_same_rows() {
+fn spilled_windows_not_in_and_ordered_aggregates_match_in_memory() {
     let (large, tiny) = (Catalog::new(), Catalog::with_budget(24_000));
     let rows = "(SELECT g AS id, nullif(g * 7 % 500, 3) AS a, 'v' || g * 13 % 1700 AS b \
                 FROM generate_series(1, 3000) g) r";

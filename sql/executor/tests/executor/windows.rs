@@ -1,4 +1,4 @@
-//! Window frames of all modes and exclusions against the definition.
+//! Compares window frames of all modes and exclusions with a reference implementation.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ fn value(datum: &Datum) -> Option<i64> {
     }
 }
 
-/// The sum over a frame, row by row from the definition. `rows` are one partition in order.
+/// The reference sum over the frame of row `current`. `rows` is one sorted partition.
 fn expected(
     rows: &[&Row],
     current: usize,
@@ -107,7 +107,7 @@ fn window(rows: &[Row], calls: Vec<WindowCall>) -> Plan {
 }
 
 #[test]
-fn frames_agree_with_the_definition() {
+fn window_frames_match_reference() {
     let rows = random_rows(120, 3, 6);
     let env = MemoryEnv::new(64 << 20);
     let edges = [
@@ -161,7 +161,7 @@ fn frames_agree_with_the_definition() {
 }
 
 #[test]
-fn ranks_count_rows_and_groups() {
+fn ranking_functions_handle_peers() {
     static ROW_NUMBER: functions::FunctionDef = window_function("row_number");
     static RANK: functions::FunctionDef = window_function("rank");
     static DENSE_RANK: functions::FunctionDef = window_function("dense_rank");

@@ -1,4 +1,4 @@
-//! Finds the rows that refer to a parent, as the running statement has left them.
+//! Finds the rows that reference a parent. The search sees the running statement's writes.
 
 use std::sync::Arc;
 
@@ -21,17 +21,18 @@ use crate::rows::{RowCodec, split_entry};
 /// Rows with their keys.
 type Children = Vec<(Bytes, Row)>;
 
-/// Where to look for children.
+/// A search for child rows, through an index or by a full scan.
 struct Search<'a> {
     codec: &'a RowCodec,
     /// The position of an index that starts with some of `columns`.
     index: Option<usize>,
     columns: &'a [usize],
-    /// The values of the first of `columns`.
+    /// The values of a prefix of `columns`.
     wanted: &'a [Datum],
 }
 
-/// Whether one of `rows` has these values in `columns`. `row_key` is the key of one that had them.
+/// Whether one of `rows` has `values` in `columns`. `row_key` identifies a row that had them when
+/// the check was queued.
 pub(super) fn has_children(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -63,7 +64,8 @@ pub(super) fn has_children(
     }
 }
 
-/// Whether a pending check is known to have no rows left. A search that would scan the table is not made.
+/// Whether a pending check is known to have no rows left. Returns `false` if finding out would need
+/// a table scan.
 pub(super) fn is_obsolete(
     env: &dyn Environment,
     child: &Arc<Relation>,
@@ -79,7 +81,7 @@ pub(super) fn is_obsolete(
     Ok(is_cheap && !has_children(env, child, columns, values, rows)?)
 }
 
-/// The index that starts with the most of `columns`.
+/// Returns the index whose leading columns cover the most of `columns`.
 fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
     let is_wanted = |attribute: &&Option<usize>| attribute.is_some_and(|at| columns.contains(&at));
     let indexes = codec.relation().indexes.iter().zip(codec.indexes()).enumerate();
@@ -153,7 +155,8 @@ pub(super) fn find_children(
 }
 
 impl Search<'_> {
-    /// `matches` gets each row and its stored form.
+    /// Returns up to `limit` rows accepted by `matches`, which receives each row both decoded and
+    /// encoded.
     fn run(
         &self,
         env: &dyn Environment,
@@ -200,7 +203,7 @@ impl Search<'_> {
         }
     }
 
-    /// Where the children are, and whether that is a secondary index.
+    /// Returns the key range to scan, and whether it belongs to a secondary index.
     fn range(&self) -> SqlResult<(KeyRange, bool)> {
         let Search { codec, columns, wanted, .. } = *self;
         let Some(position) = self.index else {

@@ -8,7 +8,7 @@ use types::{Datum, Oid, SqlResult, compare, oid};
 
 use crate::environment::Environment;
 
-/// The equal value of type `to`; `None` if there is none.
+/// Converts a value to the equal value of type `to`; `None` if there is none.
 pub(super) fn convert(env: &dyn Environment, value: &Datum, from: Oid, to: Oid) -> Option<Datum> {
     if from == to {
         return Some(value.clone());
@@ -66,7 +66,7 @@ pub(super) fn references(
     }
 }
 
-/// A cascaded key as an assignment to the referencing column leaves it.
+/// Converts a cascaded key value as an assignment to the referencing column would.
 pub(super) fn assigned(
     env: &dyn Environment,
     value: &Datum,

@@ -1,6 +1,7 @@
-//! Whether an update leaves a value as it is stored.
+//! Tests whether an update leaves a stored value unchanged.
 //!
-//! Both answers must be exact. A missed change leaves index entries behind; a false one runs the actions of foreign keys.
+//! The test must be exact. A missed change leaves stale index entries, and a false change runs
+//! foreign key actions.
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
             Arc::ptr_eq(left, right)
                 || pairwise(&left[..], &right[..], |left, right| left.to_bits() == right.to_bits())
         }
-        // Equal values of these kinds have one form.
+        // Equal values of these types have a single representation.
         (
             Datum::Null
             | Datum::Bool(_)
@@ -66,7 +67,7 @@ pub(super) fn identical(left: &Datum, right: &Datum) -> bool {
             std::mem::discriminant(left) == std::mem::discriminant(right)
                 && compare::equal(left, right)
         }
-        // The other value is of another kind.
+        // The two values have different types.
         (
             Datum::Text(_)
             | Datum::Citext(_)

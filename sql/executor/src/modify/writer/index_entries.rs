@@ -14,9 +14,10 @@ use crate::modify::{errors, exclusion};
 use crate::rows::{IndexEntry, split_entry};
 
 impl TableWriter<'_> {
-    /// Looks at exclusion constraints and deferrable keys, or sees to it that this is done at the end of the statement or the
-    /// transaction; `before` is the key that the row had, `key` the one that it gets.
-    pub(super) fn refuse_excluded(
+    /// Checks exclusion constraints and deferrable keys, or queues the check for the end of the
+    /// statement or transaction. `before` holds the row's old key, if any, and `key` is its new
+    /// key.
+    pub(super) fn check_exclusions(
         &self,
         old: Option<&[Datum]>,
         row: &[Datum],
@@ -35,7 +36,8 @@ impl TableWriter<'_> {
                 continue;
             }
             let (env, codec) = (self.env, &self.codec);
-            // Of two rows with the same key the later one is looked at again. Ranges are all looked at together, at the end.
+            // A deferrable key is rechecked only for a row that conflicts now. A deferrable
+            // exclusion constraint is checked only at the end, for every row.
             if !exclusion.deferrable || exclusion.is_key {
                 let own = [before, &[key]].concat();
                 let found =
@@ -55,20 +57,21 @@ impl TableWriter<'_> {
             };
             match env.is_deferred(exclusion.constraint, exclusion.initially_deferred) {
                 true => env.defer(check)?,
-                false => self.events.borrow_mut().look_again(check),
+                false => self.events.borrow_mut().recheck_later(check),
             }
         }
         Ok(())
     }
 
-    /// Entries of unique indexes exclude others, and those of exclusion constraints must be seen by who looks for them.
+    /// Unique entries are exclusive. So are entries of exclusion constraints, which concurrent
+    /// range checks must detect.
     fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
         let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
         (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
     }
 
-    /// The key of a row that excludes this one by one of the given unique indexes; by any if none
-    /// is given.
+    /// Returns the key of a row that conflicts with `row` in one of the `arbiters`, or in any index
+    /// if `arbiters` is empty.
     pub fn find_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<Bytes>> {
         let is_arbiter = |position: usize| arbiters.is_empty() || arbiters.contains(&position);
         let indexes = self.codec.indexes().iter().enumerate();
@@ -81,7 +84,8 @@ impl TableWriter<'_> {
         else {
             return Ok(self.first_conflict(row, arbiters)?.map(|(_, key)| key));
         };
-        // A row that conflicts is not inserted, so it gives up the keys that it has reserved in earlier indexes.
+        // A conflicting row is not inserted, so release the keys that it reserved in earlier
+        // indexes.
         let mut found = None;
         locks.unlock_if(&mut || {
             found = self.first_conflict(row, arbiters)?;
@@ -92,7 +96,8 @@ impl TableWriter<'_> {
 
     /// As [`Self::find_conflict`], with the position of the index.
     fn first_conflict(&self, row: &Row, arbiters: &[usize]) -> SqlResult<Option<(usize, Bytes)>> {
-        // The oldest index comes first, so a conflict there hides that a later one is deferrable.
+        // Indexes are checked oldest first, so an early conflict hides the error for a later
+        // deferrable arbiter.
         for (position, index) in self.codec.indexes().iter().enumerate() {
             let exclusion = self.target.exclusions.iter().find(|known| known.index == position);
             if !arbiters.is_empty() && !arbiters.contains(&position) {
@@ -160,7 +165,7 @@ impl TableWriter<'_> {
         self.write(key, value, class)
     }
 
-    pub(super) fn refuse_duplicate_row(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
+    pub(super) fn check_primary_key(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
         if find_unique(self.env, key, OnDuplicate::Fail)?.is_none() {
             return Ok(());
         }
@@ -203,7 +208,7 @@ impl TableWriter<'_> {
         Ok(Some((self.codec.index_entries(position, &values, row, key, &lists)?, values)))
     }
 
-    /// Writes an entry that was not there.
+    /// Writes a new entry, after a duplicate check if it is unique.
     pub(super) fn write_entry(
         &self,
         position: usize,
@@ -222,7 +227,8 @@ impl TableWriter<'_> {
         let class = self.class_of(position, &entry);
         match entry.exclusive {
             true => self.write(entry.key, Some(entry.value), class),
-            // An earlier row with the same key may have had this entry since the statement began.
+            // A deleted row with the same row key may have had this entry since the statement
+            // began.
             false => self.overwrite_entry(entry.key, Some(entry.value), class),
         }
     }
@@ -263,7 +269,7 @@ impl TableWriter<'_> {
             }
             return self.change_entry(position, before.clone(), after.clone(), &values);
         }
-        // Several entries are sorted, and none is exclusive.
+        // Inverted entries are sorted and never exclusive.
         let find = |entries: &[IndexEntry], key: &[u8]| {
             entries.binary_search_by(|entry| entry.key[..].cmp(key)).is_ok()
         };

@@ -1,4 +1,4 @@
-//! A transaction in memory, and short ways to write plans.
+//! An in-memory transaction, and builders for plans and tables.
 #![allow(dead_code)]
 
 use std::borrow::Cow;
@@ -69,7 +69,7 @@ impl MemoryEnv {
         self.checks.lock().clear();
     }
 
-    /// From now on nothing can spill.
+    /// Makes every later attempt to spill fail.
     pub fn remove_spill_directory(&self) {
         std::fs::remove_dir(self.directory.path()).expect("valid");
     }
@@ -447,12 +447,12 @@ pub fn modify(
     result
 }
 
-/// Rows in a form that compares, in order.
+/// Formats rows for comparison, preserving their order.
 pub fn shown(rows: &[Row]) -> Vec<String> {
     rows.iter().map(|row| format!("{row:?}")).collect()
 }
 
-/// Rows in a form that compares, whatever their order.
+/// Formats rows for comparison, ignoring their order.
 pub fn sorted(rows: &[Row]) -> Vec<String> {
     let mut texts = shown(rows);
     texts.sort();
@@ -591,7 +591,7 @@ pub fn stored(relation: &Arc<Relation>, env: &MemoryEnv) -> Vec<Row> {
         .collect()
 }
 
-/// Keys of one index.
+/// Counts the entries of one index.
 pub fn entries(relation: &Relation, number: u16, env: &MemoryEnv) -> usize {
     let prefix = protocol::key::prefix(relation.table_id, number);
     env.rows.lock().keys().filter(|key| key.starts_with(&prefix)).count()

@@ -1,0 +1,162 @@
+//! Unnamed temporary files, their disk quota, and the SQL errors for failed I/O.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use types::{SqlError, SqlResult, sqlstate};
+
+/// What a temporary file belongs to. This selects the wording of its errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileOwner {
+    /// An operator of a running statement.
+    Statement,
+    /// A write set, a bulk load or other state of a transaction.
+    Transaction,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    Create,
+    Write,
+    Read,
+}
+
+impl FileOwner {
+    #[cold]
+    fn error(self, action: Action, error: &io::Error) -> SqlError {
+        let state = match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => sqlstate::DISK_FULL,
+            _ => sqlstate::IO_ERROR,
+        };
+        let (verb, preposition) = match action {
+            Action::Create => ("create", ""),
+            Action::Write => ("write", " to"),
+            Action::Read => ("read", " from"),
+        };
+        let message = match self {
+            FileOwner::Statement => {
+                // PostgreSQL's message has the text of `strerror`, without the error number.
+                let text = error.to_string();
+                let cause = text.split_once(" (os error").map_or(&text[..], |(cause, _)| cause);
+                format!("could not {verb}{preposition} temporary file: {cause}")
+            }
+            FileOwner::Transaction => {
+                format!("could not {verb} the transaction's temporary file: {error}")
+            }
+        };
+        SqlError::new(state, message)
+    }
+}
+
+/// A session's `temp_file_limit`, which its statements' temporary files share.
+pub struct SpillQuota {
+    pub limit_bytes: u64,
+    /// The total size of the session's open files.
+    pub used_bytes: Arc<AtomicU64>,
+    /// Called with the size of a file when it is closed.
+    pub on_close: Box<dyn Fn(u64) + Send + Sync>,
+}
+
+/// A file that is unlinked before its first write, so that a crash leaves nothing behind.
+pub struct TemporaryFile {
+    handle: File,
+    owner: FileOwner,
+    quota: Option<SpillQuota>,
+    charged_bytes: AtomicU64,
+}
+
+impl TemporaryFile {
+    pub fn create(directory: &Path, owner: FileOwner) -> SqlResult<TemporaryFile> {
+        let handle = tempfile::tempfile_in(directory)
+            .map_err(|error| owner.error(Action::Create, &error))?;
+        Ok(TemporaryFile { handle, owner, quota: None, charged_bytes: AtomicU64::new(0) })
+    }
+
+    /// Charges every later write to `quota`, until the file is dropped.
+    #[must_use]
+    pub fn with_quota(mut self, quota: Option<SpillQuota>) -> TemporaryFile {
+        self.quota = quota;
+        self
+    }
+
+    /// Writes all of `bytes`. Fails with 53400 above the quota, 53100 on a full disk, and 58030
+    /// on any other I/O error.
+    pub fn write_at(&self, bytes: &[u8], offset: u64) -> SqlResult<()> {
+        self.charge(bytes.len() as u64)?;
+        let written = self.handle.write_all_at(bytes, offset);
+        written.map_err(|error| self.owner.error(Action::Write, &error))
+    }
+
+    /// Fills all of `bytes`. Reading past the end of the file is an error.
+    pub fn read_at(&self, bytes: &mut [u8], offset: u64) -> SqlResult<()> {
+        self.handle.read_exact_at(bytes, offset).map_err(|error| self.read_error(&error))
+    }
+
+    /// The error for a failed read, or for bytes that the caller cannot decode.
+    pub fn read_error(&self, error: &io::Error) -> SqlError {
+        self.owner.error(Action::Read, error)
+    }
+
+    fn charge(&self, bytes: u64) -> SqlResult<()> {
+        let Some(quota) = &self.quota else { return Ok(()) };
+        self.charged_bytes.fetch_add(bytes, Relaxed);
+        if quota.used_bytes.fetch_add(bytes, Relaxed) + bytes <= quota.limit_bytes {
+            return Ok(());
+        }
+        let message =
+            format!("temporary file size exceeds temp_file_limit ({}kB)", quota.limit_bytes >> 10);
+        Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message))
+    }
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if let Some(quota) = &self.quota {
+            quota.used_bytes.fetch_sub(*self.charged_bytes.get_mut(), Relaxed);
+            (quota.on_close)(*self.charged_bytes.get_mut());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn io_errors_have_the_owners_text_and_sqlstate() {
+        const ENOSPC: i32 = 28;
+        let full = io::Error::from_raw_os_error(ENOSPC);
+        let error = FileOwner::Statement.error(Action::Write, &full);
+        assert_eq!(error.sqlstate(), "53100");
+        assert_eq!(error.message(), "could not write to temporary file: No space left on device");
+        let error = FileOwner::Transaction.error(Action::Read, &io::Error::other("broken"));
+        assert_eq!(error.sqlstate(), "58030");
+        assert_eq!(error.message(), "could not read the transaction's temporary file: broken");
+    }
+
+    #[test]
+    fn quota_is_shared_between_files_and_released_on_drop() {
+        let (used, closed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let create = || {
+            let closed = Arc::clone(&closed);
+            let on_close = Box::new(move |bytes: u64| closed.store(bytes, Relaxed));
+            let quota = SpillQuota { limit_bytes: 1_024, used_bytes: Arc::clone(&used), on_close };
+            let file = TemporaryFile::create(&std::env::temp_dir(), FileOwner::Statement);
+            file.expect("created").with_quota(Some(quota))
+        };
+        let (first, second) = (create(), create());
+        first.write_at(&[0; 1_000], 0).expect("below the limit");
+        second.write_at(&[0; 24], 0).expect("at the limit");
+        let error = second.write_at(&[0], 24).expect_err("above the limit");
+        assert_eq!(error.sqlstate(), "53400");
+        assert_eq!(error.message(), "temporary file size exceeds temp_file_limit (1kB)");
+        drop(second);
+        drop(first);
+        assert_eq!((used.load(Relaxed), closed.load(Relaxed)), (0, 1_000));
+    }
+}

@@ -1,0 +1,159 @@
+//! A stable external sort of key-value pairs by the bytes of their keys.
+//!
+//! A pair is one record: the key's length (4 bytes, little endian), the key, and the value. Pairs
+//! in memory have the same layout as in a run, so they need no allocation of their own.
+
+use std::cmp::Ordering;
+use std::path::{Path, PathBuf};
+
+use protocol::threshold::Threshold;
+use types::SqlResult;
+
+use crate::file::{FileOwner, TemporaryFile};
+use crate::merge::{Merge, reduce_runs};
+use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_length};
+
+/// The read buffer of each run in a merge.
+const READ_BYTES: Threshold = Threshold::new(32 << 10, 8..=256);
+const WRITE_BYTES: usize = 256 << 10;
+/// High, because all runs share one file and cost only their read buffers.
+const FAN_IN: Threshold = Threshold::new(1_024, 2..=8);
+
+#[inline]
+fn split_pair(record: &[u8]) -> (&[u8], &[u8]) {
+    record[LENGTH_BYTES..].split_at(decode_length(record))
+}
+
+#[inline]
+fn record_at(records: &[u8], offset: u32) -> &[u8] {
+    let stored = &records[offset as usize..];
+    &stored[LENGTH_BYTES..LENGTH_BYTES + decode_length(stored)]
+}
+
+#[inline]
+fn compare_keys(left: &RunReader, right: &RunReader) -> Ordering {
+    split_pair(left.record()).0.cmp(split_pair(right.record()).0)
+}
+
+/// Collects pairs in any order. It must not be used again after an error.
+pub struct PairSorter {
+    directory: PathBuf,
+    memory_bytes: usize,
+    /// The pairs that are not in a run yet, as length-prefixed records.
+    records: Vec<u8>,
+    /// The offset of each record in `records`.
+    offsets: Vec<u32>,
+    /// Created by the first spill.
+    writer: Option<RunWriter>,
+    runs: Vec<Run>,
+}
+
+impl PairSorter {
+    /// The sorter spills to `directory` above `memory_bytes`, which must be far below 4 GiB.
+    pub fn new(directory: PathBuf, memory_bytes: usize) -> PairSorter {
+        let (records, offsets, runs) = Default::default();
+        PairSorter { directory, memory_bytes, records, offsets, writer: None, runs }
+    }
+
+    #[inline]
+    pub fn push(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
+        let record_bytes = LENGTH_BYTES + key.len() + value.len();
+        let (record_length, key_length) = (encode_length(record_bytes)?, encode_length(key.len())?);
+        if self.records.len() + LENGTH_BYTES + record_bytes > self.memory_bytes {
+            self.spill()?;
+        }
+        self.offsets.push(self.records.len() as u32);
+        for part in [&record_length[..], &key_length[..], key, value] {
+            self.records.extend_from_slice(part);
+        }
+        Ok(())
+    }
+
+    /// Returns all pairs in key order. Pairs with equal keys keep the order of their insertion.
+    pub fn finish(self) -> SqlResult<SortedPairs> {
+        let fan_in = FAN_IN.after(self.runs.len());
+        self.finish_with(fan_in, READ_BYTES.get())
+    }
+
+    pub(crate) fn finish_with(
+        mut self,
+        fan_in: usize,
+        read_bytes: usize,
+    ) -> SqlResult<SortedPairs> {
+        if self.runs.is_empty() {
+            self.sort();
+            let (records, offsets) = (self.records, self.offsets.into_iter());
+            return Ok(SortedPairs(Source::Memory { records, offsets }));
+        }
+        self.spill()?;
+        drop((self.records, self.offsets, self.writer));
+        let open = |runs: &[Run]| Merge::new(runs.iter().map(|run| run.reader(read_bytes)));
+        let runs = reduce_runs(self.runs, fan_in, |group| {
+            let (mut merge, mut writer) = (open(group), create_writer(&self.directory)?);
+            while let Some(reader) = merge.advance(compare_keys)? {
+                limits::check();
+                writer.append(reader.record())?;
+            }
+            writer.end_run()
+        })?;
+        let mut merge = open(&runs);
+        merge.advance(compare_keys)?;
+        Ok(SortedPairs(Source::Runs(merge)))
+    }
+
+    fn sort(&mut self) {
+        self.offsets.sort_by_key(|&offset| split_pair(record_at(&self.records, offset)).0);
+    }
+
+    /// Writes the pairs in memory, if there are any, as a sorted run.
+    fn spill(&mut self) -> SqlResult<()> {
+        if self.offsets.is_empty() {
+            return Ok(());
+        }
+        self.sort();
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            absent @ None => absent.insert(create_writer(&self.directory)?),
+        };
+        for &offset in &self.offsets {
+            writer.append(record_at(&self.records, offset))?;
+        }
+        self.runs.push(writer.end_run()?);
+        self.offsets.clear();
+        self.records.clear();
+        Ok(())
+    }
+}
+
+fn create_writer(directory: &Path) -> SqlResult<RunWriter> {
+    Ok(RunWriter::new(TemporaryFile::create(directory, FileOwner::Transaction)?, WRITE_BYTES))
+}
+
+/// The output of a [`PairSorter`], positioned at its first pair.
+pub struct SortedPairs(Source);
+
+enum Source {
+    Memory { records: Vec<u8>, offsets: std::vec::IntoIter<u32> },
+    Runs(Merge<RunReader>),
+}
+
+impl SortedPairs {
+    /// The current key and value; `None` at the end, or after [`SortedPairs::advance`] has failed.
+    #[inline]
+    pub fn peek(&self) -> Option<(&[u8], &[u8])> {
+        Some(split_pair(match &self.0 {
+            Source::Memory { records, offsets } => record_at(records, *offsets.as_slice().first()?),
+            Source::Runs(merge) => merge.current()?.record(),
+        }))
+    }
+
+    /// Moves to the next pair.
+    #[inline]
+    pub fn advance(&mut self) -> SqlResult<()> {
+        match &mut self.0 {
+            Source::Memory { offsets, .. } => _ = offsets.next(),
+            Source::Runs(merge) => _ = merge.advance(compare_keys)?,
+        }
+        Ok(())
+    }
+}
