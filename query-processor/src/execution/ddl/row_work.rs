@@ -8,7 +8,7 @@ use ddl::RowWork;
 use executor::bulk::RowCopier;
 use executor::environment::ReadRequest;
 use executor::evaluate::Scope;
-use executor::modify::exclusion::{conflicting, impossible, violation};
+use executor::modify::exclusion::{conflicting, creation_error, violation};
 use executor::modify::partitions::belongs;
 use executor::modify::writer::index_values;
 use executor::{Environment, Execution, RowCodec};
@@ -395,7 +395,7 @@ fn validate_exclusion(
                     let index = &relation.indexes[exclusion.index];
                     while_creating(index, violation(env, &codec, exclusion, &values, &other)?)
                 }
-                false => impossible(env, &codec, exclusion, &values, &other)?,
+                false => creation_error(env, &codec, exclusion, &values, &other)?,
             });
         }
         Ok(())

@@ -203,7 +203,7 @@ pub fn violation(
 }
 
 /// The error for a constraint that cannot be created because two existing rows conflict.
-pub fn impossible(
+pub fn creation_error(
     env: &dyn Environment,
     codec: &RowCodec,
     exclusion: &Exclusion,
