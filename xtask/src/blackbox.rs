@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::chores::{cargo, debug_program, release_program};
+use launch::workspace::{cargo, debug_program, release_program};
 
 #[derive(clap::Args)]
 pub struct Options {

@@ -12,9 +12,11 @@ use std::process::Command;
 use std::thread;
 
 use clap::Args;
+use launch::workspace::{self, cargo, root, step};
 
-use crate::chores::{self, cargo, root, step};
+use crate::forward::differential_program;
 use crate::rust_tests::RustTests;
+use crate::tidy;
 use crate::tiers::{self, Tier};
 
 type Outcome = Result<(), String>;
@@ -55,9 +57,11 @@ pub fn all() -> Outcome {
 }
 
 fn base_tier() -> Outcome {
-    let metadata = chores::metadata()?;
+    let metadata = tiers::metadata()?;
     let tests = RustTests::build(Tier::Base, &metadata)?;
     let server = server()?;
+    let tester = differential_program()?;
+    let differential = |arguments: &[&str]| run(&tester, arguments, &server);
     let mut doc_tests = cargo();
     doc_tests.args(["test", "--doc"]);
     for (package, _) in tiers::targets(&metadata).filter(|(_, target)| target["doctest"] == true) {
@@ -65,10 +69,10 @@ fn base_tier() -> Outcome {
     }
     combine([
         tests.run(&server),
-        xtask(&server, &["diff-postgres", "--stored"]),
-        xtask(&server, &["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
-        xtask(&server, &["reference-plan"]),
-        xtask(&server, &["diff-postgres", "--interleavings=mixed", "--seed=1", "--rounds=12"]),
+        differential(&["diff-postgres", "--stored"]),
+        differential(&["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
+        differential(&["reference-plan"]),
+        differential(&["diff-postgres", "--interleavings=mixed", "--seed=1", "--rounds=12"]),
         step(&mut doc_tests),
     ])
 }
@@ -78,12 +82,13 @@ fn other_tiers(options: &Options) -> Outcome {
         style()?;
     }
     let set_up = || step(&mut Command::new(root().join("tests/setup")));
-    let mut built = Vec::new();
+    let (mut built, mut tester) = (Vec::new(), None);
     let build = || {
-        let metadata = chores::metadata()?;
+        let metadata = tiers::metadata()?;
         if options.compat {
             // The Rust driver's example, which `tests/run failover` starts.
             step(cargo().args(["build", "--workspace", "--tests", "--example", "transfers"]))?;
+            tester = Some(differential_program()?);
         }
         for (tier, is_chosen) in [(Tier::Faults, options.faults), (Tier::Compat, options.compat)] {
             if is_chosen {
@@ -96,7 +101,7 @@ fn other_tiers(options: &Options) -> Outcome {
     let server = server()?;
     let tests = || {
         let rust = combine(built.iter().map(|tests| tests.run(&server)));
-        combine([rust, if options.compat { client_tests(&server) } else { Ok(()) }])
+        combine([rust, tester.as_deref().map_or(Ok(()), |tester| client_tests(&server, tester))])
     };
     if !options.check {
         tests()
@@ -109,7 +114,7 @@ fn other_tiers(options: &Options) -> Outcome {
 
 /// The server under test: `QUORATE_BIN`, or a debug build.
 fn server() -> Result<PathBuf, String> {
-    std::env::var_os("QUORATE_BIN").map_or_else(chores::debug_program, |path| {
+    std::env::var_os("QUORATE_BIN").map_or_else(workspace::debug_program, |path| {
         std::path::absolute(path).map_err(|error| format!("QUORATE_BIN: {error}"))
     })
 }
@@ -122,7 +127,7 @@ fn background_lints() -> Outcome {
 }
 
 fn style() -> Outcome {
-    chores::tidy()?;
+    tidy::run()?;
     step(cargo().args(["fmt", "--all", "--check"]))
 }
 
@@ -143,22 +148,22 @@ fn lints() -> Outcome {
 }
 
 /// Third-party clients, and the comparisons with PostgreSQL.
-fn client_tests(server: &Path) -> Outcome {
+///
+/// The differential `tester` is started without cargo, which would wait for the lock that the lints hold.
+fn client_tests(server: &Path, tester: &Path) -> Outcome {
+    let differential = |arguments: &[&str]| run(tester, arguments, server);
     let clients = |parts| run(&root().join("tests/run"), parts, server);
     let [first, second] = tiers::CLIENT_PARTS;
     let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
     let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
     let tiny = |generator| {
-        xtask(
-            server,
-            &["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"],
-        )
+        differential(&["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"])
     };
     in_parallel(
         || {
             combine([
                 clients(first),
-                xtask(server, &random_changes),
+                differential(&random_changes),
                 tiny("--random-changes"),
                 tiny("--random"),
             ])
@@ -166,16 +171,11 @@ fn client_tests(server: &Path) -> Outcome {
         || {
             combine([
                 clients(second),
-                xtask(server, &["diff-postgres"]),
-                xtask(server, &interleavings),
+                differential(&["diff-postgres"]),
+                differential(&interleavings),
             ])
         },
     )
-}
-
-/// Runs this program without cargo, which could wait for the lock that the lints hold.
-fn xtask(server: &Path, arguments: &[&str]) -> Outcome {
-    run(&chores::target_folder().join("debug/xtask"), arguments, server)
 }
 
 fn run(program: &Path, arguments: &[&str], server: &Path) -> Outcome {

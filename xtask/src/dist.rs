@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
-
-use crate::chores::{dist_program, root, target_folder};
+use launch::workspace::{dist_program, root, target_folder};
 
 type Outcome<T = ()> = Result<T, String>;
 

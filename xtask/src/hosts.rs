@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::chores::{release_program, root, step};
+use launch::workspace::{release_program, root, step};
 
 #[derive(clap::Args)]
 pub struct Options {

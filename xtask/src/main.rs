@@ -1,38 +1,37 @@
-//! The chores of the project, one entry for all: `cargo xtask check | test | tidy | sim | blackbox | soak | docs-sql | diff-postgres | bench | dist | ci`.
+//! `cargo xtask`: the entry point for checks, tests, simulations, benchmarks and packaging.
 //!
-//! `.ci/run` runs the same steps as `ci`.
-#![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
+//! The tests, simulators and benchmarks are in `tests/`; this program builds and runs them.
+//! `.ci/run` runs the same steps as `cargo xtask ci`.
+#![expect(clippy::print_stdout, reason = "findings and paths are the program's output")]
 
-mod backup;
+mod bench;
 mod blackbox;
-mod chores;
 mod ci;
-mod diff_postgres;
 mod dist;
+mod forward;
 mod hosts;
-mod peers;
 mod rolling_upgrade;
 mod rust_tests;
 mod simulate;
-mod speed;
 mod test_report;
 mod tidy;
 mod tiers;
-mod versus_postgres;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use forward::Forwarded;
+use launch::workspace::{cargo, step};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Build, test and benchmark tasks")]
 struct Arguments {
     #[command(subcommand)]
-    chore: Chore,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Chore {
+enum Task {
     /// Check formatting, lints and project rules, without running tests.
     Check,
     /// Run the base tier, which needs only Rust: unit, simulator, SQL, wire and smoke tests. Options choose other tiers.
@@ -45,62 +44,48 @@ enum Chore {
     Dist(dist::Options),
     /// Regenerate the SQL reference in docs/reference/sql.
     DocsSql,
-    /// The same statements on PostgreSQL 16 and on Quorate, and where the answers differ.
-    DiffPostgres(diff_postgres::Options),
-    /// Generated queries under their normal plans and their reference plans, and where the answers differ.
-    ReferencePlan(diff_postgres::reference_plan::Options),
-    /// The state machines of a cluster on a deterministic bus, under random faults (tests/simulation/core).
+    /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences (tests/differential).
+    DiffPostgres(Forwarded),
+    /// Run generated queries under their normal plans and their reference plans, and report the differences.
+    ReferencePlan(Forwarded),
+    /// Simulate a cluster deterministically, under random faults (tests/simulation).
     Sim(simulate::Options),
-    /// Workloads against real nodes under faults, their histories judged (tests/consistency).
+    /// Run workloads on real nodes under faults, and check their histories (tests/consistency).
     Blackbox(blackbox::Options),
-    /// The same workloads for a long time, with a fault a minute, and what nodes use meanwhile.
+    /// Run the same workloads for a long time, with one fault a minute, and record resource use.
     Soak(blackbox::SoakOptions),
     /// Upgrade three nodes from an earlier release under load, and roll them back.
     RollingUpgrade(rolling_upgrade::Options),
-    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, sick disks and expiry. Needs root.
+    /// Set up the manual's cluster in network namespaces, and run pgbench through drains, disk faults and expiry. Needs root.
     Hosts(hosts::Options),
-    /// Measurements against goals and against other systems.
-    Bench {
-        #[command(subcommand)]
-        bench: Bench,
-    },
+    /// Run a benchmark (tests/bench).
+    #[command(subcommand)]
+    Bench(bench::Benchmark),
 }
 
-#[derive(Subcommand)]
-enum Bench {
-    /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
-    VsPostgres(versus_postgres::Options),
-    /// Backup lag, overhead and memory, and the time to restore and to clone.
-    Backup(backup::Options),
-    /// Clusters on this machine: latency, failover, shards, peers.
-    #[command(subcommand)]
-    Cluster(speed::Measurement),
-    /// A server that knows one answer; `vs-postgres` starts it.
-    #[command(hide = true)]
-    Exchange(versus_postgres::exchange::Options),
+/// The test that compares the pages with the function tables rewrites them if this variable is set.
+fn docs_sql() -> Result<(), String> {
+    let mut tests = cargo();
+    tests.args(["test", "--package", "ddl", "--test", "reference"]);
+    step(tests.env("UPDATE_SQL_REFERENCE", "1"))
 }
 
 fn main() -> ExitCode {
-    let result = match Arguments::parse().chore {
-        Chore::Check => ci::check(),
-        Chore::Test(options) => ci::test(&options),
-        Chore::Tidy => chores::tidy(),
-        Chore::Ci => ci::all(),
-        Chore::Dist(options) => dist::run(&options),
-        Chore::DocsSql => chores::docs_sql(),
-        Chore::DiffPostgres(options) => diff_postgres::run(&options),
-        Chore::ReferencePlan(options) => diff_postgres::reference_plan::run(&options),
-        Chore::Sim(options) => simulate::run(&options),
-        Chore::Blackbox(options) => blackbox::run(&options),
-        Chore::Soak(options) => blackbox::soak(&options),
-        Chore::RollingUpgrade(options) => rolling_upgrade::run(&options),
-        Chore::Hosts(options) => hosts::run(&options),
-        Chore::Bench { bench: Bench::VsPostgres(options) } => versus_postgres::run(&options),
-        Chore::Bench { bench: Bench::Backup(options) } => backup::run(&options),
-        Chore::Bench { bench: Bench::Cluster(measurement) } => speed::run(&measurement),
-        Chore::Bench { bench: Bench::Exchange(options) } => {
-            versus_postgres::exchange::serve(&options)
-        }
+    let result = match Arguments::parse().task {
+        Task::Check => ci::check(),
+        Task::Test(options) => ci::test(&options),
+        Task::Tidy => tidy::run(),
+        Task::Ci => ci::all(),
+        Task::Dist(options) => dist::run(&options),
+        Task::DocsSql => docs_sql(),
+        Task::DiffPostgres(forwarded) => forward::to_differential("diff-postgres", &forwarded),
+        Task::ReferencePlan(forwarded) => forward::to_differential("reference-plan", &forwarded),
+        Task::Sim(options) => simulate::run(&options),
+        Task::Blackbox(options) => blackbox::run(&options),
+        Task::Soak(options) => blackbox::soak(&options),
+        Task::RollingUpgrade(options) => rolling_upgrade::run(&options),
+        Task::Hosts(options) => hosts::run(&options),
+        Task::Bench(benchmark) => bench::run(&benchmark),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -118,7 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_contradicts_itself_nowhere() {
+    fn command_line_definition_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn help_flag_is_forwarded_to_test_programs() {
+        for command in ["diff-postgres", "reference-plan", "bench backup", "bench cluster latency"]
+        {
+            for options in ["--help", "--seed=1 --rounds 2 -h", ""] {
+                let line = format!("xtask {command} {options}");
+                assert!(Arguments::try_parse_from(line.split_whitespace()).is_ok(), "{line}");
+            }
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::chores::{cargo, release_program, root, step, target_folder};
+use launch::workspace::{cargo, release_program, root, step, target_folder};
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Release {

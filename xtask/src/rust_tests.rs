@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use launch::workspace::{cargo, step, target_folder};
 use serde_json::Value;
 
-use crate::chores::{cargo, step, target_folder};
 use crate::test_report;
 use crate::tiers::Tier;
 

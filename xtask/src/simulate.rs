@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Stdio;
 
-use crate::chores::{cargo, root};
+use launch::workspace::{cargo, root};
 
 /// Between these lines of `docs/internals/evidence.md` the table stands.
 const LINES: (&str, &str) =

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
+use launch::workspace::root;
 use serde::Deserialize;
-
-use crate::chores::root;
 
 const CHARACTERS_PER_FAILURE: usize = 1_000;
 

@@ -39,6 +39,7 @@ use std::fmt;
 use std::path::Path;
 
 pub use files::SourceFile;
+use launch::workspace;
 use serde_json::Value;
 
 /// Where a rule is broken, and how.
@@ -76,8 +77,20 @@ fn relative<'a>(metadata: &Value, path: &'a Value) -> &'a str {
     path.strip_prefix(root).unwrap_or(path).trim_start_matches('/')
 }
 
+/// Prints all findings, and fails if there is one.
+pub fn run() -> Result<(), String> {
+    let findings = check(&workspace::root())?;
+    for finding in &findings {
+        println!("{finding}");
+    }
+    match findings.len() {
+        0 => Ok(()),
+        number => Err(format!("tidy: {number} findings")),
+    }
+}
+
 /// All findings below `root`, in order of path and line.
-pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
+fn check(root: &Path) -> Result<Vec<Finding>, String> {
     let files = files::read(root)?;
     let mut findings = Vec::new();
     findings.extend(headers::check(&files));
@@ -90,7 +103,7 @@ pub fn run(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(seams::check(&files));
     findings.extend(leaks::check(&files));
     findings.extend(layers::check(&files));
-    let metadata = crate::chores::metadata()?;
+    let metadata = crate::tiers::metadata()?;
     findings.extend(dependencies::check(&metadata, &files));
     findings.extend(code_map::check(&metadata, &files, &|path| root.join(path).exists()));
     findings.extend(features::check(&metadata, &files));

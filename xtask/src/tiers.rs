@@ -3,6 +3,7 @@
 //! A Rust test belongs to the tier of its target. The exception is a test in a module named `needs_setup`, which belongs
 //! to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks these tables against the tree.
 
+use launch::workspace::cargo;
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +48,18 @@ pub fn of_target(package: &str, target: &str) -> Option<Tier> {
         return Some(Tier::Base);
     }
     listed.find(|entry| entry.1 == target).map(|entry| entry.2)
+}
+
+/// The output of `cargo metadata` for the workspace's own crates.
+pub fn metadata() -> Result<Value, String> {
+    let output = cargo()
+        .args(["metadata", "--format-version", "1", "--no-deps"])
+        .output()
+        .map_err(|error| format!("cargo metadata: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    serde_json::from_slice(&output.stdout).map_err(|error| format!("cargo metadata: {error}"))
 }
 
 /// Every target in the output of `cargo metadata`, with its package.

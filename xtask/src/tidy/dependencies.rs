@@ -39,9 +39,12 @@ enum Layer {
     BlackBox,
     /// Black-box runs whose histories the simulation's checkers judge.
     Consistency,
-    /// Black-box measurements, on the network of those runs.
-    Speed,
-    Chores,
+    /// The benchmarks, which reuse the network relay of the consistency tests.
+    Benchmarks,
+    Differential,
+    /// Builds and starts programs for the two layers above and for `xtask`.
+    Launch,
+    Xtask,
 }
 
 fn layer(folder: &str) -> Option<Layer> {
@@ -55,10 +58,12 @@ fn layer(folder: &str) -> Option<Layer> {
         }
         "clients/rust" => Layer::Driver,
         "node" => Layer::Node,
-        "xtask" => Layer::Chores,
+        "xtask" => Layer::Xtask,
         "tests/server" => Layer::BlackBox,
         "tests/consistency" => Layer::Consistency,
-        "tests/speed" => Layer::Speed,
+        "tests/bench" => Layer::Benchmarks,
+        "tests/differential" => Layer::Differential,
+        "tests/launch" => Layer::Launch,
         folder if folder.starts_with("libs/") => Layer::Library,
         folder if folder.starts_with("sql/") => Layer::Engine,
         folder if folder.starts_with("clients/") || folder.starts_with("tools/") => Layer::Client,
@@ -80,20 +85,29 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
         Layer::QueryProcessor => {
             matches!(imported, Layer::Library | Layer::Engine)
         }
-        Layer::Node | Layer::Command => {
-            use Layer::{BlackBox, Chores, Consistency, Node, Simulation, Speed};
-            !matches!(imported, Node | Simulation | BlackBox | Consistency | Speed | Chores)
-        }
+        Layer::Node | Layer::Command => is_product(imported) && imported != Layer::Node,
         Layer::Simulation => {
-            use Layer::{BlackBox, Chores, Client, Command, Consistency, Node, Speed};
-            !matches!(imported, Node | Client | Command | BlackBox | Consistency | Speed | Chores)
+            let is_binary = matches!(imported, Layer::Node | Layer::Client | Layer::Command);
+            imported == Layer::Simulation || is_product(imported) && !is_binary
         }
         Layer::Consistency => {
             matches!(imported, Layer::Library | Layer::BlackBox | Layer::Simulation)
         }
-        Layer::Speed => matches!(imported, Layer::BlackBox | Layer::Consistency),
-        Layer::Driver | Layer::Chores => false,
+        Layer::Benchmarks => {
+            matches!(imported, Layer::BlackBox | Layer::Consistency | Layer::Launch)
+        }
+        Layer::Differential => matches!(imported, Layer::Library | Layer::Launch),
+        Layer::Xtask => imported == Layer::Launch,
+        Layer::Driver | Layer::Launch => false,
     }
+}
+
+fn is_product(layer: Layer) -> bool {
+    use Layer::{Benchmarks, BlackBox, Consistency, Differential, Launch, Simulation, Xtask};
+    !matches!(
+        layer,
+        Simulation | BlackBox | Consistency | Benchmarks | Differential | Launch | Xtask
+    )
 }
 
 pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {

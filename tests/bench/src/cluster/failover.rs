@@ -1,0 +1,243 @@
+//! How long survivors cannot serve after the node, zone or region that leads is lost.
+//!
+//! ```text
+//!  calm leaders ── a writer on every node ──┬── kill ── clients of one survivor try ── verify ── restart
+//!                                           └── the clock starts before the signal is sent
+//! ```
+//!
+//! The timed clients are connected before and begin when the victims are gone. There is a writer for each shard that the
+//! victims led, since a write to another shard shows nothing. The reader asks for the last row that was acknowledged. A first
+//! read may still be covered by what the old leader promised, so it goes on until all shards write, and notes its longest
+//! wait. After each round the survivor must have every row that any node ever acknowledged; at the end all nodes must.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::ops::Range;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ::tests::Server;
+use futures::future::{join_all, try_join_all};
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
+use tokio::time::sleep;
+
+use super::Result;
+use super::nodes::{Cluster, REGIONS, Ways, ZONES};
+use super::report::{Goal, Report, millis_since, quantile};
+use super::table::{ANSWER_LIMIT, STRIPE_KEYS, STRIPES_TRIED, Table, bounded};
+
+const MEDIAN_GOAL: Goal = Goal::AtMost(1_000.0);
+const WORST_GOAL: Goal = Goal::AtMost(3_000.0);
+/// A client asks again so soon.
+const RETRY: Duration = Duration::from_millis(5);
+const LOAD_PAUSE: Duration = Duration::from_millis(20);
+/// How long the load runs before the kill; by chance, so that kills do not keep step with heartbeats.
+const LOAD_MILLIS: Range<u64> = 300..600;
+/// Each round has a key of its own in each shard's stripe.
+const ROUNDS_MAX: i64 = STRIPE_KEYS - 1;
+/// What a round measures.
+const FIGURES: [&str; 4] =
+    ["first write", "a write on every lost shard", "first strong read", "longest wait of reads"];
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// Rounds per failure type.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(i64).range(1..=ROUNDS_MAX))]
+    rounds: i64,
+    /// Failure types to measure.
+    #[arg(long, value_delimiter = ',', default_value = "node,zone,region")]
+    only: Vec<Loss>,
+    /// SIGSTOP instead of SIGKILL: no connection is reset, as when a machine loses power.
+    #[arg(long)]
+    silent: bool,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Loss {
+    /// One of three nodes.
+    Node,
+    /// Two of six voters.
+    Zone,
+    /// One of two regions, with a witness in a third.
+    Region,
+}
+
+pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
+    let (signal, signal_name) =
+        if options.silent { (Signal::STOP, "SIGSTOP") } else { (Signal::KILL, "SIGKILL") };
+    let mut report = Report::new(format!(
+        "{} rounds each of {signal_name} for the leading node of three, the leading zone of six voters, the leading \
+         region of two with a witness (30/60/60 ms); times on a survivor, under a light load of writes.",
+        options.rounds
+    ));
+    for loss in &options.only {
+        let (name, seats, ways) = match loss {
+            Loss::Node => ("node", ZONES.to_vec(), Ways::Direct),
+            Loss::Zone => ("zone", ZONES.repeat(2), Ways::Direct),
+            Loss::Region => ("region", REGIONS.to_vec(), Ways::Delayed),
+        };
+        let mut cluster = Cluster::start(&seats, ways, &[], folder)?;
+        let stripes = Table::create(&cluster.nodes[0], "t", None).await?.stripes(&cluster).await?;
+        let ledger = Ledger { acknowledged: RefCell::new(stripes.clone()) };
+        let mut rounds = Vec::new();
+        for number in 1..=options.rounds {
+            let keys: Vec<i64> = stripes.iter().map(|first| first + number).collect();
+            let millis = round(&mut cluster, &ledger, &keys, signal).await?;
+            let told = FIGURES.iter().zip(millis).map(|(what, ms)| format!("{what} {ms:.0} ms"));
+            eprintln!("{name}, round {number}: {}", told.collect::<Vec<_>>().join(", "));
+            rounds.push(millis);
+        }
+        cluster.calm_leaders().await?;
+        try_join_all(cluster.serving().map(|node| ledger.verify(node))).await?;
+        for (index, what) in FIGURES.iter().enumerate() {
+            let millis: Vec<f64> = rounds.iter().map(|round| round[index]).collect();
+            report.add_median(&format!("{name}: {what}, median"), &millis, "ms", MEDIAN_GOAL);
+            report.add(&format!("{name}: {what}, worst"), quantile(&millis, 1.0), "ms", WORST_GOAL);
+        }
+        let rows = ledger.acknowledged.borrow().len() as f64;
+        report.add(&format!("{name}: acknowledged, none lost"), rows, "rows", Goal::None);
+    }
+    Ok(report)
+}
+
+/// Loses the zone that leads the first shard and brings it back; the [`FIGURES`] in milliseconds. `keys` has one for each shard.
+async fn round(
+    cluster: &mut Cluster,
+    ledger: &Ledger,
+    keys: &[i64],
+    signal: Signal,
+) -> Result<[f64; 4]> {
+    let leaders = cluster.calm_leaders().await?;
+    let zone = |index: usize| (cluster.seats[index].region, cluster.seats[index].zone);
+    let (victims, survivors): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len())
+        .filter(|index| cluster.seats[*index].serves_sql())
+        .partition(|index| zone(*index) == zone(leaders[0]));
+    // By chance: clients do not know who will lead next.
+    let survivor = survivors[rand::random_range(0..survivors.len())];
+    let reader = Table::open(&cluster.nodes[survivor], "t").await?;
+    let mut writers = Vec::new();
+    for (key, _) in keys.iter().zip(&leaders).filter(|(_, leader)| victims.contains(leader)) {
+        writers.push((Table::open(&cluster.nodes[survivor], "t").await?, *key));
+    }
+    let load = try_join_all(cluster.serving().map(|node| Table::open(node, "t"))).await?;
+    let outage = async {
+        sleep(Duration::from_millis(rand::random_range(LOAD_MILLIS))).await;
+        let struck = Instant::now();
+        strike(&mut cluster.nodes, &victims, signal)?;
+        bounded(RETRY, recovery(struck, ledger, &writers, &reader)).await
+    };
+    let millis = tokio::select! {
+        millis = outage => millis,
+        _ = join_all(load.iter().map(|table| ledger.load(table))) => unreachable!("load has no end"),
+    };
+    let survivor = &cluster.nodes[survivor];
+    let millis = millis.inspect_err(|_| eprintln!("the survivor's log:\n{}", survivor.log()))?;
+    ledger.verify(survivor).await?;
+    victims.iter().for_each(|victim| cluster.nodes[*victim].kill());
+    victims.iter().for_each(|victim| cluster.nodes[*victim].restart());
+    Ok(millis)
+}
+
+/// Signals all victims at once, and returns when none of them can answer any more.
+fn strike(nodes: &mut [Server], victims: &[usize], signal: Signal) -> Result<()> {
+    victims.iter().for_each(|victim| nodes[*victim].signal(signal));
+    for victim in victims {
+        let node = &mut nodes[*victim];
+        if signal == Signal::STOP {
+            waitpid(Pid::from_raw(node.process_id().try_into()?), WaitOptions::UNTRACED)?;
+        } else {
+            node.kill();
+        }
+    }
+    Ok(())
+}
+
+async fn recovery(
+    struck: Instant,
+    ledger: &Ledger,
+    writers: &[(Table, i64)],
+    reader: &Table,
+) -> Result<[f64; 4]> {
+    let waiting = Cell::new(writers.len());
+    let writes = try_join_all(writers.iter().map(async |(table, key)| {
+        retried(|| ledger.write(table, *key)).await?;
+        waiting.set(waiting.get() - 1);
+        Result::Ok(millis_since(struck))
+    }));
+    let reads = async {
+        let (mut waits, mut since) = (Vec::new(), struck);
+        while waits.is_empty() || waiting.get() > 0 {
+            let key = ledger.newest();
+            if !retried(|| reader.has(key)).await? {
+                return Err(format!("a strong read misses the acknowledged row {key}").into());
+            }
+            waits.push(millis_since(since));
+            since = Instant::now();
+            sleep(RETRY).await;
+        }
+        Ok(waits)
+    };
+    let (writes, waits) = tokio::try_join!(writes, reads)?;
+    Ok([quantile(&writes, 0.0), quantile(&writes, 1.0), waits[0], quantile(&waits, 1.0)])
+}
+
+async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if begun.elapsed() < ANSWER_LIMIT / 2 => sleep(RETRY).await,
+            result => return result,
+        }
+    }
+}
+
+/// The rows that must never be missed.
+struct Ledger {
+    acknowledged: RefCell<Vec<i64>>,
+}
+
+impl Ledger {
+    async fn write(&self, table: &Table, key: i64) -> Result<()> {
+        table.fill(key..key + 1).await?;
+        self.acknowledged.borrow_mut().push(key);
+        Ok(())
+    }
+
+    fn newest(&self) -> i64 {
+        *self.acknowledged.borrow().last().expect("it begins with a row of each shard")
+    }
+
+    /// New rows on all shards, until it is dropped.
+    async fn load(&self, table: &Table) {
+        loop {
+            let key = rand::random_range(STRIPES_TRIED * STRIPE_KEYS..i64::MAX);
+            // What fails was not acknowledged, and may or may not be there.
+            let _ = self.write(table, key).await;
+            sleep(LOAD_PAUSE).await;
+        }
+    }
+
+    async fn verify(&self, node: &Server) -> Result<()> {
+        let all = async || Ok(Table::open(node, "t").await?.client.query("table t", &[]).await?);
+        let rows = bounded(RETRY, retried(all)).await?;
+        self.expect_among(&rows.iter().map(|row| row.get("id")).collect())
+    }
+
+    fn expect_among(&self, found: &HashSet<i64>) -> Result<()> {
+        let acknowledged = self.acknowledged.borrow();
+        let lost: Vec<_> = acknowledged.iter().filter(|key| !found.contains(key)).collect();
+        if lost.is_empty() { Ok(()) } else { Err(format!("acknowledged, lost: {lost:?}").into()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ledger_allows_unacknowledged_rows_and_notices_a_lost_one() {
+        let ledger = Ledger { acknowledged: RefCell::new(vec![1, 2]) };
+        assert!(ledger.expect_among(&HashSet::from([1, 2, 3])).is_ok());
+        assert!(ledger.expect_among(&HashSet::from([1, 3])).is_err());
+    }
+}

@@ -1,0 +1,76 @@
+//! What goals are made of, measured without a database: an fsync of the disk, a round trip through the relay.
+
+use std::io::{Read, Seek, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use consistency::network::Network;
+use tokio::net::TcpListener;
+use tokio::process::Command;
+
+use super::Result;
+use super::report::{median, millis_since};
+
+const FSYNCS: usize = 500;
+const RECORD_BYTES: usize = 512;
+const PING_TIME: Duration = Duration::from_secs(1);
+const PING_LIMIT: Duration = Duration::from_secs(10);
+
+/// Small writes with fdatasync, into space that is there already, as in a prepared log segment.
+pub fn fsync_millis(folder: &Path) -> Result<Vec<f64>> {
+    let mut file = tempfile::tempfile_in(folder)?;
+    file.write_all(&vec![0; FSYNCS * RECORD_BYTES])?;
+    file.sync_all()?;
+    file.rewind()?;
+    let one = |_| {
+        let begun = Instant::now();
+        file.write_all(&[7; RECORD_BYTES])?;
+        file.sync_data()?;
+        Ok(millis_since(begun))
+    };
+    (0..FSYNCS).map(one).collect()
+}
+
+/// The median round trip between two processes through a relay that is told to take so long.
+pub async fn round_trip_millis(injected: Duration) -> Result<f64> {
+    let network = Network::start(2);
+    network.ways.set_usual(0, 1, injected / 2);
+    let (near, far) = (network.places[0], network.places[1]);
+    let listener = TcpListener::bind(far.node).await?;
+    let echo = tokio::spawn(async move {
+        let (mut from, mut to) = listener.accept().await?.0.into_split();
+        tokio::io::copy(&mut from, &mut to).await
+    });
+    let mut ping = Command::new(std::env::current_exe()?);
+    ping.args(["cluster", "ping", "--node-addr", &near.node.to_string(), &far.told.to_string()]);
+    let output = ping.kill_on_drop(true).output().await?;
+    echo.abort();
+    if !output.status.success() {
+        return Err(format!("ping: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(String::from_utf8(output.stdout)?.trim().parse()?)
+}
+
+#[derive(clap::Args)]
+pub struct Ping {
+    /// The relay knows a node by this option on its command line.
+    #[arg(long)]
+    node_addr: SocketAddr,
+    echo: SocketAddr,
+}
+
+impl Ping {
+    pub fn median_millis(&self) -> Result<f64> {
+        let mut stream = TcpStream::connect(self.echo)?;
+        stream.set_read_timeout(Some(PING_LIMIT))?;
+        let (end, mut millis) = (Instant::now() + PING_TIME, Vec::new());
+        while Instant::now() < end {
+            let begun = Instant::now();
+            stream.write_all(&[7])?;
+            stream.read_exact(&mut [0])?;
+            millis.push(millis_since(begun));
+        }
+        Ok(median(&millis))
+    }
+}

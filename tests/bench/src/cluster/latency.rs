@@ -1,0 +1,157 @@
+//! How long one client waits for a commit and for a read, when nodes are zones and regions apart.
+//!
+//! Goals are made of an fsync and of round trips as they are [measured](super::floors) in the same run. Readers pause between
+//! reads: otherwise thousands of quick reads between two that wait would make a median which nobody feels. They read the
+//! very rows that are written.
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tests::Server;
+use tests::wait::poll;
+
+use super::nodes::{
+    Cluster, REGION_ROUND_TRIP, REGIONS, WITNESS_ROUND_TRIP, Ways, ZONE_ROUND_TRIP, ZONES,
+};
+use super::report::{Goal, Report, median};
+use super::table::{ANSWER_LIMIT, Operation, Table};
+use super::{Result, floors};
+
+const KEYS: Range<i64> = 0..1_000;
+const READ_PAUSE: Duration = Duration::from_millis(10);
+/// Not counted: nodes adapt to who reads and writes where.
+const WARM_UP: Duration = Duration::from_secs(1);
+/// The regions of the first two nodes; each is the home of a table of its name.
+const HOMES: [&str; 2] = [REGIONS[0].region, REGIONS[1].region];
+/// The client's region, the table's home, and what its keys are to that client.
+const CASES: [(usize, usize, &str); 4] =
+    [(0, 0, "home"), (0, 1, "foreign"), (1, 1, "home"), (1, 0, "foreign")];
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// Duration of each measurement.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=600))]
+    seconds: u64,
+    /// Parts to measure.
+    #[arg(long, value_delimiter = ',', default_value = "zones,regions")]
+    only: Vec<Part>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Part {
+    Zones,
+    Regions,
+}
+
+pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
+    let length = Duration::from_secs(options.seconds);
+    let mut report = Report::new(format!(
+        "Medians of {length:?} each; one client, one row, prepared statements. Goals for COMMIT: in three zones \
+         1 fsync + 2 round trips + 1 ms; in two regions with a witness {WITNESS_ROUND_TRIP:?} away, 1 round trip for \
+         home keys and 2 for foreign keys. For reads: a single node's + 1 ms."
+    ));
+    let fsyncs = floors::fsync_millis(folder)?;
+    report.add_median("write + fdatasync", &fsyncs, "ms", Goal::None);
+    for part in &options.only {
+        match part {
+            Part::Zones => zones(&mut report, median(&fsyncs), length, folder).await?,
+            Part::Regions => regions(&mut report, length, folder).await?,
+        }
+    }
+    Ok(report)
+}
+
+async fn round_trip(report: &mut Report, injected: Duration) -> Result<f64> {
+    let millis = floors::round_trip_millis(injected).await?;
+    report.add(&format!("round trip, {injected:?} injected"), millis, "ms", Goal::None);
+    Ok(millis)
+}
+
+async fn sample(
+    node: &Server,
+    table: &str,
+    operation: Operation,
+    keys: Range<i64>,
+    length: Duration,
+) -> Result<Vec<f64>> {
+    let table = Table::open(node, table).await?;
+    let pause = if matches!(operation, Operation::Read) { READ_PAUSE } else { Duration::ZERO };
+    table.repeat(operation, keys.clone(), pause, WARM_UP).await?;
+    table.repeat(operation, keys, pause, length).await
+}
+
+async fn zones(report: &mut Report, fsync: f64, length: Duration, folder: &Path) -> Result<()> {
+    let goal = Goal::AtMost(fsync + 2.0 * round_trip(report, ZONE_ROUND_TRIP).await? + 1.0);
+    let cluster = Cluster::start(&ZONES, Ways::Delayed, &[], folder)?;
+    let table = Table::create(&cluster.nodes[0], "t", None).await?;
+    let first = table.stripes(&cluster).await?[0];
+    let keys = first..first + KEYS.end;
+    table.fill(keys.clone()).await?;
+    for (offset, place) in ["the leader's node", "another node"].into_iter().enumerate() {
+        let leader = cluster.calm_leaders().await?[0];
+        let node = &cluster.nodes[(leader + offset) % ZONES.len()];
+        let millis = sample(node, "t", Operation::Commit, keys.clone(), length).await?;
+        report.add_median(&format!("zones, {place}: COMMIT"), &millis, "ms", goal);
+        let millis = sample(node, "t", Operation::Update, keys.clone(), length).await?;
+        report.add_median(&format!("zones, {place}: autocommit UPDATE"), &millis, "ms", Goal::None);
+    }
+    Ok(())
+}
+
+async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result<()> {
+    let trip = round_trip(report, REGION_ROUND_TRIP).await?;
+    let single = reads_of_single_node(length, folder).await?;
+    report.add_median("single node: read", &single, "ms", Goal::None);
+    let read_goal = Goal::AtMost(median(&single) + 1.0);
+
+    let cluster = with_homes(folder).await?;
+    let sample = |region: usize, home: usize, operation| {
+        sample(&cluster.nodes[region], HOMES[home], operation, KEYS, length)
+    };
+    for (region, home, kind) in CASES {
+        let what = format!("{}, {kind} keys", HOMES[region]);
+        let goal = Goal::AtMost(if region == home { trip } else { 2.0 * trip });
+        let millis = sample(region, home, Operation::Commit).await?;
+        report.add_median(&format!("{what}: COMMIT"), &millis, "ms", goal);
+        let millis = sample(region, home, Operation::Update).await?;
+        report.add_median(&format!("{what}: autocommit UPDATE"), &millis, "ms", Goal::None);
+    }
+    for (region, home, kind) in CASES {
+        let what = format!("{}, {kind} keys: read alone", HOMES[region]);
+        report.add_median(&what, &sample(region, home, Operation::Read).await?, "ms", read_goal);
+    }
+    let readers = CASES.map(|(region, home, _)| sample(region, home, Operation::Read));
+    let writers = [0, 1].map(|region| sample(region, region, Operation::Commit));
+    let (reads, commits) = tokio::try_join!(try_join_all(readers), try_join_all(writers))?;
+    for ((region, _, kind), millis) in CASES.into_iter().zip(reads) {
+        let what = format!("{}, {kind} keys: read beside writers in both regions", HOMES[region]);
+        report.add_median(&what, &millis, "ms", read_goal);
+    }
+    for (region, millis) in HOMES.into_iter().zip(commits) {
+        let what = format!("{region}, home keys: COMMIT of these writers");
+        report.add_median(&what, &millis, "ms", Goal::AtMost(trip));
+    }
+    Ok(())
+}
+
+async fn reads_of_single_node(length: Duration, folder: &Path) -> Result<Vec<f64>> {
+    let single = Cluster::start(&ZONES[..1], Ways::Direct, &[], folder)?;
+    Table::create(&single.nodes[0], "t", None).await?.fill(KEYS).await?;
+    sample(&single.nodes[0], "t", Operation::Read, KEYS, length).await
+}
+
+/// Two regions, each of which leads the journal of its table, and a witness.
+async fn with_homes(folder: &Path) -> Result<Cluster> {
+    let founding = ["--home-regions", &HOMES.join(",")];
+    let cluster = Cluster::start(&REGIONS, Ways::Delayed, &founding, folder)?;
+    // The shards of homes are the last ones.
+    let at_home = || tests::forming::leaders(&cluster.nodes[0]).ends_with(&[1, 2]).then_some(());
+    poll(ANSWER_LIMIT, at_home).ok_or("the journals are not led from their homes")?;
+    cluster.calm_leaders().await?;
+    for home in HOMES {
+        Table::create(&cluster.nodes[0], home, Some(home)).await?.fill(KEYS).await?;
+    }
+    Ok(cluster)
+}

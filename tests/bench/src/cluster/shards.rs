@@ -1,0 +1,159 @@
+//! Whether more adjudicator shards cost more for each commit: disjoint one-row updates with 1, 2 and 4 of them.
+//!
+//! A small machine cannot show that throughput grows, but it can show what that takes: that a second of processor time makes
+//! about as many commits with four shards as with one. More clients make larger batches, which flatters, so there are two
+//! loads: the same clients for each shard, and the same in all. Every client has rows of its own, on one shard. Each round
+//! runs all cases, every second one in the other order, and ratios are taken within a round.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use tests::Server;
+
+use super::Result;
+use super::cores::{self, STAGES};
+use super::nodes::{Cluster, Ways, ZONES};
+use super::report::{Goal, Report, quantile};
+use super::table::{Operation, STRIPE_KEYS, Table};
+
+const SHARDS_MAX: i64 = 4;
+const SHARDS: [i64; 3] = [1, 2, SHARDS_MAX];
+const KEYS_PER_CLIENT: i64 = 32;
+/// With one shard, all clients share one stripe.
+const CLIENTS_MAX: i64 = STRIPE_KEYS / KEYS_PER_CLIENT / SHARDS_MAX;
+const TICKS_PER_SECOND: f64 = 100.0;
+const WARM_UP: Duration = Duration::from_millis(300);
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// Rounds per case.
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: u32,
+    /// Length of one run.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
+    seconds: u64,
+    /// Clients per shard; the constant-load cases use four times this number in total.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i64).range(1..=CLIENTS_MAX))]
+    clients: i64,
+    /// Use three nodes instead of one, and sum their CPU time.
+    #[arg(long)]
+    replicated: bool,
+}
+
+/// A number of shards and of clients, and its figure of each round.
+#[derive(Default)]
+struct Case {
+    shards: i64,
+    clients: i64,
+    per_second: Vec<f64>,
+    per_processor_second: Vec<f64>,
+    /// Of a commit on the first node, by stage.
+    cost_nanos: [Vec<f64>; 4],
+}
+
+pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
+    let case = |shards, clients| Case { shards, clients, ..Case::default() };
+    let mut loads = [
+        ("same clients per shard", SHARDS.map(|shards| case(shards, options.clients * shards))),
+        ("same clients in all", SHARDS.map(|shards| case(shards, options.clients * SHARDS_MAX))),
+    ];
+    for round in 1..=options.rounds {
+        eprintln!("round {round} of {}", options.rounds);
+        let mut order = [0, 1, 2];
+        if round % 2 == 0 {
+            order.reverse();
+        }
+        for index in order {
+            let cases = loads.each_mut().map(|(_, cases)| &mut cases[index]);
+            on_new_cluster(cases, options, folder).await?;
+        }
+    }
+    let mut report = Report::new(format!(
+        "Disjoint one-row updates on {}; medians of {} alternating rounds of {} s.",
+        if options.replicated { "three nodes" } else { "one node" },
+        options.rounds,
+        options.seconds
+    ));
+    for (load, cases) in &loads {
+        for case in cases {
+            let what = format!("shards {}, clients {}", case.shards, case.clients);
+            report.add_median(&what, &case.per_second, "commits/s", Goal::None);
+            report.add_median(&what, &case.per_processor_second, "commits/CPU-s", Goal::None);
+        }
+        let [one, _, four] = cases.each_ref().map(|case| &case.per_processor_second);
+        let ratios: Vec<f64> = four.iter().zip(one).map(|(four, one)| four / one).collect();
+        let what = format!("{load}: work per core, 4 shards to 1");
+        report.add_median(&what, &ratios, "", Goal::AtLeast(0.8));
+    }
+    let [one, _, four] = loads[0].1.each_ref().map(|case| case.simulate(&mut report));
+    let growth = four / one / SHARDS_MAX as f64;
+    report.add("simulated: part of linear growth, 1 to 4 shards", growth, "", Goal::AtLeast(0.8));
+    Ok(report)
+}
+
+/// Runs cases of one number of shards. The cluster is new and alone, so no run pays for another's leftovers.
+async fn on_new_cluster(cases: [&mut Case; 2], options: &Options, folder: &Path) -> Result<()> {
+    let seats = if options.replicated { &ZONES[..] } else { &ZONES[..1] };
+    let founding = ["--adjudicators", &cases[0].shards.to_string()];
+    let cluster = Cluster::start(seats, Ways::Direct, &founding, folder)?;
+    let stripes = Table::create(&cluster.nodes[0], "t", None).await?.stripes(&cluster).await?;
+    for case in cases {
+        case.measure(&cluster, &stripes, Duration::from_secs(options.seconds)).await?;
+    }
+    Ok(())
+}
+
+impl Case {
+    fn simulate(&self, report: &mut Report) -> f64 {
+        let costs = self.cost_nanos.each_ref().map(|rounds| quantile(rounds, 0.5));
+        for ((stage, _), cost) in STAGES.iter().zip(costs) {
+            report.add(&format!("shards {}: {stage}", self.shards), cost / 1e3, "µs", Goal::None);
+        }
+        let per_second = cores::simulate(self.shards as usize, costs);
+        report.add(
+            &format!("simulated: shards {}", self.shards),
+            per_second,
+            "commits/s",
+            Goal::None,
+        );
+        per_second
+    }
+
+    async fn measure(
+        &mut self,
+        cluster: &Cluster,
+        stripes: &[i64],
+        length: Duration,
+    ) -> Result<()> {
+        let mut clients = Vec::new();
+        for (number, stripe) in (0..self.clients).zip(stripes.iter().cycle()) {
+            let first = stripe + number * KEYS_PER_CLIENT;
+            let keys = first..first + KEYS_PER_CLIENT;
+            let table = Table::open(&cluster.nodes[0], "t").await?;
+            table.fill(keys.clone()).await?;
+            clients.push((table, keys));
+        }
+        let write = |length| {
+            try_join_all(clients.iter().map(move |(table, keys)| {
+                table.repeat(Operation::Update, keys.clone(), Duration::ZERO, length)
+            }))
+        };
+        write(WARM_UP).await?;
+        let ticks = || cluster.nodes.iter().map(Server::cpu_ticks).sum::<u64>();
+        let used = || cores::used_nanos(cluster.nodes[0].process_id());
+        let used_before = used()?;
+        let (begun, before) = (Instant::now(), ticks());
+        let commits = write(length).await?.iter().map(Vec::len).sum::<usize>() as f64;
+        let per_second = commits / begun.elapsed().as_secs_f64();
+        let work = commits * TICKS_PER_SECOND / (ticks() - before) as f64;
+        for (stage, after) in used()?.into_iter().enumerate() {
+            self.cost_nanos[stage].push((after - used_before[stage]) / commits);
+        }
+        let Case { shards, clients, .. } = self;
+        eprintln!("shards {shards}, clients {clients}: {per_second:.0}/s, {work:.0}/CPU-s");
+        self.per_second.push(per_second);
+        self.per_processor_second.push(work);
+        Ok(())
+    }
+}

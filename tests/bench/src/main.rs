@@ -1,0 +1,57 @@
+//! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this program.
+//!
+//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method.
+#![expect(clippy::print_stdout, reason = "the figures are the program's output")]
+
+mod backup;
+mod cluster;
+mod peers;
+mod replicas;
+mod servers;
+mod versus_postgres;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use versus_postgres::exchange;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench")]
+enum Benchmark {
+    /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
+    VsPostgres(versus_postgres::Options),
+    /// Backup lag, overhead and memory, and the time to restore and to clone.
+    Backup(backup::Options),
+    /// Clusters on this machine: latency, failover, shards, standby, peers.
+    #[command(subcommand)]
+    Cluster(cluster::Measurement),
+    /// A server that returns one fixed row; `vs-postgres` starts it.
+    #[command(hide = true)]
+    Exchange(exchange::Options),
+}
+
+fn main() -> ExitCode {
+    let result = match Benchmark::parse() {
+        Benchmark::VsPostgres(options) => versus_postgres::run(&options),
+        Benchmark::Backup(options) => backup::run(&options),
+        Benchmark::Cluster(measurement) => cluster::run(&measurement),
+        Benchmark::Exchange(options) => exchange::serve(&options),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("benchmarks: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn command_line_definition_is_consistent() {
+        super::Benchmark::command().debug_assert();
+    }
+}

@@ -1,0 +1,82 @@
+//! Two copies more on each side: PostgreSQL's synchronous standbys, Quorate's other nodes.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use launch::process::{Server, free_port, output};
+use rustix::process::Signal;
+
+use crate::servers::{Binaries, PostgresServer, QuorateServer};
+use crate::versus_postgres::progress;
+
+/// How long until both copies take part.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Two standbys; from now on a commit waits for one of them.
+pub fn of_postgres(
+    primary: &PostgresServer,
+    binaries: &Binaries,
+    folder: &Path,
+) -> Result<Vec<Server>, String> {
+    progress("starting two standbys of PostgreSQL");
+    let (target, base) = (primary.target(), folder.join("postgres"));
+    let mut standbys = Vec::new();
+    for name in ["one", "two"] {
+        let data = base.join(name);
+        let mut copy = binaries.server_command("pg_basebackup");
+        target.address(&mut copy);
+        copy.args(["-d", &format!("application_name={name}"), "-R", "-c", "fast", "-D"]);
+        output(copy.arg(&data).current_dir(&base), "pg_basebackup")?;
+        let mut command = binaries.server_command("postgres");
+        command.arg("-D").arg(&data).arg("-k").arg(&base);
+        command.args(["-h", "127.0.0.1", "-p", &free_port()?.to_string()]).current_dir(&base);
+        let log = folder.join(format!("postgres-{name}.log"));
+        standbys.push(Server::spawn(&mut command, &log, Signal::INT)?);
+    }
+    let names = "alter system set synchronous_standby_names = 'ANY 1 (one, two)'";
+    target.query(binaries, names)?;
+    target.query(binaries, "select pg_reload_conf()")?;
+    let synchronous = "select count(*) from pg_stat_replication where sync_state = 'quorum'";
+    await_answer(|sql| target.query(binaries, sql), synchronous, "2")?;
+    Ok(standbys)
+}
+
+/// Two nodes that join; from now on a commit waits for two of the three.
+pub fn of_quorate(
+    founder: &QuorateServer,
+    program: &Path,
+    binaries: &Binaries,
+    folder: &Path,
+) -> Result<Vec<QuorateServer>, String> {
+    progress("starting two more nodes of Quorate");
+    let address = format!("127.0.0.1:{}", founder.node_port);
+    let mut nodes = Vec::new();
+    for zone in ["b", "c"] {
+        let data = folder.join(format!("quorate-{zone}"));
+        let more = ["--join", &address, "--locality", &format!("region=here,zone={zone}")];
+        nodes.push(QuorateServer::start(program, binaries, &data, &more)?);
+    }
+    let voters = "select min(cardinality(voters)) from sys.shards";
+    await_answer(|sql| founder.target().query(binaries, sql), voters, "3")?;
+    Ok(nodes)
+}
+
+/// Asks until the answer is the wanted one. A server that starts may refuse meanwhile.
+pub fn await_answer(
+    query: impl Fn(&str) -> Result<String, String>,
+    sql: &str,
+    wanted: &str,
+) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        let answer = query(sql).unwrap_or_else(|complaint| complaint);
+        if answer == wanted {
+            return Ok(());
+        }
+        if begun.elapsed() > LIMIT {
+            return Err(format!("{sql} says {answer}, not {wanted}"));
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+}

@@ -1,0 +1,197 @@
+//! The canonical form of an answer: what is compared, without what varies between runs and servers.
+//!
+//! Answers of both servers take this form as they arrive, and it is what the answer files hold. So a comparison with stored
+//! answers sees exactly what a live one sees.
+
+use super::compare::{FIRST_OWN_OID, Outcome, orders_rows};
+use super::wire::{Answer, Complaint};
+
+/// PostgreSQL assigns OIDs from here on during its build or `initdb`, so they vary between installations.
+const FIRST_UNSTABLE_OID: u32 = 10_000;
+/// `record` and its array type. Their binary format holds the OID of each field's type.
+const RECORD_TYPES: [u32; 2] = [2249, 2287];
+/// `regclass` and the other OID alias types, each followed by its array type. They are names in text and OIDs in binary.
+const OID_ALIAS_TYPES: [u32; 22] = [
+    24, 1008, 2202, 2207, 2203, 2208, 2204, 2209, 2205, 2210, 2206, 2211, 3734, 3735, 3769, 3770,
+    4089, 4090, 4096, 4097, 4191, 4192,
+];
+const FLOAT_TYPES: [u32; 2] = [700, 701];
+const FLOAT_ARRAY_TYPES: [u32; 2] = [1021, 1022];
+const UNIQUE_VIOLATION: &str = "23505";
+
+/// A server's canonical answers to one statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Response {
+    pub text: Outcome,
+    /// The rows or the error of a second execution in binary format, if the statement is repeatable and returned rows.
+    pub binary: Option<Outcome>,
+}
+
+/// Whether a statement succeeded with a result set, which may be empty.
+pub fn has_result_set(outcome: &Outcome) -> bool {
+    outcome.as_ref().is_ok_and(|answer| answer.error.is_none() && !answer.columns.is_empty())
+}
+
+pub fn text(sql: &str, mut answer: Answer) -> Answer {
+    if let Some(error) = &mut answer.error {
+        mask_catalog_key(error);
+        // How much is sent before an error depends on the plan.
+        answer.columns.clear();
+        answer.rows.clear();
+        answer.copied.clear();
+    }
+    for column in answer.columns.iter_mut().flatten() {
+        column.type_oid = column.type_oid.min(FIRST_OWN_OID);
+    }
+    if !orders_rows(sql) {
+        answer.rows.sort();
+    }
+    answer
+}
+
+pub fn binary(sql: &str, answer: Answer) -> Answer {
+    let Answer { columns, mut rows, error, .. } = answer;
+    if error.is_some() {
+        return Answer { error, ..Answer::default() };
+    }
+    for row in &mut rows {
+        for (field, column) in row.iter_mut().zip(columns.iter().flatten()) {
+            let Some(bytes) = field else { continue };
+            if column.type_oid >= FIRST_OWN_OID || RECORD_TYPES.contains(&column.type_oid) {
+                bytes.clear();
+            } else if OID_ALIAS_TYPES.contains(&column.type_oid) {
+                mask_unstable_oids(bytes);
+            } else if FLOAT_TYPES.contains(&column.type_oid) {
+                clear_nan_sign(bytes);
+            } else if FLOAT_ARRAY_TYPES.contains(&column.type_oid) {
+                // A malformed array stays as it is from there on, and so differs.
+                let _ = for_each_element(bytes, clear_nan_sign);
+            }
+        }
+    }
+    if !orders_rows(sql) {
+        rows.sort();
+    }
+    Answer { rows, ..Answer::default() }
+}
+
+/// An OID and an array of OIDs both consist of 32-bit words. The word -1 is the length of a NULL element.
+fn mask_unstable_oids(bytes: &mut [u8]) {
+    for word in bytes.as_chunks_mut::<4>().0 {
+        if (FIRST_UNSTABLE_OID..u32::MAX).contains(&u32::from_be_bytes(*word)) {
+            *word = FIRST_UNSTABLE_OID.to_be_bytes();
+        }
+    }
+}
+
+/// The sign of a computed NaN depends on the processor and on the compiler's optimizations.
+fn clear_nan_sign(bytes: &mut [u8]) {
+    let is_nan = <[u8; 4]>::try_from(&*bytes).is_ok_and(|bits| f32::from_be_bytes(bits).is_nan())
+        || <[u8; 8]>::try_from(&*bytes).is_ok_and(|bits| f64::from_be_bytes(bits).is_nan());
+    if is_nan {
+        bytes[0] &= 0x7f;
+    }
+}
+
+/// Visits the non-null elements of an array in binary format. `None` if the array is malformed.
+fn for_each_element(array: &mut [u8], visit: fn(&mut [u8])) -> Option<()> {
+    let dimensions = u32::from_be_bytes(*array.first_chunk()?) as usize;
+    // The header has three words, and two more for each dimension.
+    let mut rest = array.get_mut(12 + 8 * dimensions..)?;
+    while let Some((length, tail)) = rest.split_first_chunk_mut() {
+        let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
+        let (element, tail) = tail.split_at_mut_checked(length)?;
+        if length > 0 {
+            visit(element);
+        }
+        rest = tail;
+    }
+    Some(())
+}
+
+/// PostgreSQL finds some duplicate objects through a unique index of its catalog, and then shows a key with OIDs.
+fn mask_catalog_key(error: &mut Complaint) {
+    if error.code != UNIQUE_VIOLATION || !error.message.contains("constraint \"pg_") {
+        return;
+    }
+    let Some(detail) = &mut error.detail else { return };
+    let parts = detail.split_inclusive(['(', ')', ',', ' ']).map(|part| {
+        let word = part.trim_end_matches(['(', ')', ',', ' ']);
+        let is_oid = word.parse().is_ok_and(|oid: u32| oid >= FIRST_UNSTABLE_OID);
+        if is_oid { part.replace(word, "OID") } else { part.to_owned() }
+    });
+    *detail = parts.collect();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Column;
+
+    /// One column, with a row for each value.
+    fn answer(type_oid: u32, values: &[u32]) -> Answer {
+        Answer {
+            columns: vec![vec![Column { name: "x".to_owned(), type_oid, modifier: -1 }]],
+            rows: values.iter().map(|value| vec![Some(value.to_be_bytes().to_vec())]).collect(),
+            ..Answer::default()
+        }
+    }
+
+    #[test]
+    fn row_order_is_kept_only_with_order_by() {
+        for form in [text, binary] {
+            let both = |sql| [[1, 2], [2, 1]].map(|values| form(sql, answer(23, &values)));
+            let [left, right] = both("select x from t");
+            assert_eq!(left, right);
+            let [left, right] = both("select x from t order by y");
+            assert_ne!(left, right);
+        }
+    }
+
+    #[test]
+    fn only_oids_that_a_server_assigns_are_masked() {
+        assert_eq!(text("", answer(16_400, &[1])), text("", answer(90_000, &[1])));
+        assert_ne!(text("", answer(23, &[1])), text("", answer(26, &[1])));
+        let is_masked = |type_oid, left, right| {
+            binary("", answer(type_oid, &[left])) == binary("", answer(type_oid, &[right]))
+        };
+        assert!(is_masked(2205, 16_400, 90_000));
+        assert!(is_masked(2249, 1, 2));
+        assert!(!is_masked(2205, 1259, 1247));
+        assert!(!is_masked(2205, 1259, 16_400));
+        assert!(!is_masked(23, 16_400, 90_000));
+    }
+
+    #[test]
+    fn only_the_sign_of_a_nan_is_ignored() {
+        let scalar = |value: f32| binary("", answer(700, &[value.to_bits()]));
+        let array = |value: f64| {
+            let header = [1, 1, 701, 2, 1, -1, 8].map(i32::to_be_bytes);
+            let rows = vec![vec![Some([header.as_flattened(), &value.to_be_bytes()].concat())]];
+            binary("", Answer { rows, ..answer(1022, &[]) })
+        };
+        assert_eq!(scalar(f32::NAN), scalar(-f32::NAN));
+        assert_ne!(scalar(0.0), scalar(-0.0));
+        assert_eq!(array(f64::NAN), array(-f64::NAN));
+        assert_ne!(array(f64::INFINITY), array(f64::NEG_INFINITY));
+    }
+
+    #[test]
+    fn keys_are_masked_only_for_catalog_indexes() {
+        let detail = |index: &str| {
+            let error = Complaint {
+                code: UNIQUE_VIOLATION.to_owned(),
+                message: format!("duplicate key value violates unique constraint \"{index}\""),
+                detail: Some("Key (a, b)=(21138, 7) already exists.".to_owned()),
+                ..Complaint::default()
+            };
+            text("", Answer { error: Some(error), ..Answer::default() })
+                .error
+                .unwrap()
+                .detail
+                .unwrap()
+        };
+        assert_eq!(detail("pg_enum_typid_label_index"), "Key (a, b)=(OID, 7) already exists.");
+        assert_eq!(detail("t_pkey"), "Key (a, b)=(21138, 7) already exists.");
+    }
+}

@@ -1,0 +1,226 @@
+//! `cargo xtask diff-postgres`: thousands of statements on Quorate and on PostgreSQL 16, and where the answers differ.
+//!
+//! The statements are in `tests/differential/corpus`, a folder per area, and PostgreSQL's answers to them are in
+//! `tests/differential/answers`. `--stored` compares Quorate with those. The live run asks PostgreSQL instead, and checks
+//! that the stored answers are current. Both compare the same canonical form with the same code.
+//!
+//! A difference is fixed, or it is listed with its reason in `tests/differential/known.toml` and explained in
+//! `docs/reference/postgres-differences.md`. The command fails when an area is less equal than `tests/differential/rates.toml` says
+//! it was.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+
+use clap::Args;
+use launch::workspace;
+
+use crate::answers::Answers;
+use crate::canonical::Response;
+use crate::compare::{Difference, compare, compare_binary};
+use crate::corpus::{self, Script, Statement};
+use crate::known::{self, Known, Rates};
+use crate::report::{Finding, Report};
+use crate::servers::{Instance, Servers};
+use crate::{random, runner, tiny_thresholds};
+
+/// A rate may be so much lower than recorded before it fails: rates are written with two digits.
+const TOLERANCE_PERCENT: f64 = 0.01;
+
+#[derive(Args)]
+pub struct Options {
+    /// Only these areas, or files as `area/file`; for interleavings, these topics.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Compare with the stored answers instead of a running PostgreSQL.
+    #[arg(long, conflicts_with_all = ["postgres", "random", "random_changes"])]
+    stored: bool,
+    /// Store PostgreSQL's current answers, without running Quorate.
+    #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "random", "random_changes"])]
+    update_answers: bool,
+    /// A running PostgreSQL 16, as `postgresql://user@host:port/database`; otherwise one is installed and started.
+    #[arg(long)]
+    postgres: Option<String>,
+    /// A running Quorate; otherwise one is started.
+    #[arg(long)]
+    quorate: Option<String>,
+    /// The quorate program; otherwise it is built.
+    #[arg(long, env = "QUORATE_BIN")]
+    program: Option<PathBuf>,
+    #[command(flatten)]
+    tiny: tiny_thresholds::Options,
+    /// One JSON document instead of text.
+    #[arg(long)]
+    json: bool,
+    /// Show the listed differences too.
+    #[arg(long)]
+    listed: bool,
+    /// Write the rates that are reached to rates.toml, where they are higher or the area is new.
+    #[arg(long)]
+    record: bool,
+    #[command(flatten)]
+    pub random: random::Options,
+}
+
+pub fn run(options: &Options) -> Result<(), String> {
+    run_comparison(options).map_err(|failure| options.tiny.explain(failure))
+}
+
+fn run_comparison(options: &Options) -> Result<(), String> {
+    if options.random.random || options.random.random_changes {
+        let postgres = start_postgres(options)?;
+        let quorate = start_quorate(options, 1)?.remove(0);
+        return random::run(&options.random, &Servers { postgres, quorate });
+    }
+    if let Some(mode) = options.random.interleavings {
+        return random::interleavings::run(mode, options);
+    }
+    let folder = workspace::root().join("tests/differential");
+    let scripts = corpus::read(&folder.join("corpus"), &options.only)?;
+    let answers = Answers::in_folder(&folder);
+    if options.update_answers {
+        let postgres = start_postgres(options)?;
+        let changed = answers.update(&scripts, &runner::on_postgres(&scripts, &postgres)?)?;
+        println!("{changed} answer files changed");
+        return Ok(());
+    }
+    let known = known::read(&folder)?;
+    let server_count = scripts.len().min(options.random.jobs as usize);
+    if options.stored {
+        let expected = answers.read(&scripts)?;
+        let actual = runner::on_quorate(&scripts, &start_quorate(options, server_count)?)?;
+        return judge(options, &folder, &known, &scripts, &expected, &actual);
+    }
+    let postgres = start_postgres(options)?;
+    let quorate = start_quorate(options, server_count)?;
+    let (reference, actual) = thread::scope(|scope| {
+        let reference = scope.spawn(|| runner::on_postgres(&scripts, &postgres));
+        let actual = runner::on_quorate(&scripts, &quorate);
+        (reference.join().expect("the runner does not panic"), actual)
+    });
+    let (reference, actual) = (reference?, actual?);
+    let results = [
+        judge(options, &folder, &known, &scripts, &reference.responses, &actual),
+        answers.check(&scripts, &reference),
+    ];
+    let errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
+}
+
+pub fn start_postgres(options: &Options) -> Result<Instance, String> {
+    options.postgres.as_deref().map_or_else(Instance::start_postgres, Instance::at)
+}
+
+/// The given server, or `count` new ones.
+pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, String> {
+    if let Some(url) = &options.quorate {
+        return Ok(vec![Instance::at(url)?]);
+    }
+    let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
+    let arguments = options.tiny.server_arguments();
+    let environment =
+        options.random.interleavings.map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
+    (0..count).map(|_| Instance::start_quorate_with(&program, &arguments, environment)).collect()
+}
+
+/// Prints the differences, and checks them against `known.toml` and `rates.toml`.
+fn judge(
+    options: &Options,
+    folder: &Path,
+    known: &[Known],
+    scripts: &[Script],
+    postgres: &[Vec<Response>],
+    quorate: &[Vec<Response>],
+) -> Result<(), String> {
+    let mut report = Report::default();
+    let mut is_used = vec![false; known.len()];
+    for ((script, postgres), quorate) in scripts.iter().zip(postgres).zip(quorate) {
+        for ((statement, postgres), quorate) in script.statements.iter().zip(postgres).zip(quorate)
+        {
+            let found = differences(&statement.sql, postgres, quorate);
+            let finding =
+                (!found.is_empty()).then(|| explain(script, statement, found, known, &mut is_used));
+            report.add(&script.area, finding);
+        }
+    }
+    if options.json {
+        println!("{}", report.to_json());
+    } else {
+        report.print(options.listed);
+    }
+    if options.only.is_empty() {
+        let unused = known.iter().zip(&is_used).filter(|(_, is_used)| !**is_used);
+        let unused: Vec<&str> = unused.map(|(entry, _)| entry.statement.as_str()).collect();
+        if !unused.is_empty() {
+            return Err(format!("known.toml: nothing differs any more: {}", unused.join("; ")));
+        }
+    }
+    let unlisted: usize = report.areas.values().map(|count| count.differing - count.listed).sum();
+    if unlisted > 0 {
+        return Err(format!("{unlisted} differences are neither fixed nor listed in known.toml"));
+    }
+    // A part of an area says nothing about the area's rate.
+    if options.only.iter().any(|name| name.contains('/')) {
+        return Ok(());
+    }
+    check_rates(&report, folder, options.record)
+}
+
+/// Holds the rates against the recorded ones.
+fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
+    let mut rates = Rates::read(folder)?;
+    let mut worse = Vec::new();
+    for (area, count) in &report.areas {
+        let recorded = rates.areas.get(area).copied().unwrap_or(0.0);
+        if count.rate() + TOLERANCE_PERCENT < recorded {
+            worse.push(format!("{area} {:.2} % (was {recorded:.2} %)", count.rate()));
+        } else {
+            rates.areas.insert(area.clone(), count.rate().max(recorded));
+        }
+    }
+    if record {
+        rates.write(folder)?;
+    }
+    if worse.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("less equal than before: {}", worse.join(", ")))
+    }
+}
+
+fn differences(sql: &str, postgres: &Response, quorate: &Response) -> Vec<Difference> {
+    let mut found = compare(sql, &postgres.text, &quorate.text);
+    // Rows that differ as text would be reported twice.
+    if found.is_empty()
+        && let (Some(postgres), Some(quorate)) = (&postgres.binary, &quorate.binary)
+    {
+        found.extend(compare_binary(postgres, quorate));
+    }
+    found
+}
+
+/// Looks a statement's differences up in `known`, and marks the entries that match.
+fn explain(
+    script: &Script,
+    statement: &Statement,
+    differences: Vec<Difference>,
+    known: &[Known],
+    is_used: &mut [bool],
+) -> Finding {
+    let explanation = |difference: &Difference| {
+        let kind = difference.kind.name();
+        known.iter().position(|entry| entry.explains(&script.area, &statement.sql, kind))
+    };
+    let found: Vec<Option<usize>> = differences.iter().map(explanation).collect();
+    for index in found.iter().flatten() {
+        is_used[*index] = true;
+    }
+    let is_listed = found.iter().all(Option::is_some);
+    let first = found.first().copied().flatten().filter(|_| is_listed);
+    Finding {
+        area: script.area.clone(),
+        place: format!("{}:{}", script.path(), statement.line),
+        sql: statement.sql.clone(),
+        differences,
+        reason: first.map(|index| known[index].reason.clone()),
+    }
+}

@@ -1,0 +1,60 @@
+//! The differential tester: two runs of the same SQL must give the same results.
+//!
+//! | command | compares |
+//! | --- | --- |
+//! | [`diff_postgres`] | Quorate with PostgreSQL 16, on the corpus or on [`random`] statements |
+//! | [`reference_plan`] | Quorate's optimized plans with its unoptimized reference plans |
+#![expect(clippy::print_stdout, reason = "the report is the program's output")]
+
+mod answer_file;
+mod answers;
+mod canonical;
+mod compare;
+mod corpus;
+mod diff_postgres;
+mod known;
+mod random;
+mod reference_plan;
+mod report;
+mod runner;
+mod servers;
+mod side;
+mod tiny_thresholds;
+mod wire;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Command {
+    /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences.
+    DiffPostgres(diff_postgres::Options),
+    /// Run generated queries under their normal plans and their reference plans, and report the differences.
+    ReferencePlan(reference_plan::Options),
+}
+
+fn main() -> ExitCode {
+    let result = match Command::parse() {
+        Command::DiffPostgres(options) => diff_postgres::run(&options),
+        Command::ReferencePlan(options) => reference_plan::run(&options),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("differential: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn command_line_definition_is_consistent() {
+        super::Command::command().debug_assert();
+    }
+}

@@ -1,0 +1,172 @@
+//! Random DDL and DML on both servers, with the contents of all tables compared after each step.
+//!
+//! A round ends at its first difference, because later steps would only repeat it.
+
+use launch::workspace;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::grammar::Grammar;
+use super::{INTERNAL_ERROR, Servers, Side};
+use crate::wire::Answer;
+
+const GRAMMAR: &str = "tests/differential/changes.grammar";
+const STEPS_PER_ROUND: usize = 120;
+/// PostgreSQL's implementation limits and defects. A step that meets one has no effect there, and is not sent to Quorate.
+const POSTGRES_LIMITS: [&str; 3] = ["0A000", "55006", INTERNAL_ERROR];
+
+#[derive(Default)]
+pub struct Summary {
+    pub steps: u64,
+    pub refused: u64,
+    pub difference: Option<String>,
+}
+
+/// Runs one round. With `shrink`, a difference comes with a short script that shows it.
+pub fn run(seed: u64, schema: &str, servers: &Servers, shrink: bool) -> Result<Summary, String> {
+    let text = std::fs::read_to_string(workspace::root().join(GRAMMAR))
+        .map_err(|error| format!("{GRAMMAR}: {error}"))?;
+    let role = &format!("{schema}_user");
+    let grammar = Grammar::parse(&text, &[("schema", schema), ("role", role)]);
+    let random = &mut StdRng::seed_from_u64(seed);
+    let setup = grammar.alternatives("setup")?;
+    let templates = setup.iter().chain(&["{step}"; STEPS_PER_ROUND]);
+    let mut steps: Vec<String> =
+        templates.map(|template| grammar.expand(template, random)).collect::<Result<_, _>>()?;
+    let runner = Runner { servers, schema, role, contents: &grammar.expand("{contents}", random)? };
+    let mut summary = runner.run(&steps)?;
+    if shrink && summary.difference.is_some() {
+        steps.truncate(summary.steps as usize);
+        let steps = runner.shrink(steps, setup.len())?;
+        let difference = runner.run(&steps)?.difference.or(summary.difference);
+        let script = steps[..steps.len() - 1].join(";\n");
+        summary.difference = difference.map(|difference| format!("{script};\n{difference}"));
+    }
+    Ok(summary)
+}
+
+struct Runner<'a> {
+    servers: &'a Servers,
+    schema: &'a str,
+    role: &'a str,
+    contents: &'a str,
+}
+
+impl Runner<'_> {
+    fn run(&self, steps: &[String]) -> Result<Summary, String> {
+        let open =
+            |address| Side::open(address, self.schema).map(|side| Client { side, in_block: false });
+        let Servers { postgres, quorate } = self.servers;
+        let mut clients = [open(&postgres.address)?, open(&quorate.address)?];
+        for client in &mut clients {
+            // The role is left over from the previous round, unless this is the first.
+            client.send(&format!("create role {}", self.role))?;
+        }
+        let mut summary = Summary::default();
+        for sql in steps {
+            summary.steps += 1;
+            match self.step(&mut clients, sql) {
+                Ok(is_refused) => summary.refused += u64::from(is_refused),
+                Err(difference) => {
+                    summary.difference = Some(format!("{sql};\n    {difference}"));
+                    break;
+                }
+            }
+        }
+        clients.into_iter().for_each(|mut client| client.side.clean());
+        Ok(summary)
+    }
+
+    /// Whether PostgreSQL refused the step, or how the servers differ.
+    fn step(&self, [postgres, quorate]: &mut [Client; 2], sql: &str) -> Result<bool, String> {
+        let expected = postgres.step(sql)?;
+        if expected.error.as_ref().is_some_and(|error| POSTGRES_LIMITS.contains(&&*error.code)) {
+            return Ok(true);
+        }
+        compare("result", &expected, &quorate.step(sql)?)?;
+        compare("contents", &postgres.send(self.contents)?, &quorate.send(self.contents)?)?;
+        Ok(expected.error.is_some())
+    }
+
+    /// Removes steps after the setup for as long as the last step still shows a difference.
+    fn shrink(&self, mut steps: Vec<String>, setup: usize) -> Result<Vec<String>, String> {
+        let mut chunk = steps.len().saturating_sub(setup + 1).next_power_of_two();
+        while chunk > 0 {
+            let mut at = setup;
+            while at + 1 < steps.len() {
+                let shorter = [&steps[..at], &steps[(at + chunk).min(steps.len() - 1)..]].concat();
+                let summary = self.run(&shorter)?;
+                if summary.difference.is_some() && summary.steps as usize == shorter.len() {
+                    steps = shorter;
+                } else {
+                    at += chunk;
+                }
+            }
+            chunk /= 2;
+        }
+        Ok(steps)
+    }
+}
+
+struct Client {
+    side: Side,
+    in_block: bool,
+}
+
+impl Client {
+    fn send(&mut self, sql: &str) -> Result<Answer, String> {
+        let answer = self.side.run(|open| open.simple(sql, None))?;
+        self.in_block = answer.state != b'I';
+        Ok(answer)
+    }
+
+    /// A step that fails in a transaction block is rolled back alone, and so is a block that it has begun.
+    fn step(&mut self, sql: &str) -> Result<Answer, String> {
+        let was_in_block = self.in_block;
+        if was_in_block {
+            self.send("savepoint step")?;
+        }
+        let answer = self.send(sql)?;
+        if self.in_block && answer.error.is_some() {
+            self.send(if was_in_block { "rollback to step" } else { "rollback" })?;
+        }
+        Ok(answer)
+    }
+}
+
+fn compare(what: &str, postgres: &Answer, quorate: &Answer) -> Result<(), String> {
+    // A random statement often has several faults, and SQL does not say which is reported.
+    let fails =
+        |answer: &Answer| answer.error.as_ref().is_some_and(|one| one.code != INTERNAL_ERROR);
+    let (expected, actual) = (lines(postgres), lines(quorate));
+    if expected == actual || (fails(postgres) && fails(quorate)) {
+        return Ok(());
+    }
+    let (missing, extra) = (without(&expected, &actual), without(&actual, &expected));
+    Err(format!("{what} of postgres  {missing}\n    {what} of quorate   {extra}"))
+}
+
+/// The error, or the command tags and rows, sorted.
+fn lines(answer: &Answer) -> Vec<String> {
+    if let Some(error) = &answer.error {
+        return vec![error.to_string()];
+    }
+    let rows = answer.rows.iter().map(|row| {
+        let fields =
+            row.iter().map(|field| String::from_utf8_lossy(field.as_deref().unwrap_or(b"\\N")));
+        fields.collect::<Vec<_>>().join("|")
+    });
+    let mut lines: Vec<String> = rows.chain(answer.tags.iter().cloned()).collect();
+    lines.sort();
+    lines
+}
+
+fn without(lines: &[String], others: &[String]) -> String {
+    let mut rest = lines.to_vec();
+    for other in others {
+        if let Ok(at) = rest.binary_search(other) {
+            rest.remove(at);
+        }
+    }
+    rest.join("  ")
+}

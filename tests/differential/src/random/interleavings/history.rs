@@ -1,0 +1,119 @@
+//! What the sessions of a round have done, according to their answers.
+
+use super::schedule::Step;
+use crate::wire::Answer;
+
+/// Precedes the amount that a statement adds to the counters for each row that it changes.
+const ADDS: &str = "/* adds ";
+
+#[derive(Clone, Default)]
+pub struct Transaction {
+    pub is_block: bool,
+    /// The statements that changed or locked rows, or may have, including those that were rolled back to a savepoint.
+    pub statements: String,
+    /// How many commits preceded its latest cursor.
+    pub commits_before_cursor: usize,
+    added: i64,
+    /// Each with the value of `added` when it was set.
+    savepoints: Vec<(String, i64)>,
+}
+
+pub struct History {
+    /// One for each session.
+    pub open: Vec<Transaction>,
+    /// The statements of each acknowledged commit, in order.
+    pub commits: Vec<String>,
+    /// What those commits have added to the counters.
+    pub total: i64,
+}
+
+impl History {
+    pub fn new(sessions: usize) -> History {
+        History { open: vec![Transaction::default(); sessions], commits: Vec::new(), total: 0 }
+    }
+
+    pub fn record(&mut self, step: &Step, answer: &Answer) {
+        let tag = answer.tags.last().map_or("", String::as_str);
+        let transaction = &mut self.open[step.session];
+        transaction.is_block = answer.state != b'I';
+        if answer.error.is_none() {
+            transaction.record(&step.sql, tag, self.commits.len());
+        }
+        if answer.state == b'I' {
+            let ended = std::mem::take(transaction);
+            if answer.error.is_none() && tag != "ROLLBACK" {
+                self.total += ended.added;
+                self.commits.push(ended.statements);
+            }
+        }
+    }
+}
+
+impl Transaction {
+    fn record(&mut self, sql: &str, tag: &str, commits: usize) {
+        let count = tag.rsplit(' ').next().and_then(|count| count.parse::<i64>().ok());
+        if count != Some(0) {
+            self.statements.extend([sql, ";"]);
+        }
+        let amount = sql.split_once(ADDS).and_then(|(_, rest)| rest.split(' ').next());
+        if let Some(amount) = amount {
+            let amount: i64 = amount.parse().expect("the grammar has a number there");
+            self.added += amount * count.expect("the statement reports its rows");
+        }
+        let find = |name: &str| {
+            let position = self.savepoints.iter().rposition(|(known, _)| known == name);
+            position.expect("the server has found the savepoint")
+        };
+        if let Some(name) = sql.strip_prefix("savepoint ") {
+            self.savepoints.push((name.to_owned(), self.added));
+        } else if let Some(name) = sql.strip_prefix("rollback to ") {
+            let position = find(name);
+            self.added = self.savepoints[position].1;
+            self.savepoints.truncate(position + 1);
+        } else if let Some(name) = sql.strip_prefix("release ") {
+            let position = find(name);
+            self.savepoints.truncate(position);
+        } else if sql.starts_with("declare ") {
+            self.commits_before_cursor = commits;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Complaint;
+
+    /// Each step has its tag, or none if it fails, and the transaction's state afterwards.
+    fn total(steps: &[(&str, Option<&str>, u8)]) -> i64 {
+        let mut history = History::new(1);
+        for &(sql, tag, state) in steps {
+            let answer = Answer {
+                tags: tag.map(str::to_owned).into_iter().collect(),
+                error: tag.is_none().then(Complaint::default),
+                state,
+                ..Answer::default()
+            };
+            history.record(&Step { session: 0, sql: sql.to_owned() }, &answer);
+        }
+        history.total
+    }
+
+    #[test]
+    fn only_acknowledged_commits_count() {
+        let add = ("update /* adds -2 */", Some("UPDATE 3"), b'T');
+        assert_eq!(total(&[add, ("commit", Some("COMMIT"), b'I')]), -6);
+        assert_eq!(total(&[add, ("commit", Some("ROLLBACK"), b'I')]), 0);
+        assert_eq!(total(&[add, ("commit", None, b'I')]), 0);
+    }
+
+    #[test]
+    fn a_rollback_to_a_savepoint_takes_later_amounts_back() {
+        let add = ("update /* adds 1 */", Some("UPDATE 1"), b'T');
+        let savepoint = ("savepoint a", Some("SAVEPOINT"), b'T');
+        let release = ("release a", Some("RELEASE"), b'T');
+        let undo = ("rollback to a", Some("ROLLBACK"), b'T');
+        let commit = ("commit", Some("COMMIT"), b'I');
+        assert_eq!(total(&[add, savepoint, add, savepoint, add, release, undo, add, commit]), 2);
+    }
+}

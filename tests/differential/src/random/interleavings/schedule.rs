@@ -1,0 +1,164 @@
+//! Expands the grammars of `tests/differential/interleavings` into tables and an order of steps.
+
+use launch::workspace;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::Mode;
+use crate::random::grammar::Grammar;
+
+/// The role of the sessions, other than the administrator's.
+pub const ROLE: &str = "diff_interleavings_user";
+const FOLDER: &str = "tests/differential/interleavings";
+/// Consecutive seeds take these in turn.
+const TOPICS: [&str; 6] =
+    ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
+const EPISODES_PER_ROUND: usize = 10;
+/// More would mostly make the episode's transaction fail early.
+const MOST_INTERFERENCES: usize = 4;
+/// Marks a step of an interference that a third session runs.
+const THIRD_SESSION: &str = "/* third session */";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub session: usize,
+    pub sql: String,
+}
+
+/// Steps that start from known rows, with no transaction open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Episode {
+    /// Replaces the rows of all tables.
+    pub reset: String,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Client {
+    pub concurrency: String,
+    /// Sets a savepoint after each statement of a block, and returns to it after an error.
+    pub recovers: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub setup: String,
+    /// The administrator's session follows these.
+    pub clients: Vec<Client>,
+    pub episodes: Vec<Episode>,
+    /// The query for the rows of all tables.
+    pub contents: String,
+    /// A query that returns a row for each broken invariant.
+    pub violations: String,
+    /// The query for the sum of the counters, if there are any.
+    pub total: Option<String>,
+}
+
+impl Schedule {
+    /// `only` names topics to use instead of all.
+    pub fn generate(mode: Mode, only: &[String], seed: u64) -> Result<Schedule, String> {
+        let topics: Vec<&str> = if only.is_empty() {
+            TOPICS.to_vec()
+        } else {
+            only.iter().map(String::as_str).collect()
+        };
+        let topic = format!("topics/{}", topics[(seed % topics.len() as u64) as usize]);
+        let read = |name: &str| {
+            let path = format!("{FOLDER}/{name}.grammar");
+            std::fs::read_to_string(workspace::root().join(&path))
+                .map_err(|error| format!("{path}: {error}"))
+        };
+        let text = [read("sessions")?, read(mode.name())?, read(&topic)?].concat();
+        let mut grammar = Grammar::parse(&text, &[("role", ROLE)]);
+        let random = &mut StdRng::seed_from_u64(seed);
+        grammar.fix_choices("fixed", random)?;
+        let setup = expand_all(&grammar, "setup", ";\n", random)?;
+        let contents = expand_all(&grammar, "contents", " union all ", random)?;
+        let violations = expand_all(&grammar, "violations", " union all ", random)?;
+        let has_total = grammar.alternatives("total").is_ok();
+        let total = has_total.then(|| grammar.expand("{total}", random)).transpose()?;
+        let mut clients = Vec::new();
+        for _ in 0..if random.random_ratio(1, 3) { 2 } else { 3 } {
+            let concurrency = grammar.expand("{concurrency}", random)?;
+            clients.push(Client { concurrency, recovers: random.random_bool(0.5) });
+        }
+        let episodes = (0..EPISODES_PER_ROUND).map(|_| episode(&grammar, clients.len(), random));
+        let episodes = episodes.collect::<Result<_, _>>()?;
+        Ok(Schedule { setup, clients, episodes, contents, violations, total })
+    }
+
+    /// What a reader needs besides the steps.
+    pub fn describe(&self) -> String {
+        let modes: Vec<&str> = self.clients.iter().map(|one| one.concurrency.as_str()).collect();
+        format!("{};\n-- sessions from 0: {}, administrator", self.setup, modes.join(", "))
+    }
+}
+
+fn expand_all(
+    grammar: &Grammar<'_>,
+    rule: &str,
+    separator: &str,
+    random: &mut StdRng,
+) -> Result<String, String> {
+    let parts = grammar.alternatives(rule)?.iter().map(|one| grammar.expand(one, random));
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join(separator))
+}
+
+fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result<Episode, String> {
+    let script = |template: &str, random: &mut StdRng| -> Result<Vec<String>, String> {
+        Ok(grammar.expand(template, random)?.split(" ;; ").map(str::to_owned).collect())
+    };
+    let main = random.random_range(0..clients);
+    let step = |own: usize, sql: String| {
+        let session = if sql.starts_with("grant ") || sql.starts_with("revoke ") {
+            clients
+        } else if sql.contains(THIRD_SESSION) {
+            (0..clients).find(|third| ![main, own].contains(third)).unwrap_or(clients)
+        } else {
+            own
+        };
+        Step { session, sql }
+    };
+    let transaction = script("{transaction}", random)?;
+    let mut scripts: Vec<Vec<String>> = vec![Vec::new(); clients];
+    for _ in 0..random.random_range(1..=MOST_INTERFERENCES) {
+        let other = (main + random.random_range(1..clients)) % clients;
+        scripts[other].extend(script("{interference}", random)?);
+    }
+    // The transaction's steps run at the times 0, 100 and so on. The others run between its first statement and its end.
+    let end = (transaction.len() - 1) * 100;
+    let mut timed: Vec<(usize, Step)> = Vec::new();
+    timed.extend((0..).step_by(100).zip(transaction.into_iter().map(|sql| step(main, sql))));
+    for (session, statements) in scripts.into_iter().enumerate() {
+        // Many faults need a whole interference around one statement, which uniform times rarely give.
+        let step_time = random.random_range(1..=end / 100) * 100;
+        let span = match random.random_bool(0.5) {
+            true => (step_time - 100).max(100)..(step_time + 100).min(end),
+            false => 100..end,
+        };
+        let mut times: Vec<usize> =
+            statements.iter().map(|_| random.random_range(span.clone())).collect();
+        times.sort_unstable();
+        timed.extend(times.into_iter().zip(statements.into_iter().map(|sql| step(session, sql))));
+    }
+    timed.sort_by_key(|(time, _)| *time);
+    let steps = timed.into_iter().map(|(_, step)| step).collect();
+    Ok(Episode { reset: expand_all(grammar, "reset", ";\n", random)?, steps })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_topic_expands_in_every_mode_and_repeats_with_its_seed() {
+        for mode in [Mode::Locking, Mode::Mixed] {
+            for seed in 0..60 {
+                let schedule =
+                    Schedule::generate(mode, &[], seed).expect("the grammar is complete");
+                assert!(schedule.episodes.iter().all(|episode| episode.steps.len() >= 3));
+                assert_eq!(Schedule::generate(mode, &[], seed), Ok(schedule));
+            }
+        }
+    }
+}

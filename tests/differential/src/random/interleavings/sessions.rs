@@ -1,0 +1,223 @@
+//! The sessions of a round on one server, and an observer that tells who waits for whom.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use super::schedule::{ROLE, Schedule};
+use crate::side::Side;
+use crate::wire::{Address, Answer, Connection};
+
+const SCHEMA: &str = "diff_interleavings";
+/// How often the observer asks whether a running statement waits. No result depends on these.
+const FIRST_POLL: Duration = Duration::from_millis(20);
+const LONGEST_POLL: Duration = Duration::from_millis(500);
+/// A log line shows no more rows.
+const SHOWN_ROWS: usize = 8;
+
+/// What a statement has come to, once the server has nothing more to do for it.
+#[derive(Clone, Debug)]
+pub enum Status {
+    /// For these sessions.
+    Waiting(BTreeSet<usize>),
+    Done(Box<Answer>),
+}
+
+impl Status {
+    pub fn is_waiting(&self) -> bool {
+        matches!(self, Status::Waiting(_))
+    }
+
+    pub fn waits_for(&self, session: usize) -> bool {
+        matches!(self, Status::Waiting(blockers) if blockers.contains(&session))
+    }
+
+    pub fn sqlstate(&self) -> Option<&str> {
+        match self {
+            Status::Waiting(_) => None,
+            Status::Done(answer) => answer.error.as_ref().map(|error| error.code.as_str()),
+        }
+    }
+
+    /// PostgreSQL names only one of several sessions that share a row lock, so one common blocker is enough.
+    pub fn agrees_with(&self, other: &Status) -> bool {
+        match (self, other) {
+            (Status::Waiting(own), Status::Waiting(others)) => !own.is_disjoint(others),
+            (Status::Done(own), Status::Done(others)) => {
+                own.state == others.state
+                    && self.sqlstate() == other.sqlstate()
+                    && (own.error.is_some()
+                        || (own.tags == others.tags && rows(own) == rows(others)))
+            }
+            (Status::Waiting(_), Status::Done(_)) | (Status::Done(_), Status::Waiting(_)) => false,
+        }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Status::Waiting(blockers) => write!(out, "waits for {blockers:?}"),
+            Status::Done(answer) => {
+                if let Some(error) = &answer.error {
+                    return write!(out, "{} {}", error.code, error.message);
+                }
+                out.write_str(&answer.tags.join(", "))?;
+                rows(answer).iter().take(SHOWN_ROWS).try_for_each(|row| write!(out, "  {row}"))
+            }
+        }
+    }
+}
+
+/// The rows as text, sorted.
+fn rows(answer: &Answer) -> Vec<String> {
+    let lines = answer.rows.iter().map(|row| {
+        let fields =
+            row.iter().map(|field| String::from_utf8_lossy(field.as_deref().unwrap_or(b"\\N")));
+        fields.collect::<Vec<_>>().join("|")
+    });
+    let mut lines: Vec<String> = lines.collect();
+    lines.sort();
+    lines
+}
+
+/// A connection with a thread of its own, which ends when this is dropped.
+struct Session {
+    statements: Sender<String>,
+    answers: Receiver<io::Result<Answer>>,
+    process_id: String,
+    is_running: bool,
+}
+
+impl Session {
+    fn open(address: &Address, settings: &str) -> Result<Session, String> {
+        let failed = |error: io::Error| format!("{}:{}: {error}", address.host, address.port);
+        let mut connection = Connection::open(address).map_err(failed)?;
+        // The round ends a deadlock itself, because the server's choice of a victim depends on timing.
+        let sql = format!(
+            "set search_path = {SCHEMA}; set deadlock_timeout = '1h'; {settings}; select pg_backend_pid()"
+        );
+        let answer = connection.simple(&sql, None).map_err(failed)?;
+        let process_id = rows(&answer).pop().ok_or_else(|| format!("{sql}: {:?}", answer.error))?;
+        let (statements, requests) = channel::<String>();
+        let (replies, answers) = channel();
+        thread::spawn(move || {
+            for sql in requests {
+                if replies.send(connection.simple(&sql, None)).is_err() {
+                    break;
+                }
+            }
+        });
+        Ok(Session { statements, answers, process_id, is_running: false })
+    }
+
+    /// The connection's own limit on silence bounds repeated calls.
+    fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
+        let answer = match self.answers.recv_timeout(time) {
+            Ok(answer) => answer.map_err(|error| format!("a session has no answer: {error}")),
+            Err(RecvTimeoutError::Timeout) => return Ok(None),
+            Err(RecvTimeoutError::Disconnected) => Err("a session has ended".to_owned()),
+        };
+        self.is_running = false;
+        answer.map(Some)
+    }
+
+    fn answer(&mut self) -> Result<Answer, String> {
+        loop {
+            if let Some(answer) = self.answer_within(LONGEST_POLL)? {
+                return Ok(answer);
+            }
+        }
+    }
+}
+
+pub struct Sessions {
+    observer: Side,
+    sessions: Vec<Session>,
+}
+
+impl Sessions {
+    /// Creates the schedule's tables, and connects its clients and the administrator.
+    pub fn open(address: &Address, schedule: &Schedule) -> Result<Sessions, String> {
+        let mut all = Sessions { observer: Side::open(address, SCHEMA)?, sessions: Vec::new() };
+        // The role is left over from the previous round, unless this is the first.
+        all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
+        all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
+        all.grant_all()?;
+        // The invariants compare index scans with sequential ones. PostgreSQL would compile the latter for their high cost.
+        all.query("set enable_seqscan = off; set jit = off")?;
+        for client in &schedule.clients {
+            let settings =
+                format!("set quorate.concurrency = {}; set role {ROLE}", client.concurrency);
+            all.sessions.push(Session::open(address, &settings)?);
+        }
+        all.sessions.push(Session::open(address, "set quorate.concurrency = locking")?);
+        Ok(all)
+    }
+
+    /// The rows that the observer gets, sorted.
+    pub fn query(&mut self, sql: &str) -> Result<Vec<String>, String> {
+        let answer = self.observer.run(|open| open.simple(sql, None))?;
+        answer
+            .error
+            .as_ref()
+            .map_or_else(|| Ok(rows(&answer)), |error| Err(format!("{sql}: {error}")))
+    }
+
+    pub fn send(&mut self, session: usize, sql: &str) -> Result<(), String> {
+        let session = &mut self.sessions[session];
+        session.is_running = true;
+        session.statements.send(sql.to_owned()).map_err(|_| "a session has ended".to_owned())
+    }
+
+    /// Returns when the session's statement has ended or waits for a lock.
+    ///
+    /// Both servers release locks before they answer the statement that releases them, so no wait is reported late.
+    pub fn settle(&mut self, session: usize) -> Result<Status, String> {
+        let sql = format!("select unnest(pg_blocking_pids({}))", self.sessions[session].process_id);
+        let mut poll = FIRST_POLL;
+        loop {
+            if let Some(answer) = self.sessions[session].answer_within(poll)? {
+                return Ok(Status::Done(Box::new(answer)));
+            }
+            let process_ids = self.query(&sql)?;
+            let is_blocker = |at: &usize| process_ids.contains(&self.sessions[*at].process_id);
+            let blockers: BTreeSet<usize> = (0..self.sessions.len()).filter(is_blocker).collect();
+            if !blockers.is_empty() {
+                return Ok(Status::Waiting(blockers));
+            }
+            poll = LONGEST_POLL.min(poll * 2);
+        }
+    }
+
+    /// Cancels a statement that waits.
+    pub fn cancel(&mut self, session: usize) -> Result<Answer, String> {
+        self.query(&format!("select pg_cancel_backend({})", self.sessions[session].process_id))?;
+        self.sessions[session].answer()
+    }
+
+    pub fn grant_all(&mut self) -> Result<(), String> {
+        self.query(&format!("grant all on all tables in schema {SCHEMA} to {ROLE}")).map(drop)
+    }
+
+    /// Ends all statements and transactions.
+    pub fn roll_back(&mut self) -> Result<(), String> {
+        for session in 0..self.sessions.len() {
+            if self.sessions[session].is_running {
+                self.cancel(session)?;
+            }
+        }
+        for session in 0..self.sessions.len() {
+            self.send(session, "rollback")?;
+            self.sessions[session].answer()?;
+        }
+        Ok(())
+    }
+
+    pub fn close(mut self) -> Result<(), String> {
+        self.roll_back()?;
+        self.observer.clean();
+        Ok(())
+    }
+}

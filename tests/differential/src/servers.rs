@@ -1,0 +1,175 @@
+//! The servers that are compared: those given by their addresses, or ones of our own.
+//!
+//! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so root starts it as
+//! another user.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use launch::process::{Server, free_port, output, server_user};
+use launch::workspace;
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::random::peak_memory;
+use super::wire::{Address, Connection};
+
+/// How long a server may take to answer for the first time.
+const START_LIMIT: Duration = Duration::from_secs(60);
+
+/// One server of each kind.
+pub struct Servers {
+    pub postgres: Instance,
+    pub quorate: Instance,
+}
+
+/// A server that answers. One that was started here stops when this is dropped.
+pub struct Instance {
+    pub address: Address,
+    // The process ends before its folder goes away: a tuple is dropped in order.
+    started: Option<(Server, TempDir)>,
+}
+
+impl Instance {
+    pub fn at(url: &str) -> Result<Instance, String> {
+        let address = Address::parse(url)?;
+        await_answer(&address)?;
+        Ok(Instance { address, started: None })
+    }
+
+    pub fn start_quorate(program: &Path, arguments: &[String]) -> Result<Instance, String> {
+        Instance::start_quorate_with(program, arguments, &[])
+    }
+
+    pub fn start_quorate_with(
+        program: &Path,
+        arguments: &[String],
+        environment: &[(&str, &str)],
+    ) -> Result<Instance, String> {
+        let folder = temporary_folder()?;
+        let [sql, http, node] = distinct_ports()?;
+        let mut command = Command::new(program);
+        // The caller's options could change the answers, or name a real archive or cluster.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
+                command.env_remove(&name);
+            }
+        }
+        command.envs(environment.iter().copied());
+        command.args(["start", "--insecure", "--data-dir"]).arg(folder.path().join("data"));
+        for (option, port) in [("--sql-addr", sql), ("--http-addr", http), ("--node-addr", node)] {
+            command.args([option, &format!("127.0.0.1:{port}")]);
+        }
+        Instance::spawn(command.args(arguments), Signal::TERM, sql, folder)
+    }
+
+    pub fn start_postgres() -> Result<Instance, String> {
+        let programs = programs()?;
+        let folder = temporary_folder()?;
+        let base = folder.path().join("postgres");
+        let failed = |error: std::io::Error| format!("{}: {error}", base.display());
+        fs::create_dir(&base).map_err(failed)?;
+        let user = server_user()?;
+        if let Some((user, group)) = user {
+            chown(&base, Some(user), Some(group)).map_err(failed)?;
+        }
+        let command = |name: &str| {
+            let mut command = Command::new(programs.join(name));
+            // These variables set the defaults that RESET returns to.
+            command.current_dir(&base).env("TZ", "UTC").env_remove("PGDATESTYLE");
+            if let Some((user, group)) = user {
+                command.uid(user).gid(group);
+            }
+            command
+        };
+        let cluster = base.join("cluster");
+        let mut initdb = command("initdb");
+        initdb.args(["-A", "trust", "-U", "admin", "-E", "UTF8", "--locale=C", "-N", "-D"]);
+        output(initdb.arg(&cluster), "initdb")?;
+        let port = free_port()?;
+        let mut server = command("postgres");
+        server.arg("-D").arg(&cluster).arg("-k").arg(&base);
+        server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-c", "fsync=off"]);
+        // An ANALYZE in the background would make plans, and so the order of rows, depend on timing.
+        server.args(["-c", "autovacuum=off"]);
+        // SIGINT is PostgreSQL's fast shutdown.
+        Instance::spawn(&mut server, Signal::INT, port, folder)
+    }
+
+    fn spawn(
+        command: &mut Command,
+        stop: Signal,
+        port: u16,
+        folder: TempDir,
+    ) -> Result<Instance, String> {
+        let log = folder.path().join("log");
+        let process = Server::spawn(command, &log, stop)?;
+        let instance = Instance { address: local(port), started: Some((process, folder)) };
+        await_answer(&instance.address)
+            .map_err(|error| format!("{error}\n{}", fs::read_to_string(log).unwrap_or_default()))?;
+        Ok(instance)
+    }
+
+    /// The server's current and peak memory, if it was started here.
+    pub fn memory(&self) -> Option<String> {
+        self.started.as_ref().and_then(|(process, _)| peak_memory(process.id()))
+    }
+}
+
+fn temporary_folder() -> Result<TempDir, String> {
+    tempfile::Builder::new()
+        .prefix("quorate-diff-")
+        .permissions(fs::Permissions::from_mode(0o755))
+        .tempdir()
+        .map_err(|error| format!("temporary folder: {error}"))
+}
+
+fn distinct_ports() -> Result<[u16; 3], String> {
+    loop {
+        let ports @ [first, second, third] = [free_port()?, free_port()?, free_port()?];
+        if first != second && first != third && second != third {
+            return Ok(ports);
+        }
+    }
+}
+
+/// The folder of PostgreSQL's programs, installed on first use.
+fn programs() -> Result<PathBuf, String> {
+    let mut find = Command::new(workspace::root().join("tests/setup"));
+    // What it says while it installs is for the person who waits.
+    find.args(["--path", "postgres-16"]).stderr(Stdio::inherit());
+    let answer = output(&mut find, "tests/setup")?;
+    Ok(PathBuf::from(answer.trim()))
+}
+
+fn local(port: u16) -> Address {
+    Address {
+        host: "127.0.0.1".to_owned(),
+        port,
+        user: "admin".to_owned(),
+        database: "postgres".to_owned(),
+    }
+}
+
+fn await_answer(address: &Address) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        let tried = Connection::open(address).and_then(|mut open| open.simple("select 1", None));
+        match tried {
+            Ok(answer) if answer.error.is_none() => return Ok(()),
+            Ok(answer) if begun.elapsed() > START_LIMIT => {
+                return Err(format!("{:?}", answer.error));
+            }
+            Err(error) if begun.elapsed() > START_LIMIT => {
+                return Err(format!("{}:{}: {error}", address.host, address.port));
+            }
+            _ => thread::sleep(Duration::from_millis(100)),
+        }
+    }
+}

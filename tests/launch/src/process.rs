@@ -1,0 +1,118 @@
+//! Child processes: servers that stop when dropped, their ports, and the users that they run as.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+
+/// How long a server may take to end when asked to; then it is killed.
+const STOP_LIMIT: Duration = Duration::from_secs(30);
+
+/// A process of ours, ended when dropped.
+pub struct Server {
+    child: Child,
+    stop: Signal,
+}
+
+impl Server {
+    pub fn spawn(command: &mut Command, log: &Path, stop: Signal) -> Result<Server, String> {
+        let failed = |error: std::io::Error| format!("{}: {error}", log.display());
+        let output = fs::File::create(log).map_err(failed)?;
+        let errors = output.try_clone().map_err(failed)?;
+        command.stdin(Stdio::null()).stdout(output).stderr(errors);
+        let child = command.spawn().map_err(|error| format!("{command:?}: {error}"))?;
+        Ok(Server { child, stop })
+    }
+
+    /// The process's number.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// `None` while the process runs.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
+    /// SIGKILL; returns when the process is gone.
+    pub fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // The number of a process that is gone may be another's by now.
+        if !matches!(self.child.try_wait(), Ok(None)) {
+            return;
+        }
+        let _ = kill_process(Pid::from_child(&self.child), self.stop);
+        let begun = Instant::now();
+        while begun.elapsed() < STOP_LIMIT {
+            match self.child.try_wait() {
+                Ok(None) => thread::sleep(Duration::from_millis(50)),
+                _ => return,
+            }
+        }
+        self.kill();
+    }
+}
+
+/// Runs a program to its end; its trimmed output, or its complaint.
+pub fn output(command: &mut Command, who: &str) -> Result<String, String> {
+    let output = command.output().map_err(|error| format!("{who}: {error}"))?;
+    let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    if output.status.success() {
+        return Ok(text);
+    }
+    // sysbench complains on its standard output.
+    let complaint = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
+    let complaint = String::from_utf8_lossy(complaint);
+    Err(format!("{who}: {}: {}", output.status, complaint.trim()))
+}
+
+/// A port that was free a moment ago.
+pub fn free_port() -> Result<u16, String> {
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(|error| format!("port: {error}"))?;
+    Ok(listener.local_addr().map_err(|error| format!("port: {error}"))?.port())
+}
+
+/// User and group `postgres`, if we are root.
+pub fn server_user() -> Result<Option<(u32, u32)>, String> {
+    instead_of_root("postgres")
+}
+
+/// That user and its group, if we are root.
+pub fn instead_of_root(name: &str) -> Result<Option<(u32, u32)>, String> {
+    if !geteuid().is_root() {
+        return Ok(None);
+    }
+    let users =
+        fs::read_to_string("/etc/passwd").map_err(|error| format!("/etc/passwd: {error}"))?;
+    find_user(&users, name)
+        .map(Some)
+        .ok_or_else(|| format!("the server does not run as root, and there is no user {name}"))
+}
+
+fn find_user(users: &str, name: &str) -> Option<(u32, u32)> {
+    let line = users.lines().find(|line| line.split(':').next() == Some(name))?;
+    let mut fields = line.split(':').skip(2);
+    Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_are_found_by_their_whole_name() {
+        let users = "root:x:0:0::/root:/bin/sh\npostgres2:x:7:8::/:/bin/sh\npostgres:x:105:110::/:/bin/sh\n";
+        assert_eq!(find_user(users, "postgres"), Some((105, 110)));
+        assert_eq!(find_user(users, "nobody"), None);
+    }
+}

@@ -1,0 +1,80 @@
+//! Running cargo and other commands from the workspace root, and building the `quorate` binary.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+/// The folder that holds the workspace's `Cargo.toml`.
+pub fn root() -> PathBuf {
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    here.ancestors().nth(2).expect("this crate is in tests/launch").to_owned()
+}
+
+/// The cargo that runs this program, or the one on the path.
+pub fn cargo() -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(root());
+    // What cargo says about this program to this program is no business of a cargo below it: build scripts that ask for
+    // such a variable would run again whenever a person and this program build in turn.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| {
+            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+        }) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// Builds the server as the README does, and returns its path.
+pub fn release_program() -> Result<PathBuf, String> {
+    build_program(&["build", "--release"], "release")
+}
+
+/// Builds the server for packages, with link-time optimization.
+pub fn dist_program() -> Result<PathBuf, String> {
+    build_program(&["build", "--profile", "dist"], "dist")
+}
+
+/// Builds the server as the tests use it.
+pub fn debug_program() -> Result<PathBuf, String> {
+    build_program(&["build-server"], "debug")
+}
+
+fn build_program(arguments: &[&str], folder: &str) -> Result<PathBuf, String> {
+    step(cargo().args(arguments))?;
+    Ok(target_folder().join(folder).join("quorate"))
+}
+
+/// Builds the program of a test package with the features of the tests, so that no dependency is
+/// compiled twice. `options` are further arguments for cargo.
+pub fn test_program(package: &str, options: &[&str]) -> Result<PathBuf, String> {
+    let mut build = cargo();
+    build.args(["build", "--package", package, "--package", "workspace-hack"]).args(options);
+    step(&mut build)?;
+    Ok(target_folder().join("debug").join(package))
+}
+
+/// Where cargo puts what it builds.
+pub fn target_folder() -> PathBuf {
+    // A relative target folder means relative to where cargo was called, which was the root.
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// Runs one command with its output shown, and fails when it fails.
+pub fn step(command: &mut Command) -> Result<(), String> {
+    let settings = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    let words = settings
+        .map(|(name, value)| format!("{}={}", name.display(), value.display()))
+        .chain([command.get_program().display().to_string()])
+        .chain(command.get_args().map(|argument| argument.display().to_string()));
+    let shown = words.collect::<Vec<_>>().join(" ");
+    eprintln!("\n── {shown}");
+    let begun = Instant::now();
+    let status = command.status().map_err(|error| format!("{shown}: {error}"))?;
+    if !status.success() {
+        return Err(format!("{shown}: {status}"));
+    }
+    eprintln!("── {:.1} s: {shown}", begun.elapsed().as_secs_f64());
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! Passes a command line on to the test program that implements the command.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use launch::workspace::test_program;
+
+// The program parses these arguments itself, `--help` included.
+#[derive(clap::Args)]
+#[command(disable_help_flag = true)]
+pub struct Forwarded {
+    /// Options of the command; its --help lists them.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<OsString>,
+}
+
+impl Forwarded {
+    pub fn asks_for_help(&self) -> bool {
+        self.arguments.iter().any(|argument| argument == "--help" || argument == "-h")
+    }
+
+    /// Replaces this process with `program`, which thus receives its signals and sets its exit
+    /// code. Returns only on failure.
+    pub fn exec(&self, program: &mut Command) -> Result<(), String> {
+        let error = program.args(&self.arguments).exec();
+        Err(format!("could not run {}: {error}", program.get_program().display()))
+    }
+}
+
+/// Builds the program of `tests/differential`.
+pub fn differential_program() -> Result<PathBuf, String> {
+    test_program("differential", &[])
+}
+
+pub fn to_differential(command: &str, forwarded: &Forwarded) -> Result<(), String> {
+    forwarded.exec(Command::new(differential_program()?).arg(command))
+}
