@@ -85,21 +85,36 @@ fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i
     queued.last().map(|(waiter, _)| *waiter)
 }
 
-fn shortest_cycle(start: i32, blockers: impl Fn(i32) -> Vec<i32>) -> Option<Vec<i32>> {
-    let (mut open, mut reached_from) = (VecDeque::from([start]), BTreeMap::new());
+/// The shortest cycle of waits through `start`, in the order in which its members wait for each other.
+pub fn shortest_cycle<O: Copy + Ord, B: IntoIterator<Item = O>>(
+    start: O,
+    blockers: impl Fn(O) -> B,
+) -> Option<Vec<O>> {
+    shortest_path(start, start, blockers)
+}
+
+/// The shortest chain of waits from `from` to `to`. It begins with `from`, and ends with the owner that waits for `to`.
+pub(crate) fn shortest_path<O: Copy + Ord, B: IntoIterator<Item = O>>(
+    from: O,
+    to: O,
+    blockers: impl Fn(O) -> B,
+) -> Option<Vec<O>> {
+    let (mut open, mut reached_from) = (VecDeque::from([from]), BTreeMap::new());
     while let Some(waiter) = open.pop_front() {
         for blocker in blockers(waiter) {
-            if blocker == start {
+            if blocker == to {
                 let back =
                     std::iter::successors(Some(waiter), |one| reached_from.get(one).copied());
-                let mut cycle: Vec<i32> = back.collect();
-                cycle.reverse();
-                return Some(cycle);
+                let mut path: Vec<O> = back.collect();
+                path.reverse();
+                return Some(path);
             }
-            reached_from.entry(blocker).or_insert_with(|| {
-                open.push_back(blocker);
-                waiter
-            });
+            if blocker != from {
+                reached_from.entry(blocker).or_insert_with(|| {
+                    open.push_back(blocker);
+                    waiter
+                });
+            }
         }
     }
     None
@@ -150,6 +165,14 @@ mod tests {
             Verdict::Deadlock { cycle: vec![3, 1, 2], victim: 2 }
         );
         assert_eq!(check(4, &entries, LATE, none), Verdict::NoCycle);
+    }
+
+    #[test]
+    fn path_search_terminates_on_a_cycle_through_its_start() {
+        let blockers = |owner: usize| [vec![1], vec![0, 2], vec![3], vec![]][owner].clone();
+        assert_eq!(shortest_path(0, 3, blockers), Some(vec![0, 1, 2]));
+        assert_eq!(shortest_path(0, 4, blockers), None);
+        assert_eq!(shortest_cycle(0, blockers), Some(vec![0, 1]));
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl StatementEnvironment {
     /// A lock as this session would have it.
     pub fn wanted(&self, key: AdvisoryKey, mode: Mode) -> LockRequest {
         let (process_id, database) = (self.handle.process_id, self.session.database_oid());
-        LockRequest { process_id, database, key, mode, word: mode.word() }
+        LockRequest { process_id, database, key, mode }
     }
 
     /// Takes a lock as a session that waits no longer than its settings say.

@@ -198,12 +198,21 @@ pub struct WireLock {
     pub database: Oid,
     pub key: AdvisoryKey,
     pub is_shared: bool,
-    pub word: String,
+    /// The mode's name in `pg_locks`. Only nodes of earlier releases read it.
+    pub mode_name: String,
     pub for_transaction: bool,
 }
 
-/// A lock as `pg_locks` shows it: process id, database, key, mode, since when it is waited for.
-pub type ShownLock = (i32, Oid, AdvisoryKey, String, Option<i64>);
+/// An advisory lock's row in `pg_locks`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WireLockRow {
+    pub process_id: i32,
+    pub database: Oid,
+    pub key: AdvisoryKey,
+    pub mode_name: String,
+    /// `None` if the lock is granted.
+    pub waiting_since: Option<i64>,
+}
 
 /// A blocking RPC to the node. The comment of each variant begins with the type of its response.
 #[derive(Debug, Serialize, Deserialize)]
@@ -239,7 +248,7 @@ pub enum Request {
     Unlock { lock: WireLock },
     /// `()`
     UnlockSession { process_id: i32 },
-    /// `Vec<ShownLock>`
+    /// `Vec<WireLockRow>`
     Locks,
     /// `Vec<i32>`
     Blockers { process_id: i32 },

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::AdvisoryLock;
+use locks::advisory::Scope;
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Refusal};
 use types::{SqlError, SqlResult};
 
 use crate::process::interrupts::InterruptibleRequests;
-use crate::process::messages::{AsyncRequest, Request, ShownLock, WireError, WireLock};
+use crate::process::messages::{AsyncRequest, Request, WireError, WireLock, WireLockRow};
 use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
 use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
@@ -50,14 +51,14 @@ impl LockService for RemoteLocks {
     fn obtain(
         &self,
         wanted: &LockRequest,
-        for_transaction: bool,
+        scope: Scope,
         waiter: Option<Waiter<'_>>,
     ) -> SqlResult<bool> {
-        obtain(&self.rpc, &self.requests, wanted, for_transaction, waiter)
+        obtain(&self.rpc, &self.requests, wanted, scope, waiter)
     }
 
-    fn release(&self, wanted: &LockRequest, for_transaction: bool) -> bool {
-        self.rpc.call(&Request::Unlock { lock: to_wire(wanted, for_transaction) }).unwrap_or(false)
+    fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
+        self.rpc.call(&Request::Unlock { lock: WireLock::new(wanted, scope) }).unwrap_or(false)
     }
 
     fn release_session(&self, process_id: i32) {
@@ -87,14 +88,40 @@ impl LockService for RemoteLocks {
     fn commit_decided(&self, _: i32) {}
 }
 
-fn to_wire(wanted: &LockRequest, for_transaction: bool) -> WireLock {
-    WireLock {
-        process_id: wanted.process_id,
-        database: wanted.database,
-        key: wanted.key,
-        is_shared: wanted.mode == Mode::Shared,
-        word: wanted.word.to_owned(),
-        for_transaction,
+impl WireLock {
+    fn new(wanted: &LockRequest, scope: Scope) -> WireLock {
+        WireLock {
+            process_id: wanted.process_id,
+            database: wanted.database,
+            key: wanted.key,
+            is_shared: wanted.mode == Mode::Shared,
+            mode_name: wanted.mode.name().to_owned(),
+            for_transaction: scope == Scope::Transaction,
+        }
+    }
+
+    pub fn request(&self) -> LockRequest {
+        let mode = if self.is_shared { Mode::Shared } else { Mode::Exclusive };
+        LockRequest { process_id: self.process_id, database: self.database, key: self.key, mode }
+    }
+
+    pub fn scope(&self) -> Scope {
+        if self.for_transaction { Scope::Transaction } else { Scope::Session }
+    }
+}
+
+impl From<AdvisoryLock> for WireLockRow {
+    fn from(lock: AdvisoryLock) -> WireLockRow {
+        let AdvisoryLock { process_id, database, key, mode, waiting_since } = lock;
+        WireLockRow { process_id, database, key, mode_name: mode.to_owned(), waiting_since }
+    }
+}
+
+impl From<WireLockRow> for AdvisoryLock {
+    fn from(row: WireLockRow) -> AdvisoryLock {
+        let WireLockRow { process_id, database, key, mode_name, waiting_since } = row;
+        let mode = if mode_name == Mode::Shared.name() { Mode::Shared } else { Mode::Exclusive };
+        AdvisoryLock { process_id, database, key, mode: mode.name(), waiting_since }
     }
 }
 
@@ -103,10 +130,10 @@ fn obtain(
     rpc: &RpcClient,
     requests: &InterruptibleRequests,
     wanted: &LockRequest,
-    for_transaction: bool,
+    scope: Scope,
     waiter: Option<Waiter<'_>>,
 ) -> SqlResult<bool> {
-    let lock = to_wire(wanted, for_transaction);
+    let lock = WireLock::new(wanted, scope);
     let call = |waits, timeout_millis, now| Request::Lock {
         lock: lock.clone(),
         waits,
@@ -164,21 +191,6 @@ fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<A
 
 /// The advisory lock rows of `pg_locks`.
 fn shown(rpc: &RpcClient) -> Vec<AdvisoryLock> {
-    let locks: Vec<ShownLock> = rpc.call(&Request::Locks).unwrap_or_default();
-    let lock = |(process_id, database, key, mode, waiting_since): ShownLock| AdvisoryLock {
-        process_id,
-        database,
-        key,
-        mode: word(&mode),
-        waiting_since,
-    };
-    locks.into_iter().map(lock).collect()
-}
-
-/// The modes that locks are shown with.
-const WORDS: [&str; 2] = ["ExclusiveLock", "ShareLock"];
-
-/// The word as this program has it.
-pub fn word(given: &str) -> &'static str {
-    WORDS.into_iter().find(|word| *word == given).unwrap_or(WORDS[0])
+    let rows: Vec<WireLockRow> = rpc.call(&Request::Locks).unwrap_or_default();
+    rows.into_iter().map(AdvisoryLock::from).collect()
 }

@@ -15,14 +15,11 @@ use protocol::transaction::{CommitRequest, Outcome};
 use types::SqlResult;
 
 use crate::process::host::{Attempt, Child};
-use crate::process::messages::{
-    AsyncRequest, NodeProgress, Request, ShownLock, WireError, WireLock,
-};
-use crate::process::remote_locks::word;
+use crate::process::messages::{AsyncRequest, NodeProgress, Request, WireError, WireLockRow};
 use crate::process::rpc::{RpcSocket, encode, receive};
 use crate::process::{interrupts, metrics_buffer};
 use crate::services::Services;
-use crate::services::advisory::{LockRequest, Mode, Waiter};
+use crate::services::advisory::Waiter;
 use crate::services::commit::CommitFailure;
 use crate::services::peers::SessionSource;
 
@@ -142,27 +139,17 @@ fn answer_shared(
                 registry: &services.registry,
                 now,
             });
-            respond(
-                services,
-                &sql_to_wire(locks.obtain(&from_wire(&lock), lock.for_transaction, waiter)),
-            )
+            respond(services, &sql_to_wire(locks.obtain(&lock.request(), lock.scope(), waiter)))
         }
         Request::Unlock { lock } => {
-            respond(services, &locks.release(&from_wire(&lock), lock.for_transaction))
+            respond(services, &locks.release(&lock.request(), lock.scope()))
         }
         Request::UnlockSession { process_id } => {
             respond(services, &locks.release_session(process_id))
         }
         Request::Locks => {
-            let shown: Vec<ShownLock> = locks
-                .shown()
-                .into_iter()
-                .map(|lock| {
-                    let mode = lock.mode.to_owned();
-                    (lock.process_id, lock.database, lock.key, mode, lock.waiting_since)
-                })
-                .collect();
-            respond(services, &shown)
+            let rows: Vec<WireLockRow> = locks.shown().into_iter().map(WireLockRow::from).collect();
+            respond(services, &rows)
         }
         Request::NextXid => {
             respond(services, &services.shared.ids.xid(services).map_err(io::Error::other)?)
@@ -206,16 +193,6 @@ fn answer_shared(
             respond(services, &sql_to_wire(services.shared.ids.temporary_table(services)))
         }
         _ => Err(io::Error::other("unexpected RPC request")),
-    }
-}
-
-fn from_wire(lock: &WireLock) -> LockRequest {
-    LockRequest {
-        process_id: lock.process_id,
-        database: lock.database,
-        key: lock.key,
-        mode: if lock.is_shared { Mode::Shared } else { Mode::Exclusive },
-        word: word(&lock.word),
     }
 }
 

@@ -1,24 +1,25 @@
 //! One node's lock table: holders, wait queues and leases.
 //!
-//! As in PostgreSQL, a request for a table lock queues behind conflicting waiters, unless its owner already holds a lock
-//! on that table. A request for a row lock waits only for holders. A released lock passes directly to the waiters.
+//! A released lock passes directly to the waiters that it no longer blocks.
 
 mod horizons;
 #[cfg(test)]
 mod tests;
 mod transfer;
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
-use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use bytes::Bytes;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use self::horizons::Horizons;
 pub use self::transfer::RowLocks;
+use crate::deadlock::shortest_path;
+use crate::lease::Leases;
+use crate::lock::Claimant;
 use crate::message::{Acquire, Entry, Grant, Owner, Status, Wait, Waiting};
 use crate::mode::Mode;
 
@@ -40,25 +41,40 @@ struct Waiter {
     check_at: i64,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Lock {
-    holders: SmallVec<[Claim; 1]>,
-    queue: Vec<Waiter>,
+impl Claimant for Claim {
+    type Owner = Owner;
+
+    fn owner(&self) -> Owner {
+        self.owner
+    }
+
+    fn mode(&self) -> Mode {
+        self.mode
+    }
 }
+
+impl Claimant for Waiter {
+    type Owner = Owner;
+
+    fn owner(&self) -> Owner {
+        self.claim.owner
+    }
+
+    fn mode(&self) -> Mode {
+        self.claim.mode
+    }
+}
+
+type Lock = crate::lock::Lock<Claim, Waiter>;
 
 impl Lock {
     fn holders_against(&self, claim: Claim) -> impl Iterator<Item = &Claim> {
-        self.holders.iter().filter(move |held| is_against(held, &claim))
+        self.conflicting_holders(claim.owner, claim.mode)
     }
 
     fn waiters_against(&self, claim: Claim, wait: Wait) -> impl Iterator<Item = &Claim> {
-        let queues = !self.queue.is_empty()
-            && claim.mode.is_for_table()
-            && wait != Wait::Overtake
-            && !self.holders.iter().any(|held| held.owner == claim.owner);
-        let all = self.queue.iter().map(|waiter| &waiter.claim);
-        let ahead = all.take_while(move |other| queues && other.owner != claim.owner);
-        ahead.filter(move |other| is_against(other, &claim))
+        let ahead = self.conflicting_waiters(claim.owner, claim.mode);
+        ahead.take_while(move |_| wait != Wait::Overtake).map(|waiter| &waiter.claim)
     }
 
     fn blocker(&self, claim: Claim, wait: Wait) -> Option<Claim> {
@@ -66,29 +82,33 @@ impl Lock {
     }
 }
 
-fn is_against(one: &Claim, other: &Claim) -> bool {
-    one.owner != other.owner && one.mode.conflicts_with(other.mode)
+/// A key that an owner holds or waits for, with the sequence number of its request.
+#[derive(Clone, Debug)]
+struct RequestedKey {
+    sequence: u64,
+    key: Bytes,
 }
 
+/// The locks that one owner's lease covers.
 #[derive(Clone, Debug, Default)]
-struct Lease {
-    /// Sequence numbers with their keys, ascending.
-    held: Vec<(u64, Bytes)>,
-    waiting: Option<(u64, Bytes)>,
-    renewed: u64,
+struct OwnerLocks {
+    /// In ascending order of sequence numbers.
+    held: Vec<RequestedKey>,
+    waiting: Option<RequestedKey>,
 }
 
-impl Lease {
+impl OwnerLocks {
     fn hold(&mut self, sequence: u64, key: Bytes) {
-        let position = self.held.partition_point(|(other, _)| *other <= sequence);
-        self.held.insert(position, (sequence, key));
+        let position = self.held.partition_point(|other| other.sequence <= sequence);
+        self.held.insert(position, RequestedKey { sequence, key });
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct LockTable {
     locks: HashMap<Bytes, Lock>,
-    leases: HashMap<Owner, Lease>,
+    /// Their time is counted in `ticks`.
+    leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
     /// Owners whose wait has ended.
     woken: Vec<Owner>,
@@ -107,7 +127,7 @@ impl LockTable {
     pub fn new(maximum_bytes: usize) -> LockTable {
         LockTable {
             locks: HashMap::new(),
-            leases: HashMap::new(),
+            leases: Leases::default(),
             horizons: Horizons::new(maximum_bytes >> 12),
             woken: Vec::new(),
             ticks: 0,
@@ -121,6 +141,11 @@ impl LockTable {
         LockTable { lease_ticks, ..self }
     }
 
+    /// The last tick that a lease survives if it is renewed now.
+    fn lease_end(&self) -> u64 {
+        self.ticks.saturating_add(self.lease_ticks.saturating_sub(1))
+    }
+
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
@@ -132,7 +157,7 @@ impl LockTable {
 
     pub fn acquire(&mut self, request: &Acquire) -> Grant {
         let Acquire { owner, sequence, mode, .. } = *request;
-        self.leases.entry(owner).or_default().renewed = self.ticks;
+        self.leases.grant(owner, self.lease_end());
         let mut grant = Grant { granted: 0, horizon: Timestamp::ZERO, status: Status::Granted };
         for key in &request.keys {
             grant.status = self.acquire_key(request, Claim { owner, sequence, mode }, key);
@@ -176,26 +201,28 @@ impl LockTable {
     fn hold(&mut self, claim: Claim, key: &Bytes) {
         // The key may be part of a much larger buffer.
         let key = Bytes::copy_from_slice(key);
-        let lease = self.leases.entry(claim.owner).or_default();
-        let was_waiting =
-            lease.waiting.take_if(|waiting| (waiting.0, &waiting.1) == (claim.sequence, &key));
+        let lease = self.leases.get_or_insert(claim.owner);
+        let was_waiting = lease
+            .waiting
+            .take_if(|waiting| waiting.sequence == claim.sequence && waiting.key == key);
         lease.hold(claim.sequence, key.clone());
         self.held_bytes += cost(&key);
         let lock = self.locks.entry(key.clone()).or_default();
         lock.holders.push(claim);
         if was_waiting.is_some() {
             self.leave_queue(claim.owner, &key);
-        } else if lock.queue.iter().any(|waiter| waiter.claim.owner == claim.owner) {
+        } else if lock.waiter(claim.owner).is_some() {
             // As a holder, the owner no longer queues behind other waiters.
             self.grant_waiters(key);
         }
     }
 
     fn enqueue(&mut self, request: &Acquire, claim: Claim, key: &Bytes) {
-        let lease = self.leases.entry(claim.owner).or_default();
-        let previous = lease.waiting.replace((claim.sequence, key.clone()));
-        if let Some((_, other)) = previous.filter(|(_, other)| other != key) {
-            self.leave_queue(claim.owner, &other);
+        let lease = self.leases.get_or_insert(claim.owner);
+        let previous =
+            lease.waiting.replace(RequestedKey { sequence: claim.sequence, key: key.clone() });
+        if let Some(other) = previous.filter(|other| other.key != *key) {
+            self.leave_queue(claim.owner, &other.key);
         }
         let Acquire { wait, since, check_at, .. } = *request;
         let (waiter, lock) =
@@ -210,45 +237,40 @@ impl LockTable {
 
     fn leave_queue(&mut self, owner: Owner, key: &Bytes) {
         if let Some(lock) = self.locks.get_mut(key) {
-            lock.queue.retain(|waiter| waiter.claim.owner != owner);
+            lock.dequeue(owner);
         }
         self.grant_waiters(key.clone());
     }
 
     /// Whether `from` waits for `to`, directly or through other owners.
     fn waits_for(&self, from: Owner, to: Owner) -> bool {
-        let (mut open, mut seen) = (vec![from], BTreeSet::new());
-        while let Some(owner) = open.pop() {
-            if owner == to {
-                return true;
-            }
-            if let Some((_, lock, waiter)) = self.wait_of(owner).filter(|_| seen.insert(owner)) {
-                open.extend(lock.holders_against(waiter.claim).map(|held| held.owner));
-            }
-        }
-        false
+        let holders = |owner| {
+            let wait = self.wait_of(owner).into_iter();
+            wait.flat_map(|(_, lock, waiter)| lock.holders_against(waiter.claim))
+                .map(|held| held.owner)
+        };
+        shortest_path(from, to, holders).is_some()
     }
 
     fn wait_of(&self, owner: Owner) -> Option<(&Bytes, &Lock, &Waiter)> {
-        let (_, key) = self.leases.get(&owner)?.waiting.as_ref()?;
+        let key = &self.leases.get(owner)?.waiting.as_ref()?.key;
         let lock = self.locks.get(key)?;
-        Some((key, lock, lock.queue.iter().find(|waiter| waiter.claim.owner == owner)?))
+        Some((key, lock, lock.waiter(owner)?))
     }
 
     pub fn release(&mut self, owner: Owner, sequences: Range<u64>, horizon: Timestamp) {
-        let Some(lease) = self.leases.get_mut(&owner) else { return };
-        let position = |bound| lease.held.partition_point(|(sequence, _)| *sequence < bound);
+        let Some(lease) = self.leases.get_mut(owner) else { return };
+        let position = |bound| lease.held.partition_point(|held| held.sequence < bound);
         let positions = position(sequences.start)..position(sequences.end.max(sequences.start));
-        let released: Vec<(u64, Bytes)> = lease.held.drain(positions).collect();
-        if let Some((_, key)) = lease.waiting.take_if(|(sequence, _)| sequences.contains(sequence))
-        {
-            self.leave_queue(owner, &key);
+        let released: Vec<RequestedKey> = lease.held.drain(positions).collect();
+        if let Some(wait) = lease.waiting.take_if(|wait| sequences.contains(&wait.sequence)) {
+            self.leave_queue(owner, &wait.key);
         }
-        for (sequence, key) in released {
+        for RequestedKey { sequence, key } in released {
             self.held_bytes -= cost(&key);
             let Some(lock) = self.locks.get_mut(&key) else { continue };
-            let is_it = |held: &Claim| (held.owner, held.sequence) == (owner, sequence);
-            if let Some(position) = lock.holders.iter().position(is_it) {
+            let is_released = |held: &Claim| (held.owner, held.sequence) == (owner, sequence);
+            if let Some(position) = lock.holders.iter().position(is_released) {
                 self.horizons.raise(&key, lock.holders.remove(position).mode, horizon);
             }
             self.grant_waiters(key);
@@ -265,7 +287,7 @@ impl LockTable {
                 continue;
             }
             slot.get_mut().queue.remove(position);
-            let lease = self.leases.entry(claim.owner).or_default();
+            let lease = self.leases.get_or_insert(claim.owner);
             lease.waiting = None;
             if claim.mode != Mode::Probe {
                 lease.hold(claim.sequence, slot.key().clone());
@@ -274,34 +296,26 @@ impl LockTable {
             }
             self.woken.push(claim.owner);
         }
-        if slot.get().holders.is_empty() && slot.get().queue.is_empty() {
+        if slot.get().is_unused() {
             slot.remove();
         }
     }
 
     fn forget_if_empty(&mut self, owner: Owner) {
-        if let Slot::Occupied(slot) = self.leases.entry(owner)
-            && slot.get().held.is_empty()
-            && slot.get().waiting.is_none()
-        {
-            slot.remove();
-        }
+        self.leases.remove_if(owner, |locks| locks.held.is_empty() && locks.waiting.is_none());
     }
 
     pub fn renew(&mut self, owner: Owner) {
-        if let Some(lease) = self.leases.get_mut(&owner) {
-            lease.renewed = self.ticks;
-        }
+        self.leases.renew(owner, self.lease_end());
     }
 
     /// Ends the leases that have run out, whose owners may have committed at any time up to `now`, and returns these owners.
     ///
-    /// Leases count ticks rather than time, so that a pause of this node expires nobody.
+    /// Leases count ticks rather than time, so that a pause of this node expires none of them.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Owner> {
         self.ticks += 1;
-        let expired =
-            self.leases.iter().filter(|(_, lease)| self.ticks - lease.renewed >= self.lease_ticks);
-        let mut expired: Vec<Owner> = expired.map(|(owner, _)| *owner).collect();
+        let mut expired: Vec<Owner> =
+            self.leases.expired(self.ticks).map(|(owner, _)| owner).collect();
         expired.sort_unstable();
         expired.iter().for_each(|owner| self.release(*owner, 0..u64::MAX, now));
         if self.locks.capacity() > 8 * self.locks.len().max(1_024) {
@@ -312,7 +326,7 @@ impl LockTable {
 
     pub fn list(&self, with_tables: bool) -> Vec<Entry> {
         let mut entries = Vec::new();
-        for (key, lock, waiter) in self.leases.keys().filter_map(|owner| self.wait_of(*owner)) {
+        for (key, lock, waiter) in self.leases.iter().filter_map(|(owner, _)| self.wait_of(owner)) {
             let Waiter { claim, wait, since, check_at } = *waiter;
             let waiting = Waiting {
                 since,

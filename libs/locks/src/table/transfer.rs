@@ -6,14 +6,14 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, Lock, LockTable, Waiter, cost};
+use super::{Claim, Lock, LockTable, RequestedKey, cost};
 use crate::message::Owner;
 
 /// The holders and queues of some keys. Sent between nodes from cluster version 3 on.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RowLocks {
     /// In key order.
-    keys: Vec<(Bytes, Vec<Claim>, Vec<Waiter>)>,
+    keys: Vec<(Bytes, Lock)>,
     /// At or after the commits of all earlier holders.
     horizon: Timestamp,
 }
@@ -22,7 +22,7 @@ impl RowLocks {
     /// Each owner with its highest sequence number.
     pub fn owners(&self) -> BTreeMap<Owner, u64> {
         let mut owners = BTreeMap::new();
-        for (_, holders, queue) in &self.keys {
+        for (_, Lock { holders, queue }) in &self.keys {
             for claim in holders.iter().chain(queue.iter().map(|waiter| &waiter.claim)) {
                 let last = owners.entry(claim.owner).or_default();
                 *last = claim.sequence.max(*last);
@@ -67,7 +67,7 @@ impl LockTable {
         let keys = locks.into_iter().map(|(key, lock)| {
             let holders = lock.holders.iter().filter(is_included).copied();
             let queue = lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)).cloned();
-            (key.clone(), holders.collect(), queue.collect())
+            (key.clone(), Lock { holders: holders.collect(), queue: queue.collect() })
         });
         RowLocks { keys: keys.collect(), horizon: self.horizons.latest() }
     }
@@ -85,18 +85,18 @@ impl LockTable {
             }
             for waiter in lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)) {
                 let owner = waiter.claim.owner;
-                self.leases.entry(owner).or_default().waiting = None;
+                self.leases.get_or_insert(owner).waiting = None;
                 self.woken.push(owner);
                 owners.insert(owner);
             }
             lock.holders.retain(|held| !is_for_row(held));
             lock.queue.retain(|waiter| !is_for_row(&waiter.claim));
-            !lock.holders.is_empty() || !lock.queue.is_empty()
+            !lock.is_unused()
         });
         for owner in owners {
-            self.leases.entry(owner).or_default().held.retain(|(sequence, key)| {
-                let is_it = |held: &Claim| (held.owner, held.sequence) == (owner, *sequence);
-                self.locks.get(key).is_some_and(|lock| lock.holders.iter().any(is_it))
+            self.leases.get_or_insert(owner).held.retain(|RequestedKey { sequence, key }| {
+                let is_same = |held: &Claim| (held.owner, held.sequence) == (owner, *sequence);
+                self.locks.get(key).is_some_and(|lock| lock.holders.iter().any(is_same))
             });
             self.forget_if_empty(owner);
         }
@@ -107,26 +107,25 @@ impl LockTable {
         self.remove_rows(belongs);
         self.horizons.raise_all(rows.horizon);
         let (owners, mut waits) = (rows.owners(), Vec::new());
-        for (key, holders, queue) in rows.keys {
+        for (key, Lock { holders, queue }) in rows.keys {
             for claim in holders {
-                let lease = self.leases.entry(claim.owner).or_default();
-                lease.held.push((claim.sequence, key.clone()));
+                let lease = self.leases.get_or_insert(claim.owner);
+                lease.held.push(RequestedKey { sequence: claim.sequence, key: key.clone() });
                 self.held_bytes += cost(&key);
                 self.locks.entry(key.clone()).or_default().holders.push(claim);
             }
             waits.extend(queue.into_iter().map(|waiter| (key.clone(), waiter)));
         }
         for owner in owners.keys() {
-            let lease = self.leases.entry(*owner).or_default();
-            lease.held.sort_by_key(|(sequence, _)| *sequence);
-            lease.renewed = self.ticks;
+            let lease = self.leases.grant(*owner, self.lease_end());
+            lease.held.sort_by_key(|held| held.sequence);
         }
         for (key, waiter) in waits {
             let Claim { owner, sequence, .. } = waiter.claim;
-            let lease = self.leases.entry(owner).or_default();
+            let lease = self.leases.get_or_insert(owner);
             // An owner has one wait. If it is not the one here, the owner repeats its request and queues again.
             if lease.waiting.is_none() {
-                lease.waiting = Some((sequence, key.clone()));
+                lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);
                 // The holder may have been left out.
                 self.grant_waiters(key);

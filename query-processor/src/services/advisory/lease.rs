@@ -16,7 +16,6 @@
 //!
 //! Clocks only decide when a lease may be revoked. Mutual exclusion of commits does not depend on them.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::services::Services;
-use crate::services::advisory::table::Party;
+use crate::services::advisory::LockOwner;
 
 /// A node gives up its lease this long before others may revoke it.
 const MARGIN: Duration = Duration::from_secs(2);
@@ -57,8 +56,8 @@ fn lease_fence(node: u32, epoch: u64) -> Bytes {
     key(&[&[FENCE], &node.to_be_bytes(), &epoch.to_be_bytes()])
 }
 
-pub fn session_fence(party: Party) -> Bytes {
-    [&lease_fence(party.node, party.epoch)[..], &party.process_id.to_be_bytes()].concat().into()
+pub fn session_fence(owner: LockOwner) -> Bytes {
+    [&lease_fence(owner.node, owner.epoch)[..], &owner.process_id.to_be_bytes()].concat().into()
 }
 
 /// Whether a commit that was refused on this key had lost its advisory locks.
@@ -66,9 +65,9 @@ pub fn is_fence(refused: &[u8]) -> bool {
     refused.starts_with(&key(&[&[FENCE]]))
 }
 
-/// What the commit of a lock holder checks.
-pub fn fence_checks(party: Party) -> [Check; 2] {
-    let keys = [lease_fence(party.node, party.epoch), session_fence(party)];
+/// The checks that are added to the commit of a lock holder.
+pub fn fence_checks(owner: LockOwner) -> [Check; 2] {
+    let keys = [lease_fence(owner.node, owner.epoch), session_fence(owner)];
     keys.map(|key| Check { key, class: ConflictClass::Read })
 }
 
@@ -90,33 +89,31 @@ pub fn lost() -> SqlError {
 
 /// The stored leases of all nodes.
 pub struct Leases {
-    by_node: HashMap<u32, Lease>,
+    /// The value of a node's lease is its epoch.
+    by_node: locks::lease::Leases<u32, Timestamp, u64>,
     now: Timestamp,
 }
 
 impl Leases {
     pub fn read(services: &Services, tau: Timestamp) -> SqlResult<Leases> {
-        let mut by_node = HashMap::new();
+        let mut by_node = locks::lease::Leases::default();
         for row in services.rows_below(key(&[&[LEASE_ROW]]).to_vec(), tau)? {
             let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
-            let lease = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
-            by_node.insert(u32::from_be_bytes(node.ok_or_else(corrupt)?), lease);
+            let Lease { epoch, until } = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
+            *by_node.grant(u32::from_be_bytes(node.ok_or_else(corrupt)?), until) = epoch;
         }
         Ok(Leases { by_node, now: services.clock.now().earliest })
     }
 
-    /// Whether the session's locks still count.
-    pub fn covers(&self, party: &Party) -> bool {
-        let lease = self.by_node.get(&party.node);
-        lease.is_some_and(|lease| lease.epoch == party.epoch && lease.until >= self.now)
+    /// Whether the lease under which a session took its locks is still valid.
+    pub fn covers(&self, owner: LockOwner) -> bool {
+        self.by_node.get_valid(owner.node, self.now) == Some(&owner.epoch)
     }
 
     /// Revokes all expired leases. Every transaction that rewrites a lock without their sessions must include this.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
-        let expired = self.by_node.iter().filter(|(_, lease)| lease.until < self.now);
-        expired
-            .flat_map(|(node, lease)| [row_key(*node), lease_fence(*node, lease.epoch)])
-            .map(deletion)
+        let expired = self.by_node.expired(self.now);
+        expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)
     }
 }
 
@@ -131,17 +128,15 @@ impl Lease {
         let node = services.node.number();
         let make = |tau| {
             let Leases { by_node, now } = Leases::read(services, tau)?;
-            let stored = by_node.get(&node);
-            let kept = current.filter(|current| {
-                stored.is_some_and(|stored| stored.epoch == current.epoch && stored.until >= now)
-            });
+            let kept =
+                current.filter(|current| by_node.get_valid(node, now) == Some(&current.epoch));
             let epoch = kept.map_or_else(rand::random, |kept| kept.epoch);
             let until = now.plus_nanos(services.config.advisory_lock_lease.as_nanos() as u64);
             let lease = Lease { epoch, until };
             let value = postcard::to_stdvec(&lease).expect("two numbers always serialize");
             let mut writes = vec![Write { value: Some(value.into()), ..deletion(row_key(node)) }];
-            let replaced = stored.filter(|stored| stored.epoch != epoch);
-            writes.extend(replaced.map(|old| deletion(lease_fence(node, old.epoch))));
+            let replaced = by_node.get(node).filter(|stored| **stored != epoch);
+            writes.extend(replaced.map(|old| deletion(lease_fence(node, *old))));
             Ok((writes, lease))
         };
         services.run_small(make).await
@@ -154,14 +149,15 @@ mod tests {
 
     #[test]
     fn revoking_a_lease_conflicts_with_the_commits_of_its_sessions_only() {
-        let lease = |epoch, until| Lease { epoch, until: Timestamp(until) };
-        let by_node = HashMap::from([(1, lease(7, 99)), (2, lease(8, 100))]);
+        let mut by_node = locks::lease::Leases::default();
+        *by_node.grant(1, Timestamp(99)) = 7;
+        *by_node.grant(2, Timestamp(100)) = 8;
         let leases = Leases { by_node, now: Timestamp(100) };
         let written: Vec<Bytes> = leases.revocations().map(|write| write.key).collect();
         let state = |node, epoch| {
-            let party = Party { node, epoch, process_id: 5 };
-            let is_fenced = fence_checks(party).iter().any(|check| written.contains(&check.key));
-            (leases.covers(&party), is_fenced)
+            let owner = LockOwner { node, epoch, process_id: 5 };
+            let is_fenced = fence_checks(owner).iter().any(|check| written.contains(&check.key));
+            (leases.covers(owner), is_fenced)
         };
         assert_eq!(state(1, 7), (false, true));
         assert_eq!(state(2, 8), (true, false));

@@ -1,4 +1,4 @@
-//! Table lock leases: one system row per database lists who holds which lock ids, and until when.
+//! Table lock leases: one system row per database lists each holder with its lock ids and its expiry.
 //!
 //! A lease is renewed only while its transaction makes progress. That one rule frees the tables of a dead node, of a
 //! client that is idle in its transaction, and of transactions that wait for each other.
@@ -26,8 +26,9 @@ const RENEWAL: Duration = Duration::from_secs(1);
 /// The index of [`LOCK_TABLE`] that holds the rows. Older binaries never read it.
 const LEASE_INDEX: u16 = 100;
 
+/// A database's row is a list of these.
 #[derive(Debug, Serialize, Deserialize)]
-struct Entry {
+struct StoredLease {
     holder: Uuid,
     /// Microseconds since 2000-01-01 UTC.
     until: i64,
@@ -35,8 +36,8 @@ struct Entry {
 }
 
 /// The leases of one database.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Leases(Vec<Entry>);
+#[derive(Debug, Default)]
+pub struct Leases(locks::lease::Leases<Uuid, i64, BTreeSet<TableId>>);
 
 fn key(database: Oid) -> Bytes {
     [&prefix(LOCK_TABLE, LEASE_INDEX)[..], &database.to_be_bytes()].concat().into()
@@ -45,22 +46,39 @@ fn key(database: Oid) -> Bytes {
 impl Leases {
     /// The unexpired leases as of `tau`.
     pub fn read(services: &Services, database: Oid, tau: Timestamp) -> SqlResult<Leases> {
-        let Some(row) = services.read_row(&key(database), tau)? else {
-            return Ok(Leases::default());
-        };
-        // Leases give progress only, so an unreadable row must not stop commits.
-        let mut leases: Leases = postcard::from_bytes(&row).unwrap_or_default();
-        leases.expire(services.now());
-        Ok(leases)
+        let row = services.read_row(&key(database), tau)?;
+        Ok(row.map(|row| Leases::decode(&row, services.now())).unwrap_or_default())
     }
 
-    fn expire(&mut self, now: i64) {
-        self.0.retain(|entry| (now..now + IMPLAUSIBLE_MICROSECONDS).contains(&entry.until));
+    /// Leaves out the leases that have expired at `now`, and those with an implausible expiry.
+    fn decode(row: &[u8], now: i64) -> Leases {
+        // Leases give progress only, so an unreadable row must not stop commits.
+        let stored: Vec<StoredLease> = postcard::from_bytes(row).unwrap_or_default();
+        let mut leases = Leases::default();
+        for StoredLease { holder, until, ids } in stored {
+            if until < now + IMPLAUSIBLE_MICROSECONDS {
+                *leases.0.grant(holder, until) = ids;
+            }
+        }
+        leases.0.remove_expired(now);
+        leases
+    }
+
+    /// `None` if there are no leases: the row is then deleted.
+    fn encode(&self) -> Option<Bytes> {
+        let stored = self.0.iter().map(|(holder, lease)| StoredLease {
+            holder,
+            until: lease.until,
+            ids: lease.value.clone(),
+        });
+        let stored: Vec<StoredLease> = stored.collect();
+        let encode = || postcard::to_stdvec(&stored).expect("leases always serialize").into();
+        (!stored.is_empty()).then(encode)
     }
 
     /// Whether a transaction other than `holder` has leased `id`.
     pub fn blocks(&self, holder: Option<Uuid>, id: TableId) -> bool {
-        self.0.iter().any(|entry| Some(entry.holder) != holder && entry.ids.contains(&id))
+        self.0.iter().any(|(other, lease)| Some(other) != holder && lease.value.contains(&id))
     }
 
     /// Grants all of `ids` or none.
@@ -68,23 +86,12 @@ impl Leases {
         if ids.iter().any(|id| self.blocks(Some(holder), *id)) {
             return false;
         }
-        let mut held = self.remove(holder).unwrap_or_default();
-        held.extend(ids);
-        self.0.push(Entry { holder, until, ids: held });
+        self.0.grant(holder, until).extend(ids);
         true
-    }
-
-    fn renew(&mut self, holder: Uuid, until: i64) -> bool {
-        self.remove(holder).is_some_and(|ids| self.grant(holder, &ids, until))
-    }
-
-    fn remove(&mut self, holder: Uuid) -> Option<BTreeSet<TableId>> {
-        let position = self.0.iter().position(|entry| entry.holder == holder)?;
-        Some(self.0.remove(position).ids)
     }
 }
 
-/// When a lease that is granted or renewed now ends.
+/// The expiry of a lease that is granted or renewed now.
 fn lease_end(services: &Services) -> i64 {
     let lease = i64::try_from(services.config.table_lock_lease.as_micros());
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
@@ -101,8 +108,7 @@ async fn update(
         if !change(&mut leases) {
             return Ok((Vec::new(), false));
         }
-        let encode = || postcard::to_stdvec(&leases).expect("leases always serialize").into();
-        let value = (!leases.0.is_empty()).then(encode);
+        let value = leases.encode();
         Ok((vec![Write { key: key(database), value, class: Some(ConflictClass::Exclusive) }], true))
     };
     services.run_small(make).await
@@ -117,7 +123,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A lease without ids, renewed until `deadline`; that of a session only while the session makes progress.
+    /// A lease without ids, which is renewed until `deadline`. With a `session`, it is renewed only while that makes progress.
     pub fn new(
         services: &Arc<Services>,
         database: Oid,
@@ -139,13 +145,13 @@ impl Lease {
                 });
                 if !waited.swap(false, Ordering::Relaxed) && is_running && Instant::now() < deadline
                 {
-                    let renew = |leases: &mut Leases| leases.renew(holder, lease_end(&services));
+                    let renew = |leases: &mut Leases| leases.0.renew(holder, lease_end(&services));
                     if let Err(error) = update(&services, database, renew).await {
                         tracing::debug!(%error, "could not renew a table lock lease");
                     }
                 }
             }
-            let remove = |leases: &mut Leases| leases.remove(holder).is_some();
+            let remove = |leases: &mut Leases| leases.0.remove(holder);
             if let Err(error) = update(&services, database, remove).await {
                 tracing::debug!(%error, "could not release a table lock lease; it will expire");
             }
@@ -178,7 +184,7 @@ mod tests {
     const TWO: Uuid = Uuid::from_u128(2);
 
     #[test]
-    fn a_grant_takes_all_ids_or_none() {
+    fn table_lease_grant_takes_all_ids_or_none() {
         let mut leases = Leases::default();
         assert!(leases.grant(ONE, &[TableId(1)].into(), 0));
         assert!(!leases.grant(TWO, &[TableId(1), TableId(2)].into(), 0));
@@ -188,15 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
+    fn table_lease_ends_without_renewal_and_when_the_clock_is_set_back() {
         for end in [2 * LEASE_MICROSECONDS + 1, -3_600_000_000] {
             let mut leases = Leases::default();
             assert!(leases.grant(ONE, &[TableId(1)].into(), LEASE_MICROSECONDS));
-            assert!(leases.renew(ONE, 2 * LEASE_MICROSECONDS));
-            leases.expire(2 * LEASE_MICROSECONDS);
-            assert!(leases.blocks(None, TableId(1)));
-            leases.expire(end);
-            assert!(!leases.blocks(None, TableId(1)) && !leases.renew(ONE, end));
+            assert!(leases.0.renew(ONE, 2 * LEASE_MICROSECONDS));
+            let row = leases.encode().expect("one lease");
+            assert!(Leases::decode(&row, 2 * LEASE_MICROSECONDS).blocks(None, TableId(1)));
+            let mut leases = Leases::decode(&row, end);
+            assert!(!leases.blocks(None, TableId(1)) && !leases.0.renew(ONE, end));
+            assert_eq!(leases.encode(), None);
         }
     }
 }

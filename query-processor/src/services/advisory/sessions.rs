@@ -1,37 +1,32 @@
-//! Which sessions of this node depend on its lease. A state machine without I/O.
+//! Tracks the sessions of this node that depend on its lease. A state machine without I/O.
 
 use std::collections::HashMap;
 
+use locks::advisory::Counts;
 use protocol::Timestamp;
 
 use crate::services::advisory::lease::Lease;
 
 /// A session that holds advisory locks, waits for one, or may have left an entry in a lock's row.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Holder {
+pub struct LeasedSession {
     /// The epoch of the lease that it took its locks under.
     pub epoch: u64,
-    pub session_locks: u32,
-    pub transaction_locks: u32,
+    /// The total over all of its locks, including one that it is waiting for.
+    pub locks: Counts,
     /// Commits that were submitted and may still take effect.
     pub undecided_commits: u32,
 }
 
-impl Holder {
-    pub fn locks(&mut self, for_transaction: bool) -> &mut u32 {
-        if for_transaction { &mut self.transaction_locks } else { &mut self.session_locks }
-    }
-}
-
 /// The node's lease and its holders, by process id.
 #[derive(Default)]
-pub struct Holders {
+pub struct LeasedSessions {
     lease: Option<Lease>,
-    sessions: HashMap<i32, Holder>,
+    sessions: HashMap<i32, LeasedSession>,
     has_renewer: bool,
 }
 
-impl Holders {
+impl LeasedSessions {
     pub fn valid_lease(&self, now: Timestamp) -> Option<Lease> {
         self.lease.filter(|lease| lease.is_valid(now))
     }
@@ -40,7 +35,7 @@ impl Holders {
         self.lease = Some(lease);
     }
 
-    pub fn get(&self, process_id: i32) -> Option<Holder> {
+    pub fn get(&self, process_id: i32) -> Option<LeasedSession> {
         self.sessions.get(&process_id).copied()
     }
 
@@ -53,24 +48,26 @@ impl Holders {
         &mut self,
         process_id: i32,
         epoch: u64,
-        count: impl FnOnce(&mut Holder),
-    ) -> Holder {
-        let holder =
-            self.sessions.entry(process_id).or_insert(Holder { epoch, ..Holder::default() });
+        count: impl FnOnce(&mut LeasedSession),
+    ) -> LeasedSession {
+        let holder = self
+            .sessions
+            .entry(process_id)
+            .or_insert(LeasedSession { epoch, ..LeasedSession::default() });
         count(holder);
         *holder
     }
 
     /// Changes a session's counts. Without locks it no longer depends on the lease.
-    pub fn update(&mut self, process_id: i32, change: impl FnOnce(&mut Holder)) {
+    pub fn update(&mut self, process_id: i32, change: impl FnOnce(&mut LeasedSession)) {
         let Some(holder) = self.sessions.get_mut(&process_id) else { return };
         change(holder);
-        if holder.session_locks == 0 && holder.transaction_locks == 0 {
+        if holder.locks.is_zero() {
             self.sessions.remove(&process_id);
         }
     }
 
-    pub fn remove(&mut self, process_id: i32) -> Option<Holder> {
+    pub fn remove(&mut self, process_id: i32) -> Option<LeasedSession> {
         self.sessions.remove(&process_id)
     }
 
@@ -86,7 +83,7 @@ impl Holders {
         !std::mem::replace(&mut self.has_renewer, true)
     }
 
-    /// Whether that task must go on.
+    /// Whether the renewal task must continue. If not, the next session starts a new one.
     pub fn keeps_renewer(&mut self) -> bool {
         self.has_renewer = !self.sessions.is_empty();
         self.has_renewer
@@ -102,18 +99,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_epoch_does_not_revive_holders_and_spares_sessions_without_locks() {
-        let mut holders = Holders::default();
+    fn new_lease_epoch_does_not_revive_holders_and_spares_sessions_without_locks() {
+        let mut holders = LeasedSessions::default();
         holders.renewed(Lease { epoch: 1, until: second(10) });
         for process_id in [5, 6] {
-            holders.enter(process_id, 1, |holder| holder.session_locks += 1);
+            holders.enter(process_id, 1, |holder| holder.locks.session += 1);
         }
-        holders.update(6, |holder| holder.session_locks -= 1);
+        holders.update(6, |holder| holder.locks.session -= 1);
         assert!(holders.lost(second(7)).is_empty());
         assert_eq!(holders.lost(second(9)), [5]);
         holders.renewed(Lease { epoch: 2, until: second(30) });
-        assert_eq!(holders.enter(5, 2, |holder| holder.session_locks += 1).epoch, 1);
-        assert_eq!(holders.enter(6, 2, |holder| holder.session_locks += 1).epoch, 2);
+        assert_eq!(holders.enter(5, 2, |holder| holder.locks.session += 1).epoch, 1);
+        assert_eq!(holders.enter(6, 2, |holder| holder.locks.session += 1).epoch, 2);
         assert_eq!(holders.lost(second(20)), [5]);
     }
 }

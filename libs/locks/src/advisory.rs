@@ -1,0 +1,263 @@
+//! A re-entrant lock with session and transaction scope, as PostgreSQL's advisory locks have.
+//!
+//! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`] itself. In a cluster the
+//! lock is a stored row, and nodes of every release expect that only a waiter turns its own entry into a holder.
+//!
+//! The types here are that row's format, so fields and variants must keep their order.
+
+use serde::{Deserialize, Serialize};
+
+use crate::lock::{Claimant, Lock};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    Shared,
+    Exclusive,
+}
+
+impl Mode {
+    /// The table mode with the same conflicts and queueing.
+    fn table_mode(self) -> crate::Mode {
+        match self {
+            Mode::Shared => crate::Mode::TableShare,
+            Mode::Exclusive => crate::Mode::Exclusive,
+        }
+    }
+
+    /// The name in `pg_locks`.
+    pub fn name(self) -> &'static str {
+        self.table_mode().name()
+    }
+}
+
+/// Whether a lock lasts until it is unlocked explicitly, or until the end of the transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Session,
+    Transaction,
+}
+
+/// How many times a lock was taken in each scope, and not released yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub session: u32,
+    pub transaction: u32,
+}
+
+impl Counts {
+    pub fn in_scope(&mut self, scope: Scope) -> &mut u32 {
+        match scope {
+            Scope::Session => &mut self.session,
+            Scope::Transaction => &mut self.transaction,
+        }
+    }
+
+    pub fn is_zero(self) -> bool {
+        self == Counts::default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder<O> {
+    pub owner: O,
+    pub mode: Mode,
+    pub counts: Counts,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiter<O> {
+    pub owner: O,
+    pub mode: Mode,
+    /// The start of the wait, in microseconds since 2000-01-01 UTC.
+    pub since: i64,
+}
+
+impl<O: Copy + PartialEq> Claimant for Holder<O> {
+    type Owner = O;
+
+    fn owner(&self) -> O {
+        self.owner
+    }
+
+    fn mode(&self) -> crate::Mode {
+        self.mode.table_mode()
+    }
+}
+
+impl<O: Copy + PartialEq> Claimant for Waiter<O> {
+    type Owner = O;
+
+    fn owner(&self) -> O {
+        self.owner
+    }
+
+    fn mode(&self) -> crate::Mode {
+        self.mode.table_mode()
+    }
+}
+
+/// One advisory lock, whose owners are identified by `O`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReentrantLock<O>(Lock<Holder<O>, Waiter<O>>);
+
+impl<O> Default for ReentrantLock<O> {
+    fn default() -> Self {
+        ReentrantLock(Lock::default())
+    }
+}
+
+impl<O: Copy + Ord> ReentrantLock<O> {
+    pub fn holders(&self) -> &[Holder<O>] {
+        &self.0.holders
+    }
+
+    /// In order of arrival.
+    pub fn waiters(&self) -> &[Waiter<O>] {
+        &self.0.queue
+    }
+
+    pub fn waiter(&self, owner: O) -> Option<&Waiter<O>> {
+        self.0.waiter(owner)
+    }
+
+    pub fn is_held_by(&self, owner: O) -> bool {
+        self.0.holders.iter().any(|held| held.owner == owner)
+    }
+
+    /// Whether the lock has neither holders nor waiters.
+    pub fn is_unused(&self) -> bool {
+        self.0.is_unused()
+    }
+
+    fn blockers(&self, owner: O, mode: Mode) -> impl Iterator<Item = O> {
+        let holders = self.0.conflicting_holders(owner, mode.table_mode());
+        let waiters = self.0.conflicting_waiters(owner, mode.table_mode());
+        holders.map(|held| held.owner).chain(waiters.map(|waiter| waiter.owner))
+    }
+
+    /// The owners that a queued owner waits for, ascending; none if it is not queued.
+    pub fn blockers_of(&self, owner: O) -> Vec<O> {
+        let Some(waiter) = self.waiter(owner) else { return Vec::new() };
+        let mut blockers: Vec<O> = self.blockers(owner, waiter.mode).collect();
+        blockers.sort_unstable();
+        blockers.dedup();
+        blockers
+    }
+
+    /// Takes the lock once more and leaves the queue, unless the owner is blocked.
+    pub fn try_acquire(&mut self, owner: O, mode: Mode, scope: Scope) -> bool {
+        if self.blockers(owner, mode).next().is_some() {
+            return false;
+        }
+        self.0.dequeue(owner);
+        match self.counts_of(owner, mode) {
+            Some(counts) => *counts.in_scope(scope) += 1,
+            None => {
+                let mut counts = Counts::default();
+                *counts.in_scope(scope) = 1;
+                self.0.holders.push(Holder { owner, mode, counts });
+            }
+        }
+        true
+    }
+
+    fn counts_of(&mut self, owner: O, mode: Mode) -> Option<&mut Counts> {
+        let held = self.0.holders.iter_mut().find(|held| held.owner == owner && held.mode == mode);
+        held.map(|held| &mut held.counts)
+    }
+
+    /// Joins the queue. An owner that is queued already keeps its place.
+    pub fn enqueue(&mut self, waiter: Waiter<O>) {
+        if self.waiter(waiter.owner).is_none() {
+            self.0.queue.push(waiter);
+        }
+    }
+
+    pub fn dequeue(&mut self, owner: O) {
+        self.0.dequeue(owner);
+    }
+
+    /// Undoes one acquisition. Returns `false` if the owner does not hold the lock in this mode and scope.
+    pub fn release(&mut self, owner: O, mode: Mode, scope: Scope) -> bool {
+        let count = self.counts_of(owner, mode).map(|counts| counts.in_scope(scope));
+        let Some(count) = count.filter(|count| **count > 0) else { return false };
+        *count -= 1;
+        self.0.holders.retain(|held| !held.counts.is_zero());
+        true
+    }
+
+    /// Undoes all of the owner's acquisitions in these scopes.
+    pub fn release_scopes(&mut self, owner: O, scopes: &[Scope]) {
+        for held in self.0.holders.iter_mut().filter(|held| held.owner == owner) {
+            scopes.iter().for_each(|scope| *held.counts.in_scope(*scope) = 0);
+        }
+        self.0.holders.retain(|held| !held.counts.is_zero());
+    }
+
+    pub fn retain_holders(&mut self, keep: impl Fn(O) -> bool) {
+        self.0.holders.retain(|held| keep(held.owner));
+    }
+
+    pub fn retain_waiters(&mut self, keep: impl Fn(O) -> bool) {
+        self.0.queue.retain(|waiter| keep(waiter.owner));
+    }
+
+    /// Removes all holders, for [`ReentrantLock::adopt`] on another copy of the lock.
+    pub fn take_holders(&mut self) -> Vec<Holder<O>> {
+        std::mem::take(&mut self.0.holders).into_vec()
+    }
+
+    /// Installs holders that were granted elsewhere. Returns `false` if the lock has any holder already.
+    pub fn adopt(&mut self, holders: &[Holder<O>]) -> bool {
+        let is_free = self.0.holders.is_empty();
+        if is_free {
+            self.0.holders.extend(holders.iter().copied());
+        }
+        is_free
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mode::{Exclusive, Shared};
+    use super::Scope::{Session, Transaction};
+    use super::*;
+
+    #[test]
+    fn new_owners_queue_behind_waiters_but_holders_do_not() {
+        let mut lock = ReentrantLock::default();
+        assert!(lock.try_acquire(1, Shared, Session));
+        assert!(!lock.try_acquire(2, Exclusive, Session));
+        lock.enqueue(Waiter { owner: 2, mode: Exclusive, since: 0 });
+        assert!(!lock.try_acquire(3, Shared, Session));
+        lock.enqueue(Waiter { owner: 3, mode: Shared, since: 1 });
+        assert_eq!([lock.blockers_of(2), lock.blockers_of(3)], [[1], [2]]);
+        assert!(lock.try_acquire(1, Exclusive, Transaction));
+        lock.release_scopes(1, &[Session, Transaction]);
+        assert!(!lock.try_acquire(3, Shared, Session));
+        assert!(lock.try_acquire(2, Exclusive, Session) && lock.waiter(2).is_none());
+    }
+
+    #[test]
+    fn acquisitions_are_counted_by_mode_and_scope() {
+        let mut lock = ReentrantLock::default();
+        for scope in [Session, Session, Transaction] {
+            assert!(lock.try_acquire(1, Exclusive, scope));
+        }
+        assert!(!lock.release(1, Shared, Session) && !lock.release(2, Exclusive, Session));
+        assert!(lock.release(1, Exclusive, Session));
+        lock.release_scopes(1, &[Session]);
+        assert!(!lock.release(1, Exclusive, Session) && lock.is_held_by(1));
+        assert!(lock.release(1, Exclusive, Transaction) && lock.is_unused());
+    }
+
+    #[test]
+    fn adopt_fails_if_the_lock_is_held() {
+        let (mut local, mut stored) = (ReentrantLock::default(), ReentrantLock::default());
+        assert!(local.try_acquire(1, Shared, Session) && stored.try_acquire(2, Shared, Session));
+        let holders = local.take_holders();
+        assert!(local.is_unused() && !stored.adopt(&holders) && !stored.is_held_by(1));
+        assert!(stored.release(2, Shared, Session) && stored.adopt(&holders));
+        assert!(stored.is_held_by(1));
+    }
+}

@@ -1,0 +1,174 @@
+//! The advisory locks of a single node, in memory. Waiters block on a condition variable.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use catalog::AdvisoryLock;
+use locks::advisory::{Holder, Scope};
+use parking_lot::{Condvar, Mutex};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::errors;
+use crate::services::advisory::report::{find_deadlock, pg_locks_rows};
+use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
+
+/// How often a waiter checks for an interrupt and its timeout.
+const WAITING_TICK: Duration = Duration::from_millis(50);
+/// Locks that are in use at the same time.
+const MAXIMUM_LOCKS: usize = 100_000;
+/// Sessions that wait at the same time. Each occupies a thread.
+const MAXIMUM_WAITING: usize = 256;
+
+#[derive(Default)]
+pub struct LocalLocks {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// The locks that have a holder or a waiter.
+    locks: HashMap<LockName, Lock>,
+    /// The lock that each waiting session is queued for.
+    awaited: HashMap<LockOwner, LockName>,
+}
+
+/// On a single node, the process id alone identifies a session.
+fn owner_of(process_id: i32) -> LockOwner {
+    LockOwner { node: 0, epoch: 0, process_id }
+}
+
+impl State {
+    fn update<T>(&mut self, name: LockName, change: impl FnOnce(&mut Lock) -> T) -> T {
+        let lock = self.locks.entry(name).or_default();
+        let result = change(lock);
+        if lock.is_unused() {
+            self.locks.remove(&name);
+        }
+        result
+    }
+
+    fn check_room(&self, name: LockName) -> SqlResult<()> {
+        if self.locks.len() < MAXIMUM_LOCKS || self.locks.contains_key(&name) {
+            return Ok(());
+        }
+        Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of shared memory")
+            .hint(format!("A node keeps at most {MAXIMUM_LOCKS} advisory locks.")))
+    }
+
+    fn awaited_by(&self, owner: LockOwner) -> Option<(&LockName, &Lock)> {
+        self.locks.get_key_value(self.awaited.get(&owner)?)
+    }
+}
+
+impl LocalLocks {
+    pub fn try_acquire(&self, wanted: &LockRequest, scope: Scope) -> SqlResult<bool> {
+        let (name, owner) = (wanted.name(), owner_of(wanted.process_id));
+        let mut state = self.state.lock();
+        state.check_room(name)?;
+        Ok(state.update(name, |lock| lock.try_acquire(owner, wanted.mode, scope)))
+    }
+
+    /// Queues for the lock and blocks until it is granted. Returns without the lock as soon as `has_cluster` is true.
+    pub fn wait(
+        &self,
+        wanted: &LockRequest,
+        scope: Scope,
+        waiter: &Waiter<'_>,
+        has_cluster: impl Fn() -> bool,
+    ) -> SqlResult<()> {
+        let (name, owner, mode) = (wanted.name(), owner_of(wanted.process_id), wanted.mode);
+        let deadline = waiter.timeout.map(|timeout| Instant::now() + timeout);
+        let mut state = self.state.lock();
+        if state.awaited.len() >= MAXIMUM_WAITING {
+            return Err(SqlError::new(
+                sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
+                format!("more than {MAXIMUM_WAITING} sessions are waiting for advisory locks"),
+            ));
+        }
+        state.check_room(name)?;
+        let entry = locks::advisory::Waiter { owner, mode, since: waiter.now };
+        state.update(name, |lock| lock.enqueue(entry));
+        state.awaited.insert(owner, name);
+        let mut is_first_round = true;
+        let result = loop {
+            if has_cluster() || state.update(name, |lock| lock.try_acquire(owner, mode, scope)) {
+                break Ok(());
+            }
+            // Only a new wait can close a cycle, so one search is enough.
+            if std::mem::take(&mut is_first_round)
+                && let Some(deadlock) = find_deadlock(owner, |member| state.awaited_by(member))
+            {
+                break Err(deadlock.error);
+            }
+            self.changed.wait_for(&mut state, WAITING_TICK);
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                break Err(errors::lock_timeout());
+            }
+            if let Err(error) = (waiter.interrupted)() {
+                break Err(error);
+            }
+            // A session that has ended without cleanup, as after a lost connection, no longer holds its locks.
+            let is_alive = |holder: LockOwner| waiter.registry.contains(holder.process_id);
+            state.update(name, |lock| lock.retain_holders(is_alive));
+        };
+        state.update(name, |lock| lock.dequeue(owner));
+        state.awaited.remove(&owner);
+        drop(state);
+        self.changed.notify_all();
+        result
+    }
+
+    pub fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
+        let owner = owner_of(wanted.process_id);
+        let release = |lock: &mut Lock| lock.release(owner, wanted.mode, scope);
+        let was_held = self.state.lock().update(wanted.name(), release);
+        if was_held {
+            self.changed.notify_all();
+        }
+        was_held
+    }
+
+    /// Releases all of a session's locks in these scopes.
+    pub fn release_scopes(&self, process_id: i32, scopes: &[Scope]) {
+        self.state.lock().locks.retain(|_, lock| {
+            lock.release_scopes(owner_of(process_id), scopes);
+            !lock.is_unused()
+        });
+        self.changed.notify_all();
+    }
+
+    pub fn is_held(&self, wanted: &LockRequest) -> bool {
+        let state = self.state.lock();
+        let lock = state.locks.get(&wanted.name());
+        lock.is_some_and(|lock| lock.is_held_by(owner_of(wanted.process_id)))
+    }
+
+    pub fn blockers_of(&self, process_id: i32) -> Vec<LockOwner> {
+        let (state, owner) = (self.state.lock(), owner_of(process_id));
+        state.awaited_by(owner).map(|(_, lock)| lock.blockers_of(owner)).unwrap_or_default()
+    }
+
+    pub fn list(&self) -> Vec<AdvisoryLock> {
+        pg_locks_rows(&self.state.lock().locks)
+    }
+
+    /// Runs `action` under the mutex if no lock has a holder, and returns whether it did.
+    pub fn if_none_held(&self, action: impl FnOnce()) -> bool {
+        let state = self.state.lock();
+        state.locks.values().all(|lock| lock.holders().is_empty()).then(action).is_some()
+    }
+
+    /// Removes the holders of each lock and passes them to `publish`. The mutex is held throughout, so a concurrent
+    /// release finds its lock either here or where it was published.
+    pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
+        self.state.lock().locks.retain(|name, lock| {
+            let holders = lock.take_holders();
+            if !holders.is_empty() {
+                publish(*name, &holders);
+            }
+            !lock.is_unused()
+        });
+        self.changed.notify_all();
+    }
+}
