@@ -667,7 +667,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn help(&self, task: Box<dyn FnOnce() + Send>) -> bool {
-        self.services.help(task)
+        self.services.try_spawn_worker(task)
     }
 
     fn memory_budget(&self) -> usize {

@@ -83,7 +83,7 @@ pub fn catch_up(
 ) -> SqlResult<bool> {
     let (snapshot, horizon) = (transaction.tau_start(), transaction.lock_horizon.wanted());
     if horizon > snapshot {
-        services.block_on(services.until_certain(horizon));
+        services.block_on(services.wait_until_past(horizon));
         let checked = transaction.lock_horizon.beyond(snapshot);
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
@@ -116,7 +116,7 @@ pub fn move_past_ddl(
     if !tables.into_iter().all(is_unchanged) || !transaction.try_move_snapshot(horizon)? {
         return Ok(None);
     }
-    services.block_on(services.until_certain(horizon));
+    services.block_on(services.wait_until_past(horizon));
     transaction.lock_horizon.enforce(horizon);
     Ok(Some(new))
 }

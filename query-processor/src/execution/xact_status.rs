@@ -87,7 +87,7 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
             None => (vec![records::aborted(xid)], (Status::Aborted, tau)),
         })
     };
-    let (status, tau) = match services.run_small(make).await {
+    let (status, tau) = match services.run_internal_transaction(make).await {
         Ok(decided) => decided,
         // Only the primary can decide it.
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
@@ -99,6 +99,6 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
         }
         Err(error) => return Err(error),
     };
-    services.until_certain(tau).await;
+    services.wait_until_past(tau).await;
     Ok(status)
 }

@@ -34,7 +34,7 @@ pub async fn initialize(services: &Services, password: Option<&str>) -> SqlResul
         Some(_) => Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, "the catalog already exists")),
         None => Ok((writes.clone(), ())),
     };
-    services.run_small(make).await
+    services.run_internal_transaction(make).await
 }
 
 fn writes_of(rows: Vec<(Bytes, Bytes)>) -> impl Iterator<Item = Write> {
@@ -50,7 +50,7 @@ fn template_writes() -> Vec<Write> {
 
 /// Clusters that are older than the templates get them at the next start of a node that can commit.
 async fn ensure_templates(services: &Arc<Services>) {
-    let made = services.run_small(|tau| {
+    let made = services.run_internal_transaction(|tau| {
         let catalog = services.catalog_at(tau)?;
         if has_templates(&catalog) {
             return Ok((Vec::new(), ()));

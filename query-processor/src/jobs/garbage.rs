@@ -138,7 +138,7 @@ impl GarbageCollector {
             return;
         }
         let nothing = Write { key: reclaim_key(&[]), value: None, class: None };
-        if services.run_small(|_| Ok((vec![nothing.clone()], ()))).await.is_ok() {
+        if services.run_internal_transaction(|_| Ok((vec![nothing.clone()], ()))).await.is_ok() {
             self.superseded.lock().take_if(|last| *last == since);
         }
     }

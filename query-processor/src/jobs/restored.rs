@@ -75,7 +75,7 @@ pub async fn set_admin_password(services: &Services, password: &str) -> SqlResul
             (),
         ))
     };
-    services.run_small(make).await
+    services.run_internal_transaction(make).await
 }
 
 /// Discards the next `count` values of every sequence of every database, or as many as it has left.
@@ -85,7 +85,9 @@ pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
     }
     let catalogs = services.all_catalogs(services.storage.watermark())?;
     for batch in sequences_of(&catalogs).chunks(BATCH.get()) {
-        services.run_small(|tau| Ok((skip(services, batch, tau, count)?, ()))).await?;
+        services
+            .run_internal_transaction(|tau| Ok((skip(services, batch, tau, count)?, ())))
+            .await?;
     }
     Ok(())
 }

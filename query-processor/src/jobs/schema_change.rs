@@ -58,7 +58,7 @@ async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlRe
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
     services
-        .run_small(|_| {
+        .run_internal_transaction(|_| {
             let now = job_record::read(services, seen.object)?;
             if now.is_some_and(|now| now != seen) {
                 return Ok((Vec::new(), None));

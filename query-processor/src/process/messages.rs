@@ -21,7 +21,7 @@ use types::{Oid, SqlError};
 
 use crate::services::Services;
 use crate::services::node::ProcessorConfig;
-use crate::services::notifications::Listening;
+use crate::services::notifications::ListenAction;
 use crate::services::sequences::{OrderedRequest, ValueRange};
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::usage::Counted;
@@ -275,7 +275,7 @@ pub enum Request {
     /// `()`
     ForgetChanges { table: TableId, rows: u64 },
     /// `BTreeMap<String, Timestamp>`: the previous channels.
-    Listen { process_id: i32, database: Oid, changes: Vec<Listening> },
+    Listen { process_id: i32, database: Oid, changes: Vec<ListenAction> },
     /// `()`
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
     /// `Vec<String>`

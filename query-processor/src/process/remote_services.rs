@@ -19,7 +19,7 @@ use crate::services::commit::CommitFailure;
 use crate::services::commit::history::SubmittedCommit;
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
-use crate::services::notifications::{Listening, Mailbox, NotificationService};
+use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
 use crate::services::outcome::Xid;
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::{Services, SharedServices};
@@ -115,7 +115,7 @@ impl NotificationService for RemoteNode {
         self: Arc<Self>,
         _: &Arc<Services>,
         mailbox: &Arc<Mailbox>,
-        changes: &[Listening],
+        changes: &[ListenAction],
     ) -> BTreeMap<String, Timestamp> {
         let (process_id, database) = (mailbox.process_id(), mailbox.database());
         let request = Request::Listen { process_id, database, changes: changes.to_vec() };

@@ -68,7 +68,7 @@ impl Services {
     pub fn latest_catalog(&self, database: Oid) -> SqlResult<Arc<Catalog>> {
         let tau = self.storage.watermark();
         let loaded = self.catalog_of(database, tau);
-        if loaded.is_ok() || self.still_kept(tau).is_ok() {
+        if loaded.is_ok() || self.check_snapshot_retained(tau).is_ok() {
             return loaded;
         }
         let _pin = self.storage.hold(tau);
@@ -137,15 +137,16 @@ impl Services {
         } else {
             before.extend(source.into_iter().flat_map(|source| &source.rows).map(stored));
             for prefix in prefixes {
-                after.extend(self.rows_below(prefix, tau)?);
+                after.extend(self.rows_with_prefix(prefix, tau)?);
             }
             after.sort_by(|left, right| left.key.cmp(&right.key));
         }
-        let catalog =
-            match source.and_then(|source| source.catalog.refresh(version, &before, &after)) {
-                Some(refreshed) => Some(refreshed),
-                None => Catalog::load(version, database, |start| self.rows_below(start, tau))?,
-            };
+        let catalog = match source
+            .and_then(|source| source.catalog.refresh(version, &before, &after))
+        {
+            Some(refreshed) => Some(refreshed),
+            None => Catalog::load(version, database, |start| self.rows_with_prefix(start, tau))?,
+        };
         let catalog = Arc::new(catalog.ok_or_else(errors::no_such_database)?);
         if !catalog.unreadable().is_empty() {
             tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
@@ -180,7 +181,7 @@ impl Services {
                 "could not decode a catalog entry written by a different Quorate version",
             )
         };
-        let rows = self.rows_below(start, tau)?;
+        let rows = self.rows_with_prefix(start, tau)?;
         rows.iter().map(|row| Descriptor::decode(&row.value).ok_or_else(corrupted)).collect()
     }
 }

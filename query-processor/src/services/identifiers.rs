@@ -48,7 +48,7 @@ pub fn allocate(services: &Services) -> SqlResult<Oid> {
     if block.is_empty() {
         let first = interruptible::block_on(
             services,
-            services.run_small(|tau| {
+            services.run_internal_transaction(|tau| {
                 let next = match services.read_row(&key(), tau)? {
                     Some(bytes) => {
                         <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {

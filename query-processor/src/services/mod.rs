@@ -195,7 +195,7 @@ impl Services {
     }
 
     /// Reads all system rows whose keys begin with `start` into memory. Use it only for small ranges.
-    pub fn rows_below(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
+    pub fn rows_with_prefix(&self, start: Vec<u8>, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
         let end = prefix_end(&start).expect("not the last key");
         let request = ScanRequest {
             start: start.into(),

@@ -57,7 +57,7 @@ const _: () = assert!(KEPT.as_secs() > WINDOW.as_secs());
 
 /// LISTEN and UNLISTEN, which take effect when the transaction commits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Listening {
+pub enum ListenAction {
     Begin(String),
     End(String),
     EndAll,
@@ -223,7 +223,7 @@ pub trait NotificationService: Send + Sync {
         self: Arc<Self>,
         services: &Arc<Services>,
         mailbox: &Arc<Mailbox>,
-        changes: &[Listening],
+        changes: &[ListenAction],
     ) -> BTreeMap<String, Timestamp>;
 
     /// Undoes [`NotificationService::change`] after a failed commit.
@@ -273,20 +273,20 @@ impl NotificationService for Notifications {
         self: Arc<Self>,
         services: &Arc<Services>,
         mailbox: &Arc<Mailbox>,
-        changes: &[Listening],
+        changes: &[ListenAction],
     ) -> BTreeMap<String, Timestamp> {
         let since = services.storage.watermark();
         let mut waiting = mailbox.waiting.lock();
         let before = waiting.channels.clone();
         for change in changes {
             match change {
-                Listening::Begin(channel) => {
+                ListenAction::Begin(channel) => {
                     waiting.channels.entry(channel.clone()).or_insert(since);
                 }
-                Listening::End(channel) => {
+                ListenAction::End(channel) => {
                     waiting.channels.remove(channel);
                 }
-                Listening::EndAll => waiting.channels.clear(),
+                ListenAction::EndAll => waiting.channels.clear(),
             }
         }
         let listens = !waiting.channels.is_empty();
@@ -428,7 +428,7 @@ impl Notifications {
         let cleaner = Arc::clone(services);
         services.spawn(async move {
             let result = cleaner
-                .run_small(|tau| {
+                .run_internal_transaction(|tau| {
                     let start = key_at(0);
                     let end = younger_than(&cleaner, KEPT);
                     let rows = rows_between(&cleaner, start, end, tau, CLEANED_ROWS)?;

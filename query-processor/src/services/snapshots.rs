@@ -60,8 +60,8 @@ impl Services {
         match age {
             Age::Now => self.fresh_snapshot(last_commit).await,
             Age::At(at) => {
-                self.reached(at).await?;
-                self.until_certain(at).await;
+                self.wait_for_storage(at).await?;
+                self.wait_until_past(at).await;
                 Ok(at)
             }
             Age::AtMost(allowed) => {
@@ -71,7 +71,7 @@ impl Services {
                 let allowed = u64::try_from(allowed.as_nanos()).unwrap_or(u64::MAX);
                 let oldest = self.clock.now().latest.minus_nanos(allowed).max(last_commit);
                 if self.readable_up_to() < oldest {
-                    self.reached(oldest).await?;
+                    self.wait_for_storage(oldest).await?;
                 }
                 Ok(self.readable_up_to().max(oldest))
             }
@@ -97,7 +97,7 @@ impl Services {
 
     /// Fails if the versions that a read at `at` needs have been garbage collected. The caller has
     /// pinned the snapshot.
-    pub fn still_kept(&self, at: Timestamp) -> SqlResult<()> {
+    pub fn check_snapshot_retained(&self, at: Timestamp) -> SqlResult<()> {
         match self.storage.get(&[], at) {
             Err(ReadError::TooOld { oldest }) => {
                 Err(errors::snapshot_too_old(micros_of(at), micros_of(oldest)))
@@ -122,9 +122,9 @@ impl Services {
             true => least.max(self.clock.now().latest).max(self.node.reader_begins()),
             false => least,
         };
-        self.reached(least).await?;
+        self.wait_for_storage(least).await?;
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
-        self.until_certain(snapshot).await;
+        self.wait_until_past(snapshot).await;
         Ok(snapshot)
     }
 
@@ -141,7 +141,7 @@ impl Services {
 
     /// Waits until local storage has applied all commits up to `tau`, for at most
     /// [`SNAPSHOT_TIMEOUT`].
-    pub async fn reached(&self, tau: Timestamp) -> SqlResult<()> {
+    pub async fn wait_for_storage(&self, tau: Timestamp) -> SqlResult<()> {
         if self.storage.watermark() >= tau {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Services {
     /// A cluster's watermark comes from closed timestamps and may be ahead of the true time, as may
     /// an unacknowledged commit below it. If a client saw such a commit, a later transaction on a
     /// node with a slower clock could get a snapshot without it.
-    pub async fn until_certain(&self, snapshot: Timestamp) {
+    pub async fn wait_until_past(&self, snapshot: Timestamp) {
         if !self.node.others_commit() {
             return;
         }

@@ -78,7 +78,7 @@ impl StatisticsCache {
         let statistics = Arc::new(statistics);
         let now = services.now();
         let analyzed = services
-            .run_small(|tau| {
+            .run_internal_transaction(|tau| {
                 let stored = services.read_row(&key(PRIMARY_INDEX, relation), tau)?;
                 let mut times = stored
                     .and_then(|bytes| decode(&bytes))
@@ -137,7 +137,7 @@ impl StatisticsCache {
         let remove =
             |index, relation| Write { key: key(index, relation), value: None, class: None };
         services
-            .run_small(|_| {
+            .run_internal_transaction(|_| {
                 let of =
                     |relation: &Oid| [remove(PRIMARY_INDEX, *relation), remove(STAMPS, *relation)];
                 Ok((relations.iter().flat_map(of).collect(), ()))
@@ -151,7 +151,7 @@ impl StatisticsCache {
 }
 
 fn rows(services: &Services, index: u16, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
-    services.rows_below(prefix(STATISTICS_TABLE, index).to_vec(), tau)
+    services.rows_with_prefix(prefix(STATISTICS_TABLE, index).to_vec(), tau)
 }
 
 fn read(services: &Services, relation: Oid) -> SqlResult<Option<Analyzed>> {

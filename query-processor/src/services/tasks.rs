@@ -51,7 +51,7 @@ impl Tasks {
 impl Services {
     /// Runs `task` on a parallel worker thread. Returns `false` without running it if one worker
     /// per core is busy.
-    pub fn help(&self, task: impl FnOnce() + Send + 'static) -> bool {
+    pub fn try_spawn_worker(&self, task: impl FnOnce() + Send + 'static) -> bool {
         let Ok(permit) = Arc::clone(&self.tasks.scan_workers).try_acquire_owned() else {
             return false;
         };

@@ -69,8 +69,8 @@ impl TemporaryTables {
         if range.is_empty() {
             let number = interruptible::block_on(
                 services,
-                services.run_small(|tau| {
-                    let rows = services.rows_below(tagged(), tau)?;
+                services.run_internal_transaction(|tau| {
+                    let rows = services.rows_with_prefix(tagged(), tau)?;
                     let numbers: Vec<u16> =
                         rows.iter().filter_map(|row| range_of(&row.key)).collect();
                     let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
@@ -103,7 +103,7 @@ impl TemporaryTables {
 pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
     let start = services.node.start();
     let (own, of_node) = (owner(start), start.node.to_be_bytes());
-    let rows = services.rows_below(tagged(), services.storage.watermark())?;
+    let rows = services.rows_with_prefix(tagged(), services.storage.watermark())?;
     let left = rows.into_iter().filter(|row| row.value.starts_with(&of_node) && row.value != own);
     Ok(left
         .filter_map(|row| {
@@ -118,5 +118,5 @@ pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
 pub async fn give_back(services: &Services, range: &Abandoned) -> SqlResult<()> {
     let class = Some(ConflictClass::Exclusive);
     let write = || Write { key: range.key.clone(), value: None, class };
-    services.run_small(|_| Ok((vec![write()], ()))).await
+    services.run_internal_transaction(|_| Ok((vec![write()], ()))).await
 }

@@ -8,7 +8,7 @@ use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
-use crate::services::notifications::Listening;
+use crate::services::notifications::ListenAction;
 use crate::services::snapshots::Age;
 use crate::transaction::{Mark, Transaction};
 
@@ -60,7 +60,7 @@ pub struct Block {
     /// Sequences whose blocks in memory no longer hold.
     pub sequences_changed: Vec<Oid>,
     /// LISTEN and UNLISTEN that come into force if the transaction commits.
-    pub listening: Vec<Listening>,
+    pub listening: Vec<ListenAction>,
     /// Whether temporary objects were made, changed or dropped.
     pub defines_temporary: bool,
 }

@@ -83,7 +83,7 @@ impl Session {
                 transaction.pin_past();
             }
             if block.age != Age::Now {
-                services.still_kept(tau_start)?;
+                services.check_snapshot_retained(tau_start)?;
                 transaction.lock_horizon.set_age(block.age);
             }
             block.catalog =
@@ -96,7 +96,7 @@ impl Session {
         {
             // The snapshot is older than the lock. It stays if something was read that has changed since.
             transaction.refresh()?;
-            Box::pin(services.until_certain(transaction.tau_start())).await;
+            Box::pin(services.wait_until_past(transaction.tau_start())).await;
         }
         // A fresh snapshot has every change of privileges that was acknowledged.
         if let Some(catalog) = block.catalog.as_mut().filter(|_| !is_first || block.age != Age::Now)

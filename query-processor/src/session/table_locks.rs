@@ -141,8 +141,8 @@ impl Session {
         };
         transaction.tables.add_lease(lease, &ids, tau.is_some());
         let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
-        services.reached(tau).await?;
-        services.until_certain(tau).await;
+        services.wait_for_storage(tau).await?;
+        services.wait_until_past(tau).await;
         transaction.locks.raise_horizon(tau);
         if transaction.is_read_committed() {
             transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));

@@ -27,7 +27,7 @@ use crate::errors::{self, no_cursor, unsupported};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::prepared::{Prepared, text_column};
-use crate::services::notifications::Listening;
+use crate::services::notifications::ListenAction;
 use crate::session::Session;
 use crate::session::block::BlockKind;
 use crate::settings::{IDENTITY, find};
@@ -131,11 +131,11 @@ impl Session {
             Statement::Close(name) => self.close_cursor(name.as_deref()),
             Statement::Listen(channel) => {
                 self.services.require_primary("LISTEN")?;
-                self.ensure_block().listening.push(Listening::Begin(channel.clone()));
+                self.ensure_block().listening.push(ListenAction::Begin(channel.clone()));
                 tag("LISTEN")
             }
             Statement::Unlisten(channel) => {
-                let change = channel.clone().map_or(Listening::EndAll, Listening::End);
+                let change = channel.clone().map_or(ListenAction::EndAll, ListenAction::End);
                 self.ensure_block().listening.push(change);
                 tag("UNLISTEN")
             }
@@ -175,7 +175,7 @@ impl Session {
                 self.portals.clear();
                 self.prepared.clear();
                 self.services.shared.locks.release_session(self.state.process_id);
-                self.ensure_block().listening.push(Listening::EndAll);
+                self.ensure_block().listening.push(ListenAction::EndAll);
                 self.cell.forget_sequences();
                 self.drop_temporary_objects().await?;
                 self.set_identity("session_authorization", None, false)?;

@@ -288,7 +288,7 @@ impl StagedCommit {
 
     /// Moves the writes that were published at `tau` to their tables. Blocks.
     pub fn resolve(&self, tau: Timestamp) -> SqlResult<()> {
-        interruptible::block_on(&self.services, self.services.reached(tau))?;
+        interruptible::block_on(&self.services, self.services.wait_for_storage(tau))?;
         finish(&self.services, self.state.id, interruptible::check_thread)
     }
 }

@@ -146,7 +146,7 @@ pub fn empty(environment: &StatementEnvironment, database: Oid) -> SqlResult<()>
         environment.delete_sequence(relation.oid)?;
     }
     for start in own_rows(database) {
-        for row in services.rows_below(start, tau)? {
+        for row in services.rows_with_prefix(start, tau)? {
             let class = Some(ConflictClass::Exclusive);
             environment.write(Write { key: row.key, value: None, class })?;
         }

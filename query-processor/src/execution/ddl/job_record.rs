@@ -203,9 +203,11 @@ pub fn read_at(services: &Services, object: Oid, tau: Timestamp) -> SqlResult<Op
 /// Writes `job` in place of what was seen; `false` if that is not there any more.
 pub async fn replace(services: &Services, seen: &Job, job: &Job) -> SqlResult<bool> {
     services
-        .run_small(|tau| match read_at(services, seen.object, tau)?.as_ref() == Some(seen) {
-            true => Ok((vec![job.write(Some(ConflictClass::Exclusive))?], true)),
-            false => Ok((Vec::new(), false)),
+        .run_internal_transaction(|tau| {
+            match read_at(services, seen.object, tau)?.as_ref() == Some(seen) {
+                true => Ok((vec![job.write(Some(ConflictClass::Exclusive))?], true)),
+                false => Ok((Vec::new(), false)),
+            }
         })
         .await
 }
@@ -216,7 +218,7 @@ pub fn all(services: &Services) -> SqlResult<Vec<Job>> {
 
 fn all_at(services: &Services, tau: Timestamp) -> SqlResult<Vec<Job>> {
     let start = prefix(JOB_TABLE, PRIMARY_INDEX).to_vec();
-    let stored = services.rows_below(start, tau)?;
+    let stored = services.rows_with_prefix(start, tau)?;
     Ok(stored.iter().filter_map(|row| Job::decode(&row.value)).collect())
 }
 
@@ -261,7 +263,7 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
             ));
         };
         if let Some(outcome) = job.state.outcome() {
-            services.block_on(services.until_certain(tau));
+            services.block_on(services.wait_until_past(tau));
             return outcome;
         }
         environment.check_interrupts_now()?;

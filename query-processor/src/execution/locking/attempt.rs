@@ -197,7 +197,7 @@ impl StatementEnvironment {
             transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
         }
         if least > services.readable_up_to() {
-            services.block_on(services.until_certain(least));
+            services.block_on(services.wait_until_past(least));
         }
         transaction.read_up_to(services.readable_up_to().max(least));
         self.set_snapshot(transaction.tau_start());

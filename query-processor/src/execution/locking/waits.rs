@@ -145,8 +145,8 @@ impl StatementEnvironment {
     async fn catch_up_with_holders(&self) -> SqlResult<()> {
         let horizon = self.transaction.locks.horizon();
         if horizon > self.transaction.tau_start() {
-            Box::pin(self.services.reached(horizon)).await?;
-            Box::pin(self.services.until_certain(horizon)).await;
+            Box::pin(self.services.wait_for_storage(horizon)).await?;
+            Box::pin(self.services.wait_until_past(horizon)).await;
             self.transaction.read_up_to(horizon);
         }
         Ok(())
@@ -318,7 +318,7 @@ impl StatementEnvironment {
             self.take_permit(key).await?;
         }
         self.transaction.refresh()?;
-        self.services.until_certain(self.transaction.tau_start()).await;
+        self.services.wait_until_past(self.transaction.tau_start()).await;
         Ok(())
     }
 
@@ -349,6 +349,6 @@ impl StatementEnvironment {
             true => held.add_permit(request.sequence, key.clone()),
             false => self.withdraw(&request),
         }
-        self.services.reached(held.horizon()).await.map(|()| is_granted)
+        self.services.wait_for_storage(held.horizon()).await.map(|()| is_granted)
     }
 }

@@ -73,7 +73,8 @@ impl History {
     pub fn rewind(&mut self, services: &Services, fork: Timestamp, is_kept: bool) -> SqlResult<()> {
         let tau = if is_kept { fork } else { services.storage.watermark() };
         let _pin = services.storage.hold(tau);
-        let rows = services.rows_below(prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec(), tau)?;
+        let rows =
+            services.rows_with_prefix(prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec(), tau)?;
         self.rows = rows.into_iter().map(|row| (row.key, row.value)).collect();
         let at_fork = std::mem::take(&mut self.at_fork);
         match is_kept {

@@ -42,7 +42,7 @@ pub struct OldRows {
 impl OldRows {
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<OldRows> {
         let pin = Some(services.storage.hold_past(fork));
-        let pin = pin.filter(|_| services.still_kept(fork).is_ok());
+        let pin = pin.filter(|_| services.check_snapshot_retained(fork).is_ok());
         let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
         Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool })
     }

@@ -137,7 +137,7 @@ impl ClusterLocks {
         if writes.is_empty() {
             return Ok(result);
         }
-        services.block_on(services.run_small(make))
+        services.block_on(services.run_internal_transaction(make))
     }
 
     /// As [`super::LockService::obtain`].

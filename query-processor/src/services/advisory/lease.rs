@@ -97,7 +97,7 @@ pub struct Leases {
 impl Leases {
     pub fn read(services: &Services, tau: Timestamp) -> SqlResult<Leases> {
         let mut by_node = locks::lease::Leases::default();
-        for row in services.rows_below(key(&[&[LEASE_ROW]]).to_vec(), tau)? {
+        for row in services.rows_with_prefix(key(&[&[LEASE_ROW]]).to_vec(), tau)? {
             let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
             let Lease { epoch, until } = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
             *by_node.grant(u32::from_be_bytes(node.ok_or_else(corrupt)?), until) = epoch;
@@ -139,7 +139,7 @@ impl Lease {
             writes.extend(replaced.map(|old| deletion(lease_fence(node, *old))));
             Ok((writes, lease))
         };
-        services.run_small(make).await
+        services.run_internal_transaction(make).await
     }
 }
 

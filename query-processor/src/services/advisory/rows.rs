@@ -74,7 +74,7 @@ pub fn read_all(
     tau: Timestamp,
 ) -> SqlResult<BTreeMap<LockName, Lock>> {
     let mut locks = BTreeMap::new();
-    for row in services.rows_below(key(&[&[LOCK_ROW]]).to_vec(), tau)? {
+    for row in services.rows_with_prefix(key(&[&[LOCK_ROW]]).to_vec(), tau)? {
         let name = name_of(&row.key).ok_or_else(corrupt)?;
         locks.insert(name, decode(&row.value, |owner| leases.covers(owner))?);
     }

@@ -132,7 +132,7 @@ impl Services {
 
     /// Runs a small internal transaction, such as a counter update, and retries it while it is
     /// rejected. `make` reads at the given snapshot and returns the writes with a result.
-    pub async fn run_small<T>(
+    pub async fn run_internal_transaction<T>(
         &self,
         make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, T)>,
     ) -> SqlResult<T> {
@@ -143,7 +143,7 @@ impl Services {
         let mut last = None;
         for attempt in 0..TRIES {
             if attempt >= QUICK_TRIES {
-                Box::pin(self.reached(self.clock.now().latest)).await?;
+                Box::pin(self.wait_for_storage(self.clock.now().latest)).await?;
             }
             let tau_start = self.storage.watermark();
             let (writes, result) = make(tau_start)?;

@@ -108,5 +108,5 @@ pub async fn commit_read_only(services: &Services, xid: Xid) -> SqlResult<()> {
         Some(_) => Err(declared_aborted()),
         None => Ok((vec![records::committed(xid)], ())),
     };
-    services.run_small(make).await
+    services.run_internal_transaction(make).await
 }

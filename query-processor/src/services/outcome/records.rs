@@ -86,7 +86,9 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
 /// Deletes the records of ids below `oldest`.
 pub async fn expire(services: &Services, oldest: Xid) -> SqlResult<()> {
     while !expiry_batch(services, oldest, services.storage.watermark())?.is_empty() {
-        services.run_small(|tau| Ok((expiry_batch(services, oldest, tau)?, ()))).await?;
+        services
+            .run_internal_transaction(|tau| Ok((expiry_batch(services, oldest, tau)?, ())))
+            .await?;
     }
     Ok(())
 }

@@ -125,7 +125,7 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             Response::Signalled(signal.deliver(&services.registry, process_id))
         }
         Request::CatchUp(tau) => {
-            services.reached(tau).await.ok()?;
+            services.wait_for_storage(tau).await.ok()?;
             Response::CaughtUp
         }
         Request::SequenceBlocks(oids) => {

@@ -178,7 +178,7 @@ impl SequenceAllocator for Blocks {
         }
         let block = interruptible::block_on(
             services,
-            services.run_small(|tau| {
+            services.run_internal_transaction(|tau| {
                 let stored = Stored::read(services, oid, tau)?;
                 // After ALTER SEQUENCE, continue after the last used value, unless a later block
                 // was reserved.
@@ -261,7 +261,10 @@ impl SequenceAllocator for Blocks {
         let stored = Stored::in_new_epoch(Counter::set(definition, name, value, is_called)?);
         let slot = Arc::clone(&self.slots.entry(oid).or_default());
         let mut held = interruptible::lock(&slot)?;
-        interruptible::block_on(services, services.run_small(|_| Ok((stored.update(oid), ()))))?;
+        interruptible::block_on(
+            services,
+            services.run_internal_transaction(|_| Ok((stored.update(oid), ()))),
+        )?;
         let next = value.wrapping_add(definition.increment);
         *held =
             is_called.then(|| Block::new(services, definition, stored, next, 0, SMALLEST_BLOCK));

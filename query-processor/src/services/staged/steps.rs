@@ -80,7 +80,10 @@ pub fn commit_step(
         }
         services.block_on(async { tokio::time::sleep(PAUSE).await });
         if is_stale {
-            interruptible::block_on(services, services.reached(services.clock.now().latest))?;
+            interruptible::block_on(
+                services,
+                services.wait_for_storage(services.clock.now().latest),
+            )?;
             tau = services.storage.watermark();
         }
     }

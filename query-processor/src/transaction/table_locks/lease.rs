@@ -111,7 +111,7 @@ async fn update(
         let value = leases.encode();
         Ok((vec![Write { key: key(database), value, class: Some(ConflictClass::Exclusive) }], true))
     };
-    services.run_small(make).await
+    services.run_internal_transaction(make).await
 }
 
 /// One transaction's lease. Dropping it releases the lease in the background.
