@@ -1,10 +1,11 @@
-//! What one core of an adjudicator can do: checks of single keys (goal: a million a second), and whole commits.
+//! Throughput of an adjudicator on one core: single-key conflict checks, and whole commits.
+//!
 //! `cargo bench -p adjudicator`
 
 use std::hint::black_box;
 use std::sync::Arc;
 
-use adjudicator::memory::ConflictMemory;
+use adjudicator::conflict_history::ConflictHistory;
 use adjudicator::{Adjudicator, Config, Input, Output};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
@@ -23,11 +24,11 @@ fn key(number: u64) -> Bytes {
 }
 
 fn check(criterion: &mut Criterion) {
-    let mut memory = ConflictMemory::new(1 << 20, 99);
-    let nobody = TransactionId(uuid::Uuid::nil());
+    let mut history = ConflictHistory::new(1 << 20, 99);
+    let writer = TransactionId(uuid::Uuid::nil());
     let keys: Vec<Bytes> = (0..KEYS).map(key).collect();
     for key in &keys {
-        memory.record(key, ConflictClass::Exclusive, Timestamp(5), nobody, Timestamp::ZERO);
+        history.record(key, ConflictClass::Exclusive, Timestamp(5), writer, Timestamp::ZERO);
     }
     let mut group = criterion.benchmark_group("memory");
     group.throughput(Throughput::Elements(ROUND));
@@ -36,7 +37,7 @@ fn check(criterion: &mut Criterion) {
         bencher.iter(|| {
             for _ in 0..ROUND {
                 at = (at + 7_919) % keys.len();
-                black_box(memory.check(&keys[at], ConflictClass::Exclusive, Timestamp(6)));
+                black_box(history.check(&keys[at], ConflictClass::Exclusive, Timestamp(6)));
             }
         });
     });
@@ -52,7 +53,11 @@ fn commit(criterion: &mut Criterion) {
         last_commit: Timestamp(1),
         position: Position(0),
     };
-    adjudicator.step(ClockReading::exact(Timestamp(1)), Input::Gained(leadership), &mut outputs);
+    adjudicator.step(
+        ClockReading::exact(Timestamp(1)),
+        Input::LeadershipGained(leadership),
+        &mut outputs,
+    );
     let mut group = criterion.benchmark_group("adjudicator");
     group.throughput(Throughput::Elements(ROUND));
     let mut number = 0u64;
@@ -71,7 +76,7 @@ fn commit(criterion: &mut Criterion) {
                                 value: None,
                                 class: Some(ConflictClass::Exclusive),
                             }],
-                            additions: Vec::new(),
+                            row_deltas: Vec::new(),
                             checks: vec![],
                             ranges: vec![],
                             schema: vec![],

@@ -1,23 +1,24 @@
-//! The conflict classes of `docs/internals/commit-protocol.md`, as a table.
+//! The conflict matrix of `docs/internals/commit-protocol.md`.
 
 use protocol::transaction::ConflictClass;
 
-/// What a class committed (or voted for) since `tau_start` means for mine on the same key.
+/// How a transaction is affected by another that has committed, or been voted for, on the same key
+/// since its `tau_start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Free,
-    /// No conflict, but my `tau_commit` must be above the other's.
+    /// No conflict, but the transaction must commit with a later timestamp than the other.
     Later,
     Conflict,
 }
 
 use Relation::{Conflict, Free, Later};
 
-/// How many classes the conflict memory keeps.
-pub(crate) const REMEMBERED: usize = 4;
+/// The number of classes that the conflict history tracks: all but `Read`.
+pub(crate) const TRACKED_CLASSES: usize = 4;
 
-/// Rows: mine. Columns: the other's. Both in the order of [`ConflictClass`]: exclusive, non-key update, delta, key share,
-/// read.
+/// Rows are the transaction being validated; columns are the other one. Both follow the order of
+/// [`ConflictClass`]: exclusive, non-key update, delta, key share, read.
 const TABLE: [[Relation; 5]; 5] = [
     [Conflict, Conflict, Conflict, Conflict, Later],
     [Conflict, Conflict, Conflict, Free, Later],
@@ -36,22 +37,21 @@ const fn index(class: ConflictClass) -> usize {
     }
 }
 
-/// How `mine` relates to `other`.
 pub const fn relation(mine: ConflictClass, other: ConflictClass) -> Relation {
     TABLE[index(mine)][index(other)]
 }
 
-/// The place of a class among those that the conflict memory keeps; reads need no memory, because what must be later
-/// than a committed read is later anyhow: timestamps of one shard only grow.
-pub(crate) const fn remembered(class: ConflictClass) -> Option<usize> {
+/// The index of a class in the conflict history. Reads are not tracked: a shard's timestamps only
+/// increase, so every later writer is already ordered after a committed read.
+pub(crate) const fn tracked_index(class: ConflictClass) -> Option<usize> {
     match class {
         ConflictClass::Read => None,
         other => Some(index(other)),
     }
 }
 
-/// Which remembered classes conflict with `mine`.
-pub(crate) const fn conflicting(mine: ConflictClass) -> [bool; REMEMBERED] {
+/// For each tracked class, whether it conflicts with `mine`.
+pub(crate) const fn conflicting(mine: ConflictClass) -> [bool; TRACKED_CLASSES] {
     let row = TABLE[index(mine)];
     [
         matches!(row[0], Conflict),
@@ -68,7 +68,7 @@ mod tests {
 
     /// Checks: I1
     #[test]
-    fn conflict_table_is_that_of_the_design() {
+    fn conflict_matrix_matches_the_documented_table() {
         let expected = [
             (Exclusive, Exclusive, Conflict),
             (Exclusive, NonKeyUpdate, Conflict),
@@ -98,7 +98,7 @@ mod tests {
         ];
         for (mine, other, wanted) in expected {
             assert_eq!(relation(mine, other), wanted, "{mine:?} meets {other:?}");
-            if let Some(place) = remembered(other) {
+            if let Some(place) = tracked_index(other) {
                 assert_eq!(conflicting(mine)[place], wanted == Conflict);
             }
         }

@@ -1,31 +1,33 @@
-//! Transactions that this shard has voted for, and the holds on their keys until the outcome is known.
+//! Fences: in-memory locks on the keys of the transactions that this shard has voted for.
+//!
+//! A fence stays until the shard learns the outcome. `machine::multi_shard` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use protocol::adjudication::{LeaderPart, Part};
+use protocol::adjudication::{DecidingPart, Part};
 use protocol::transaction::{ConflictClass, RangeCheck, SchemaUse};
 use protocol::{ShardId, Timestamp, TransactionId};
 use smallvec::SmallVec;
 
 use crate::classes::{Relation, relation};
-use crate::schema;
+use crate::schema_history;
 
-/// Whether the outcome may still arrive in time.
+/// Whether the decision may still arrive in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// Nobody else passes.
+    /// Conflicting transactions wait or abort.
     Held,
-    /// The go-ahead did not come by `tau_max`: the keys count as written at `tau_max`.
+    /// No decision arrived by `tau_max`, so the keys count as written at `tau_max`.
     Assumed,
 }
 
-/// What the leader of a transaction keeps of it.
+/// The deciding shard's state for a transaction that is collecting votes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Leading {
-    pub part: LeaderPart,
-    /// `minimum` and `tau_max` of those who said yes, this shard among them.
+pub struct VoteTally {
+    pub part: DecidingPart,
+    /// `minimum` and `tau_max` of each yes vote, including this shard's own.
     pub votes: BTreeMap<ShardId, (Timestamp, Timestamp)>,
 }
 
@@ -34,20 +36,20 @@ pub struct Leading {
 pub struct Prepared {
     pub id: TransactionId,
     pub tau_start: Timestamp,
-    pub leader: ShardId,
+    pub deciding_shard: ShardId,
     pub part: Part,
     pub minimum: Timestamp,
     pub tau_max: Timestamp,
     pub phase: Phase,
-    pub lead: Option<Leading>,
+    pub tally: Option<VoteTally>,
 }
 
-/// A fence in somebody's way.
+/// A fence that affects the transaction being validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
     pub holder: TransactionId,
     pub relation: Relation,
-    /// The key or the start of the range; empty for a table's definition.
+    /// The fenced key; empty for a fence on a table's schema.
     pub key: Bytes,
 }
 
@@ -86,7 +88,7 @@ impl Fences {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The transaction whose deadline is over for the longest time.
+    /// The transaction with the earliest deadline, if that deadline is before `earliest`.
     pub fn overdue(&self, earliest: Timestamp) -> Option<TransactionId> {
         self.deadlines.first().filter(|(deadline, _)| *deadline < earliest).map(|(_, id)| *id)
     }
@@ -100,10 +102,10 @@ impl Fences {
         std::mem::take(self).prepared.into_values().collect()
     }
 
-    /// Puts the fences up, unless only the vote shall be remembered (`hold` is false).
-    pub fn place(&mut self, prepared: Prepared, hold: Hold) {
+    /// Records the vote, and fences its keys, ranges and tables if `mode` says so.
+    pub fn place(&mut self, prepared: Prepared, mode: FenceMode) {
         let id = prepared.id;
-        if hold == Hold::Keys {
+        if mode == FenceMode::Keys {
             for check in &prepared.part.keys {
                 self.keys.entry(check.key.clone()).or_default().push((id, check.class));
             }
@@ -114,7 +116,7 @@ impl Fences {
         self.prepared.insert(id, prepared);
     }
 
-    /// Takes the fences down.
+    /// Forgets the vote and releases its fences.
     pub fn remove(&mut self, id: &TransactionId) -> Option<Prepared> {
         let prepared = self.prepared.remove(id)?;
         for check in &prepared.part.keys {
@@ -135,8 +137,8 @@ impl Fences {
         Some(prepared)
     }
 
-    /// Fences that `class` on `key` meets.
-    pub fn meet_key(&self, key: &Bytes, class: ConflictClass, found: &mut Vec<Blocker>) {
+    /// Adds to `found` the fences that affect a use of `key` with `class`.
+    pub fn find_key_blockers(&self, key: &Bytes, class: ConflictClass, found: &mut Vec<Blocker>) {
         for (holder, theirs) in self.keys.get(key).into_iter().flatten() {
             add(found, *holder, relation(class, *theirs), key);
         }
@@ -150,8 +152,8 @@ impl Fences {
         }
     }
 
-    /// Fences that a read of a range meets.
-    pub fn meet_range(&self, range: &RangeCheck, found: &mut Vec<Blocker>) {
+    /// Adds to `found` the fences that affect a read of `range`.
+    pub fn find_range_blockers(&self, range: &RangeCheck, found: &mut Vec<Blocker>) {
         if range.start >= range.end {
             return;
         }
@@ -163,10 +165,10 @@ impl Fences {
         }
     }
 
-    /// Fences that the use of a table's definition meets.
-    pub fn meet_schema(&self, used: SchemaUse, found: &mut Vec<Blocker>) {
+    /// Adds to `found` the fences that affect a use of a table's schema.
+    pub fn find_schema_blockers(&self, used: SchemaUse, found: &mut Vec<Blocker>) {
         for (holder, theirs) in &self.schema {
-            add(found, *holder, schema::relation(used, *theirs), &Bytes::new());
+            add(found, *holder, schema_history::relation(used, *theirs), &Bytes::new());
         }
     }
 }
@@ -177,11 +179,11 @@ fn add(found: &mut Vec<Blocker>, holder: TransactionId, relation: Relation, key:
     }
 }
 
-/// What [`Fences::place`] puts up.
+/// Whether [`Fences::place`] fences anything. Only a test mutation uses `VoteOnly`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum FenceMode {
     Keys,
-    Nothing,
+    VoteOnly,
 }
 
 #[cfg(test)]
@@ -197,7 +199,7 @@ mod tests {
         Prepared {
             id: id(number),
             tau_start: Timestamp(1),
-            leader: ShardId(0),
+            deciding_shard: ShardId(0),
             part: Part {
                 keys: vec![Check { key: Bytes::from_static(key), class }],
                 ranges: vec![RangeCheck {
@@ -209,25 +211,29 @@ mod tests {
             minimum: Timestamp(2),
             tau_max: Timestamp(tau_max),
             phase: Phase::Held,
-            lead: None,
+            tally: None,
         }
     }
 
     #[test]
-    fn fences_block_by_class_and_are_gone_when_removed() {
+    fn fences_block_by_conflict_class_until_removed() {
         let mut fences = Fences::default();
-        fences.place(prepared(1, b"a", ConflictClass::KeyShare, 9), Hold::Keys);
-        fences.place(prepared(2, b"b", ConflictClass::Exclusive, 5), Hold::Keys);
+        fences.place(prepared(1, b"a", ConflictClass::KeyShare, 9), FenceMode::Keys);
+        fences.place(prepared(2, b"b", ConflictClass::Exclusive, 5), FenceMode::Keys);
         let mut found = Vec::new();
-        fences.meet_key(&Bytes::from_static(b"a"), ConflictClass::NonKeyUpdate, &mut found);
+        fences.find_key_blockers(
+            &Bytes::from_static(b"a"),
+            ConflictClass::NonKeyUpdate,
+            &mut found,
+        );
         assert!(found.is_empty());
-        fences.meet_key(&Bytes::from_static(b"a"), ConflictClass::Exclusive, &mut found);
-        fences.meet_key(&Bytes::from_static(b"n"), ConflictClass::Exclusive, &mut found);
+        fences.find_key_blockers(&Bytes::from_static(b"a"), ConflictClass::Exclusive, &mut found);
+        fences.find_key_blockers(&Bytes::from_static(b"n"), ConflictClass::Exclusive, &mut found);
         let relations: Vec<_> = found.iter().map(|blocker| blocker.relation).collect();
         assert_eq!(relations, [Relation::Conflict, Relation::Later, Relation::Later]);
         found.clear();
         let range = RangeCheck { start: Bytes::from_static(b"a"), end: Bytes::from_static(b"z") };
-        fences.meet_range(&range, &mut found);
+        fences.find_range_blockers(&range, &mut found);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].holder, id(2));
         assert_eq!(fences.overdue(Timestamp(6)), Some(id(2)));

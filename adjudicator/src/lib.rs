@@ -1,43 +1,61 @@
-//! Decides whether and when a transaction commits, for a range of keys.
+//! Detects conflicts and assigns commit timestamps.
 //!
-//! One adjudicator serves one shard of the key space and leads that shard's journal. It is a state machine: it takes
-//! the time, a message or a journal's answer, and says what to append, to whom to reply and what to tell other shards.
-//! It keeps nothing that must survive: what it has promised and voted for stays under a durable ceiling, at which its
-//! successor starts.
+//! One adjudicator serves one shard of the key space, on the node that leads the shard's journal. It
+//! is a state machine without I/O, and has no durable state of its own. All its votes and closed
+//! timestamps stay under a *ceiling* in the journal, which becomes its successor's *floor*.
 //!
 //! ```text
-//!  commit ──▶ judge: floor, conflict memory, schema, fences ──▶ tau_commit above the bar ──▶ next entry ──▶ journal
-//!  prepare ─▶ judge ──▶ fence until tau_max ──▶ vote ──▶ leader: decide ──▶ next entry ──▶ journal
-//!                                                             └──▶ go-ahead ──▶ participants record, fences fall
-//!  bump ────▶ nothing at or below on its way, under the ceiling ──▶ promise
+//!  commit ───▶ validate ──▶ issue tau_commit ──▶ append to the journal ──▶ reply
+//!
+//!  prepare ──▶ validate ──▶ fence the keys ──▶ vote ──▶ deciding shard: append ──▶ reply
+//!                                                          └─ decision ─▶ participants release fences
+//!
+//!  close τ ──▶ wait until commits up to τ are durable, and τ is under the ceiling ──▶ closed timestamp
 //! ```
 //!
-//! Where to read: the rules of one shard in `adjudicator` and `appends`, of several in `shards`, of promises in `promises`, the
-//! conflict classes in `classes`. `service` runs a shard, `cluster` and `elsewhere` find and reach shards here and on other
-//! nodes, `wire` carries what is said between nodes. `lead` and `ahead` spare readers in other regions the way here.
-//! `handover` passes the state on in a planned leader transfer.
+//! Start with [`machine`]. Each module imports only modules below it:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `rpc` | the RPC client and server for remote shards |
+//! | `push` | pushes closed timestamps to nodes with readers |
+//! | `cluster` | a node's handle to all shards |
+//! | `routed_commit` | runs the coordinator of one commit |
+//! | `routing` | sends a request to a shard's current leader |
+//! | `task` | runs one shard's state machine, and performs its outputs |
+//! | `remote` | the interface to shards on other nodes |
+//! | `metrics` | the metrics of one shard |
+//! | `timestamp_lead` | chooses the timestamp lead and the push interval |
+//! | `machine` | the state machine, with the rules of the commit protocol |
+//! | `handover` | the state that moves in a planned leader transfer |
+//! | `fences` | locks on the keys of undecided transactions |
+//! | `outcomes` | recent outcomes, for repeated requests |
+//! | `schema_history` | the last schema and row change of each table |
+//! | `conflict_history` | the last commits of each key |
+//! | `classes` | the conflict matrix |
+//! | `config` | limits, and mutations for tests |
 //!
 //! Upholds: I1, I2, I3, D2, F1, F2, A1
 
-pub mod adjudicator;
-pub mod ahead;
-mod appends;
 pub mod classes;
 pub mod cluster;
 pub mod config;
-pub mod elsewhere;
+pub mod conflict_history;
 mod fences;
 pub mod handover;
-mod lead;
-mod measure;
-pub mod memory;
+pub mod machine;
+mod metrics;
 mod outcomes;
-mod promises;
-mod schema;
-mod service;
-mod shards;
-pub mod wire;
+pub mod push;
+pub mod remote;
+mod routed_commit;
+mod routing;
+pub mod rpc;
+mod schema_history;
+mod task;
+mod timestamp_lead;
 
-pub use adjudicator::{Adjudicator, Input, Output};
 pub use cluster::Cluster;
 pub use config::{Config, Mutation};
+pub use machine::{Adjudicator, Input, Output};
+pub use routed_commit::{InDoubtCommit, RoutedCommit};

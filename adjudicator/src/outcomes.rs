@@ -1,6 +1,7 @@
-//! How transactions ended: the window in which a repeated request gets the same answer.
+//! Recent transaction outcomes, so that a repeated request gets the same answer.
 //!
-//! Forgetting an end must not let the transaction run again, so each end says which floor its forgetting demands.
+//! Evicting an outcome must not let the transaction run again. So each outcome carries the floor
+//! that refuses the transaction after the eviction.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -9,12 +10,13 @@ use protocol::transaction::Refusal;
 use protocol::{ShardId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
-/// What this shard knows about one transaction. Handovers contain it, so it changes only by appended variants.
+/// The state of one transaction on this shard. Handovers contain it, so variants may only be
+/// appended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Record {
-    /// Waits, or votes are being collected, or this shard has voted.
+    /// The transaction is waiting, collecting votes, or voted for by this shard.
     Running,
-    /// Decided; the append is under way.
+    /// Decided; the append is in flight.
     Appending {
         tau_commit: Timestamp,
     },
@@ -26,35 +28,35 @@ pub enum Record {
     Unknown {
         tau_commit: Timestamp,
     },
-    /// Another shard's decision; over as far as this shard is concerned.
-    Elsewhere {
-        leader: ShardId,
+    /// This shard was only a participant, and has finished its part.
+    OtherShardDecides {
+        deciding_shard: ShardId,
     },
 }
 
-/// An outcome in a handover, with the floor that forgetting it demands.
+/// An outcome in a handover, with the floor that its eviction requires.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Ended {
+pub struct Finished {
     pub id: TransactionId,
     pub record: Record,
     pub floor: Timestamp,
 }
 
-/// The encoded size of an [`Ended`] without a key or a message.
-const ENDED_BYTES: usize = 40;
+/// The encoded size of a [`Finished`], without a refusal's key or message.
+const FINISHED_BYTES: usize = 40;
 
-/// The window.
+/// The running transactions, and a bounded number of finished ones.
 #[derive(Clone, Debug)]
 pub struct Outcomes {
     records: HashMap<TransactionId, Record>,
-    /// Ended ones in the order of their ends, with the floor that forgetting them demands.
-    ended: VecDeque<(TransactionId, Timestamp)>,
+    /// Finished transactions, oldest first, each with the floor that its eviction requires.
+    finished: VecDeque<(TransactionId, Timestamp)>,
     maximum: usize,
 }
 
 impl Outcomes {
     pub fn new(maximum: usize) -> Outcomes {
-        Outcomes { records: HashMap::new(), ended: VecDeque::new(), maximum }
+        Outcomes { records: HashMap::new(), finished: VecDeque::new(), maximum }
     }
 
     pub fn len(&self) -> usize {
@@ -65,7 +67,7 @@ impl Outcomes {
         self.records.get(id)
     }
 
-    /// Notes that the transaction is under way.
+    /// Marks the transaction as running.
     pub fn begin(&mut self, id: TransactionId) {
         self.records.insert(id, Record::Running);
     }
@@ -74,50 +76,52 @@ impl Outcomes {
         self.records.insert(id, Record::Appending { tau_commit });
     }
 
-    /// Drops a transaction that is under way as if it had never come.
-    pub fn withdraw(&mut self, id: &TransactionId) {
+    /// Forgets a running transaction, as if its request had never arrived.
+    pub fn remove(&mut self, id: &TransactionId) {
         self.records.remove(id);
     }
 
-    /// Notes the end. Returns the floor that what had to be forgotten demands.
-    pub fn end(
+    /// Records the outcome. If that evicts an older one, returns the floor that the eviction
+    /// requires.
+    pub fn finish(
         &mut self,
         id: TransactionId,
         record: Record,
         floor: Timestamp,
     ) -> Option<Timestamp> {
-        let again = matches!(
+        let was_finished = matches!(
             self.records.insert(id, record),
             Some(
                 Record::Committed { .. }
                     | Record::Refused(_)
                     | Record::Unknown { .. }
-                    | Record::Elsewhere { .. }
+                    | Record::OtherShardDecides { .. }
             )
         );
-        if again {
+        if was_finished {
             return None;
         }
-        self.ended.push_back((id, floor));
-        if self.ended.len() <= self.maximum {
+        self.finished.push_back((id, floor));
+        if self.finished.len() <= self.maximum {
             return None;
         }
-        let (forgotten, floor) = self.ended.pop_front()?;
-        self.records.remove(&forgotten);
+        let (evicted, floor) = self.finished.pop_front()?;
+        self.records.remove(&evicted);
         Some(floor)
     }
 
-    /// The last ends that fit into `bytes`, oldest first, and the floor that the others demand.
-    pub fn newest(&self, bytes: usize) -> (Vec<Ended>, Timestamp) {
+    /// Returns the most recent outcomes that fit into `bytes`, oldest first, and the floor that
+    /// covers the rest.
+    pub fn newest(&self, bytes: usize) -> (Vec<Finished>, Timestamp) {
         let (mut kept, mut left_out, mut used) = (Vec::new(), Timestamp::ZERO, 0);
-        for &(id, floor) in self.ended.iter().rev() {
+        for &(id, floor) in self.finished.iter().rev() {
             let record = if used <= bytes { self.records.get(&id) } else { None };
-            used += ENDED_BYTES;
+            used += FINISHED_BYTES;
             if let Some(Record::Refused(refusal)) = record {
                 used += postcard::to_stdvec(refusal).map_or(0, |encoded| encoded.len());
             }
             match record.filter(|_| used <= bytes) {
-                Some(record) => kept.push(Ended { id, record: record.clone(), floor }),
+                Some(record) => kept.push(Finished { id, record: record.clone(), floor }),
                 None => left_out = left_out.max(floor),
             }
         }
@@ -140,15 +144,15 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_an_end_demands_its_floor() {
+    fn evicting_an_outcome_returns_its_floor() {
         let mut outcomes = Outcomes::new(2);
         outcomes.begin(id(1));
         for number in 1..=2 {
             let record = Record::Committed { tau_commit: Timestamp(number) };
-            assert_eq!(outcomes.end(id(number.into()), record, Timestamp(number)), None);
+            assert_eq!(outcomes.finish(id(number.into()), record, Timestamp(number)), None);
         }
-        let record = Record::Elsewhere { leader: ShardId(1) };
-        assert_eq!(outcomes.end(id(3), record, Timestamp::ZERO), Some(Timestamp(1)));
+        let record = Record::OtherShardDecides { deciding_shard: ShardId(1) };
+        assert_eq!(outcomes.finish(id(3), record, Timestamp::ZERO), Some(Timestamp(1)));
         assert_eq!(outcomes.get(&id(1)), None);
         assert_eq!(outcomes.len(), 2);
     }

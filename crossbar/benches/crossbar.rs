@@ -1,27 +1,27 @@
-//! What it costs to make one commit visible, with 4 and 16 journals: deliver, bump all others, merge, hand on. And the
-//! merge alone, per transaction.
+//! The cost of making one commit visible with 4 and 16 journals (deliver, close the others, merge,
+//! apply), and the cost of the merge alone per transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use crossbar::{Crossbar, Merge};
-use protocol::adjudication::{BumpError, Promise, Promises};
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp, TransactionId};
 use uuid::Uuid;
 
-struct Always;
+struct AlwaysCloses;
 
-impl Promises for Always {
-    fn bump(
+impl TimestampCloser for AlwaysCloses {
+    fn close_timestamp(
         &self,
         journal: JournalId,
         at_least: Timestamp,
-    ) -> BoxFuture<Result<Promise, BumpError>> {
-        let promise = Promise { journal, up_to: at_least, after: Position(0) };
-        Box::pin(std::future::ready(Ok(promise)))
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>> {
+        let closed = ClosedTimestamp { journal, up_to: at_least, after: Position(0) };
+        Box::pin(std::future::ready(Ok(closed)))
     }
 }
 
@@ -31,7 +31,7 @@ fn entry(taus: impl Iterator<Item = u64>) -> Arc<JournalEntry> {
         tau_start: Timestamp(tau - 1),
         tau_commit: Timestamp(tau),
         writes: Vec::new(),
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
     });
     Arc::new(JournalEntry::Transactions(transactions.collect()))
 }
@@ -44,7 +44,7 @@ fn round(criterion: &mut Criterion) {
     for count in [4, 16] {
         let start = Timestamp(100);
         let (crossbar, mut driver) =
-            Crossbar::new(&journals(count), start, Arc::new(Always), Vec::new());
+            Crossbar::new(&journals(count), start, Arc::new(AlwaysCloses), Vec::new());
         let mut number = 0;
         criterion.bench_function(&format!("one commit, {count} journals"), |bencher| {
             bencher.iter(|| {

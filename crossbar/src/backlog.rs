@@ -1,4 +1,4 @@
-//! Bytes that journals have delivered and subscribers have not applied, and the journals that wait for room.
+//! Back-pressure: the bytes that journals have delivered and subscribers have not yet applied.
 //!
 //! Each journal has its own limit. With a shared one, a journal that is ahead could fill it while the merge waits for a
 //! journal that is behind. The journal furthest behind has nothing buffered, so it can always deliver.
@@ -8,7 +8,7 @@ use std::task::Waker;
 
 use protocol::JournalId;
 
-/// The backlog of all journals together; each may exceed its part by one delivery.
+/// The limit for all journals together. Each journal may exceed its equal part by one delivery.
 pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 #[derive(Default)]

@@ -1,6 +1,7 @@
-//! The crossbar's one thread: takes in what was delivered, asks for promises, merges, applies, wakes.
+//! The crossbar's thread: reads the inbox, requests closed timestamps, merges, applies, and wakes
+//! waiters.
 //!
-//! It sleeps without a timer unless something failed and is to be tried again.
+//! It sleeps without a timer, unless a failed step is waiting for its retry.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,27 +12,28 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use protocol::adjudication::{BumpError, Promise, Promises};
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, Timestamp};
 use runtime::mischief::{Mark, Site, fires, reached};
 
-use crate::crossbar::{Input, Shared};
-use crate::measure::Measure;
+use crate::inbox::{Input, Shared};
 use crate::merge::{Merge, MergeError};
+use crate::metrics::Metrics;
 
-/// Pauses between attempts after a failure: doubled from the first to the last, which is part of the time that readers wait
-/// when another node takes a journal over.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LAST_PAUSE: Duration = Duration::from_millis(100);
+/// The retry backoff doubles from the first value to the second. The maximum adds to the time that
+/// readers wait in a failover.
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// On a node where nobody has read for [`UNREAD_AFTER`], deliveries gather for so long: each round may ask every leader for a closed
-/// timestamp, and writes to storage however little it brings. The first reader ends that at once.
-const GATHER: Duration = Duration::from_millis(10);
-const UNREAD_AFTER: Duration = Duration::from_millis(500);
+/// On a node without readers for [`NO_READERS_AFTER`], the driver waits this long between rounds,
+/// because each round may send a request to every leader and always writes to storage. The first
+/// reader ends the delay.
+const BATCHING_DELAY: Duration = Duration::from_millis(10);
+const NO_READERS_AFTER: Duration = Duration::from_millis(500);
 
-/// Wakes the driver's thread when a bump is answered.
+/// Wakes the driver when a close request is answered.
 struct DriverWaker(Arc<Shared>);
 
 impl Wake for DriverWaker {
@@ -40,78 +42,80 @@ impl Wake for DriverWaker {
     }
 }
 
-type BumpAnswer = Result<Promise, BumpError>;
+type CloseResult = Result<ClosedTimestamp, CloseTimestampError>;
 
-/// What came of one attempt to do something.
+/// The result of one iteration of the driver's loop.
 enum Turn {
     Progress,
-    Nothing,
+    Idle,
     End(Result<(), String>),
 }
 
-/// Runs the crossbar. [`Driver::run`] on a thread of its own; [`Driver::drive`] in a task; [`Driver::step`] where a test decides when.
+/// Runs the crossbar: [`Driver::run`] on its own thread, [`Driver::drive`] in a task, or
+/// [`Driver::step`] under a test's control.
 pub struct Driver {
     shared: Arc<Shared>,
     merge: Merge,
-    promises: Arc<dyn Promises>,
+    adjudicators: Arc<dyn TimestampCloser>,
     subscribers: Vec<Arc<dyn DeliverySink>>,
-    bumps: BTreeMap<JournalId, BoxFuture<BumpAnswer>>,
-    /// A delivery that some subscribers have not taken, and how many have.
+    close_requests: BTreeMap<JournalId, BoxFuture<CloseResult>>,
+    /// A delivery that not all subscribers have applied, with the number that have.
     undelivered: Option<(Delivery, usize)>,
-    pause: Option<Duration>,
-    /// Journals that refused a promise. They are asked again after the pause, however often the driver is woken in
-    /// between: the refusal itself wakes it, and without a rest the two would go round as fast as processors go.
-    resting: BTreeSet<JournalId>,
-    /// Adjudicators do not promise more than this now; who waits for more waits out the pause.
+    backoff: Option<Duration>,
+    /// Journals whose close request failed. They are asked again only after the backoff. The
+    /// failure itself wakes the driver, so it would spin otherwise.
+    backing_off: BTreeSet<JournalId>,
+    /// The highest timestamp that the adjudicators will close now. A later one is requested again
+    /// after the backoff.
     cap: Option<Timestamp>,
-    /// Entries have gathered, and no reader has come meanwhile.
-    has_gathered: bool,
+    /// The batching delay has run out without a reader.
+    has_delayed: bool,
     waker: Waker,
-    measure: Measure,
+    metrics: Metrics,
 }
 
 impl Driver {
     pub(crate) fn new(
         shared: Arc<Shared>,
         merge: Merge,
-        promises: Arc<dyn Promises>,
+        adjudicators: Arc<dyn TimestampCloser>,
         subscribers: Vec<Arc<dyn DeliverySink>>,
     ) -> Driver {
         let waker = Waker::from(Arc::new(DriverWaker(shared.clone())));
         Driver {
             shared,
             merge,
-            promises,
+            adjudicators,
             subscribers,
-            bumps: BTreeMap::new(),
+            close_requests: BTreeMap::new(),
             undelivered: None,
-            pause: None,
-            resting: BTreeSet::new(),
+            backoff: None,
+            backing_off: BTreeSet::new(),
             cap: None,
-            has_gathered: false,
+            has_delayed: false,
             waker,
-            measure: Measure::new(),
+            metrics: Metrics::new(),
         }
     }
 
-    /// Works until [`crate::Crossbar::stop`] or until going on would be wrong; the reason is then in the error.
+    /// Runs until [`crate::Crossbar::stop`], or until a fatal error, which it returns.
     pub fn run(mut self) -> Result<(), String> {
         *self.shared.thread.lock() = Some(std::thread::current());
-        let mut rested: Option<Instant> = None;
+        let mut retry_at: Option<Instant> = None;
         let mut read = Instant::now();
         let result = loop {
-            if rested.is_some_and(|at| Instant::now() >= at) {
-                self.resting.clear();
-                rested = None;
+            if retry_at.is_some_and(|at| Instant::now() >= at) {
+                self.backing_off.clear();
+                retry_at = None;
             }
             match self.turn() {
-                Turn::Progress if read.elapsed() < UNREAD_AFTER => {}
-                Turn::Progress if self.is_read() => read = Instant::now(),
-                Turn::Progress => self.gather(),
-                Turn::Nothing if self.resting.is_empty() => self.sleep(),
-                Turn::Nothing => {
+                Turn::Progress if read.elapsed() < NO_READERS_AFTER => {}
+                Turn::Progress if self.has_readers() => read = Instant::now(),
+                Turn::Progress => self.delay_for_batching(),
+                Turn::Idle if self.backing_off.is_empty() => self.sleep(),
+                Turn::Idle => {
                     let now = Instant::now();
-                    let at = *rested.get_or_insert(now + self.pause.unwrap_or(FIRST_PAUSE));
+                    let at = *retry_at.get_or_insert(now + self.backoff.unwrap_or(MIN_BACKOFF));
                     if !self.shared.signalled.load(Ordering::SeqCst) {
                         std::thread::park_timeout(at.saturating_duration_since(now));
                     }
@@ -122,53 +126,54 @@ impl Driver {
         self.end(result)
     }
 
-    /// Whether somebody waits, or has since this was asked last.
-    fn is_read(&self) -> bool {
+    /// Whether a reader or a journal is waiting, or a reader has arrived since the last call.
+    fn has_readers(&self) -> bool {
         let inbox = self.shared.inbox.lock();
         let waits = inbox.waiters.highest().is_some() || inbox.backlog.has_waiters();
-        self.shared.is_wanted.swap(false, Ordering::SeqCst) || waits
+        self.shared.is_urgent.swap(false, Ordering::SeqCst) || waits
     }
 
-    fn gather(&mut self) {
-        let until = Instant::now() + GATHER;
+    fn delay_for_batching(&mut self) {
+        let until = Instant::now() + BATCHING_DELAY;
         while let Some(left) = until.checked_duration_since(Instant::now())
-            && !self.shared.is_wanted.load(Ordering::SeqCst)
+            && !self.shared.is_urgent.load(Ordering::SeqCst)
         {
             std::thread::park_timeout(left);
         }
-        self.has_gathered = !self.shared.is_wanted.load(Ordering::SeqCst);
+        self.has_delayed = !self.shared.is_urgent.load(Ordering::SeqCst);
     }
 
-    /// The same in a task instead of a thread; `sleep` waits for the time given. Subscribers are called in the task.
+    /// As [`Driver::run`], but in a task, which also calls the subscribers. `sleep` provides the
+    /// timer.
     pub async fn drive<S: Future<Output = ()>>(
         mut self,
         sleep: impl Fn(Duration) -> S,
     ) -> Result<(), String> {
-        let mut rest = None;
+        let mut retry_timer = None;
         let result = loop {
             match self.turn() {
                 Turn::Progress => {}
-                Turn::Nothing => {
-                    if !self.resting.is_empty() && rest.is_none() {
-                        rest = Some(Box::pin(sleep(self.pause.unwrap_or(FIRST_PAUSE))));
+                Turn::Idle => {
+                    if !self.backing_off.is_empty() && retry_timer.is_none() {
+                        retry_timer = Some(Box::pin(sleep(self.backoff.unwrap_or(MIN_BACKOFF))));
                     }
-                    let pause = self.pause.or(self.cap.map(|_| FIRST_PAUSE));
-                    let mut pause = std::pin::pin!(pause.map(&sleep));
+                    let backoff = self.backoff.or(self.cap.map(|_| MIN_BACKOFF));
+                    let mut backoff = std::pin::pin!(backoff.map(&sleep));
                     let shared = &self.shared;
                     poll_fn(|context| {
                         *shared.task.lock() = Some(context.waker().clone());
                         if shared.signalled.load(Ordering::SeqCst) {
                             return Poll::Ready(());
                         }
-                        if let Some(running) = &mut rest
+                        if let Some(running) = &mut retry_timer
                             && running.as_mut().poll(context).is_ready()
                         {
-                            rest = None;
-                            self.resting.clear();
+                            retry_timer = None;
+                            self.backing_off.clear();
                             return Poll::Ready(());
                         }
-                        match pause.as_mut().as_pin_mut() {
-                            Some(pause) => pause.poll(context),
+                        match backoff.as_mut().as_pin_mut() {
+                            Some(backoff) => backoff.poll(context),
                             None => Poll::Pending,
                         }
                     })
@@ -190,13 +195,13 @@ impl Driver {
         self.shared.signalled.store(false, Ordering::SeqCst);
         match catch_unwind(AssertUnwindSafe(|| self.advance())) {
             Ok(Ok(true)) => Turn::Progress,
-            Ok(Ok(false)) => Turn::Nothing,
+            Ok(Ok(false)) => Turn::Idle,
             Ok(Err(reason)) => Turn::End(Err(reason)),
             Err(panic) => Turn::End(Err(format!("panic: {}", panic_text(panic.as_ref())))),
         }
     }
 
-    /// Tells those who wait.
+    /// Fails all current and future waits.
     fn end(self, result: Result<(), String>) -> Result<(), String> {
         let reason = result.clone().err().unwrap_or_else(|| "the node is stopping".to_owned());
         let mut inbox = self.shared.inbox.lock();
@@ -211,10 +216,10 @@ impl Driver {
         if self.shared.signalled.load(Ordering::SeqCst) {
             return;
         }
-        match self.pause.or(self.cap.map(|_| FIRST_PAUSE)) {
+        match self.backoff.or(self.cap.map(|_| MIN_BACKOFF)) {
             None => std::thread::park(),
-            Some(pause) => {
-                std::thread::park_timeout(pause);
+            Some(backoff) => {
+                std::thread::park_timeout(backoff);
                 if !self.shared.signalled.load(Ordering::SeqCst) {
                     self.cap = None;
                 }
@@ -222,34 +227,35 @@ impl Driver {
         }
     }
 
-    /// Does all that can be done now, as if every pause were over; `false` if that was nothing.
+    /// Runs one iteration, ignoring any backoff. Returns whether it made progress.
     pub fn step(&mut self) -> Result<bool, String> {
-        self.resting.clear();
+        self.backing_off.clear();
         self.advance()
     }
 
     fn advance(&mut self) -> Result<bool, String> {
         let wanted = self.take_inbox().map_err(|error| error.to_string())?;
-        let mut progress = self.take_answers().map_err(|error| error.to_string())?;
+        let mut progress = self.poll_close_requests().map_err(|error| error.to_string())?;
         // While all journals are busy, their entries advance the watermark without closed timestamps.
-        if std::mem::take(&mut self.has_gathered) && self.undelivered.is_none() {
+        if std::mem::take(&mut self.has_delayed) && self.undelivered.is_none() {
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }
         if self.undelivered.is_none() {
-            progress |= self.ask(wanted).map_err(|error| error.to_string())?;
+            progress |=
+                self.request_closed_timestamps(wanted).map_err(|error| error.to_string())?;
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }
-        progress |= self.hand_on()?;
+        progress |= self.apply_delivery()?;
         Ok(progress)
     }
 
-    /// What came in; returns the timestamp that is wanted: by a waiter, or because something is delivered and not
-    /// visible.
+    /// Feeds the inbox to the merge. Returns the timestamp that the watermark should reach: the
+    /// newest buffered commit or the highest waiter, whichever is later.
     fn take_inbox(&mut self) -> Result<Timestamp, MergeError> {
         let mut inbox = self.shared.inbox.lock();
         let inputs = std::mem::take(&mut inbox.inputs);
         let waited_for = inbox.waiters.highest();
-        self.measure.waiters.set(inbox.waiters.len() as f64);
+        self.metrics.waiters.set(inbox.waiters.len() as f64);
         drop(inbox);
         for input in inputs {
             match input {
@@ -258,76 +264,80 @@ impl Driver {
                         self.merge.deliver(journal, position, entry)?;
                     }
                 }
-                Input::Passed(journal, position) => self.merge.pass(journal, position)?,
-                Input::Open(journal, position) => self.merge.open_journal(journal, position),
-                // One about a journal that is not known here helps nobody.
-                Input::Promise(promise) => drop(self.merge.promise_ahead(promise)),
+                // Ignore a push for an unknown journal.
+                Input::Pushed(closed) => drop(self.merge.close_pushed(closed)),
             }
         }
         let waited_for = waited_for.unwrap_or_default().min(self.cap.unwrap_or(Timestamp::MAX));
         Ok(self.merge.newest().max(waited_for))
     }
 
-    fn take_answers(&mut self) -> Result<bool, MergeError> {
+    fn poll_close_requests(&mut self) -> Result<bool, MergeError> {
         let mut context = Context::from_waker(&self.waker);
         let mut answered = Vec::new();
-        for (journal, bump) in &mut self.bumps {
-            if let Poll::Ready(answer) = bump.as_mut().poll(&mut context) {
+        for (journal, request) in &mut self.close_requests {
+            if let Poll::Ready(answer) = request.as_mut().poll(&mut context) {
                 answered.push((*journal, answer));
             }
         }
         for (journal, answer) in &answered {
-            self.bumps.remove(journal);
-            self.take_answer(*journal, answer.clone())?;
+            self.close_requests.remove(journal);
+            self.on_close_result(*journal, answer.clone())?;
         }
         Ok(answered.iter().any(|(_, answer)| answer.is_ok()))
     }
 
-    fn take_answer(&mut self, journal: JournalId, answer: BumpAnswer) -> Result<(), MergeError> {
+    fn on_close_result(
+        &mut self,
+        journal: JournalId,
+        answer: CloseResult,
+    ) -> Result<(), MergeError> {
         match answer {
-            Ok(promise) => return self.merge.promise(promise),
-            Err(BumpError::TooFarAhead { at_most }) => {
+            Ok(closed) => return self.merge.close(closed),
+            Err(CloseTimestampError::TooFarAhead { at_most }) => {
                 self.cap = Some(self.cap.map_or(at_most, |cap| cap.min(at_most)));
-                // Others may want less; they are asked for at once.
+                // Other waiters may need a lower timestamp, so run again at once.
                 self.shared.signalled.store(true, Ordering::SeqCst);
             }
             Err(error) => {
                 reached(Mark::PromiseRefused);
                 tracing::debug!(%error, "could not obtain a closed timestamp");
-                self.resting.insert(journal);
+                self.backing_off.insert(journal);
             }
         }
-        self.measure.bump_failures.increment(1);
+        self.metrics.close_failures.increment(1);
         self.back_off();
         Ok(())
     }
 
     fn back_off(&mut self) {
-        self.pause = Some(self.pause.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LAST_PAUSE)));
+        self.backoff =
+            Some(self.backoff.map_or(MIN_BACKOFF, |backoff| (backoff * 2).min(MAX_BACKOFF)));
     }
 
-    /// Asks those journals that have not promised `wanted`, each once at a time.
-    fn ask(&mut self, wanted: Timestamp) -> Result<bool, MergeError> {
+    /// Asks each journal that has not closed `wanted` to do so, with one request in flight per
+    /// journal.
+    fn request_closed_timestamps(&mut self, wanted: Timestamp) -> Result<bool, MergeError> {
         if wanted <= self.merge.watermark() {
             return Ok(false);
         }
         let is_free = |journal: &JournalId| {
-            !self.bumps.contains_key(journal) && !self.resting.contains(journal)
+            !self.close_requests.contains_key(journal) && !self.backing_off.contains(journal)
         };
         let behind: Vec<JournalId> = self.merge.behind(wanted).filter(is_free).collect();
         let mut progress = false;
         for journal in behind {
-            self.measure.bumps.increment(1);
-            let mut bump = self.promises.bump(journal, wanted);
-            // Within one process most answers are there at once.
-            match bump.as_mut().poll(&mut Context::from_waker(&self.waker)) {
+            self.metrics.close_requests.increment(1);
+            let mut request = self.adjudicators.close_timestamp(journal, wanted);
+            // A local adjudicator usually answers at once.
+            match request.as_mut().poll(&mut Context::from_waker(&self.waker)) {
                 Poll::Pending => {
-                    self.bumps.insert(journal, bump);
+                    self.close_requests.insert(journal, request);
                 }
                 Poll::Ready(answer) => {
-                    let useful = answer.as_ref().is_ok_and(|promise| promise.up_to >= wanted);
-                    self.take_answer(journal, answer)?;
-                    if !useful && self.pause.is_none() {
+                    let useful = answer.as_ref().is_ok_and(|closed| closed.up_to >= wanted);
+                    self.on_close_result(journal, answer)?;
+                    if !useful && self.backoff.is_none() {
                         self.back_off();
                     }
                     progress |= useful;
@@ -337,10 +347,11 @@ impl Driver {
         Ok(progress)
     }
 
-    /// Offers the delivery to all subscribers, publishes the watermark, wakes those who waited for it.
-    fn hand_on(&mut self) -> Result<bool, String> {
+    /// Applies the pending delivery to all subscribers, publishes the watermark, and wakes its
+    /// waiters.
+    fn apply_delivery(&mut self) -> Result<bool, String> {
         let Some((delivery, taken)) = &mut self.undelivered else {
-            // Entries that were applied before a restart leave the merge without a delivery.
+            // Entries that are replayed after a restart are skipped without a delivery.
             self.free_backlog();
             return Ok(false);
         };
@@ -353,20 +364,20 @@ impl Driver {
                 Ok(()) => *taken += 1,
                 Err(ApplyError::Fatal { reason }) => return Err(reason),
                 Err(ApplyError::Retry { reason }) => {
-                    if self.pause.is_none() {
+                    if self.backoff.is_none() {
                         tracing::warn!(%reason, "could not apply a batch; retrying");
                     }
-                    self.measure.retries.increment(1);
+                    self.metrics.retries.increment(1);
                     self.back_off();
                     return Ok(false);
                 }
             }
         }
-        let (delivery, _) = self.undelivered.take().expect("it was there above");
-        self.pause = None;
-        self.measure.deliveries.increment(1);
-        self.measure.transactions.increment(delivery.transactions.len() as u64);
-        self.measure.watermark_seconds.set(delivery.watermark.0 as f64 / 1e9);
+        let (delivery, _) = self.undelivered.take().expect("a delivery is pending");
+        self.backoff = None;
+        self.metrics.deliveries.increment(1);
+        self.metrics.transactions.increment(delivery.transactions.len() as u64);
+        self.metrics.watermark_seconds.set(delivery.watermark.0 as f64 / 1e9);
         self.free_backlog();
         self.shared.watermark.store(delivery.watermark.0, Ordering::Release);
         let wakers = self.shared.inbox.lock().waiters.take_up_to(delivery.watermark);
@@ -381,14 +392,14 @@ impl Driver {
         }
         let mut inbox = self.shared.inbox.lock();
         freed.for_each(|(journal, bytes)| inbox.backlog.remove(journal, bytes));
-        self.measure.backlog_bytes.set(inbox.backlog.total_bytes() as f64);
+        self.metrics.backlog_bytes.set(inbox.backlog.total_bytes() as f64);
         let wakers = inbox.backlog.take_waiters();
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
     }
 }
 
-/// What a panic said.
+/// The message of a panic.
 fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown").to_owned()

@@ -1,43 +1,48 @@
-//! Delivers every journal to its subscribers and says up to when delivery is complete.
+//! Merges all journals into one ordered stream, delivers it to storage, and maintains the
+//! watermark.
 //!
 //! ```text
-//!  journal 0 ──deliver──▶ ┌────────┐   Delivery { transactions in order of tau_commit,   ┌─────────┐
-//!  journal 1 ──deliver──▶ │ merge  │──▶           watermark, positions }  ─────────────▶ │ storage │
-//!  journal 2 ──deliver──▶ └────────┘                                                     └─────────┘
-//!                             ▲  promises
-//!  reach(τ) ── bump exactly the journals that have not promised τ
+//!   journal 0 ──deliver──▶ ┌────────┐   Delivery { transactions in tau_commit order,   ┌─────────┐
+//!   journal 1 ──deliver──▶ │ merge  │──▶           watermark, positions }  ──────────▶ │ storage │
+//!   journal 2 ──deliver──▶ └────────┘                                                  └─────────┘
+//!                              ▲  closed timestamps
+//!   wait_for(τ) ── asks exactly the journals that have not closed τ
 //! ```
 //!
-//! Each journal is in order of `tau_commit` by itself. The merge knows for each journal up to which timestamp it is
-//! *complete*: the `tau_commit` of its last delivered transaction, or the `up_to` of a promise once everything up to the
-//! promise's `after` is delivered. The *watermark* is the smallest of these, and whatever is at or below it is handed on
-//! in order of `(tau_commit, journal)`. So the order is a function of what the journals hold and never of how their
-//! entries happened to arrive.
+//! # Rules
 //!
-//! # A worked example, with a crash
+//! 1. Each journal is ordered by `tau_commit`.
+//! 2. A journal is *complete* up to the `tau_commit` of its last delivered transaction, or up to a
+//!    closed timestamp once all entries up to its `after` position are delivered.
+//! 3. The *watermark* is the minimum of those timestamps over all journals.
+//! 4. Transactions at or below the watermark go to the subscribers in `(tau_commit, journal)`
+//!    order. So the order depends only on the journals' contents, never on when entries arrive.
 //!
-//! Journals 0 and 1, watermark 100. Transaction T (τ 120) becomes durable in journal 0, position 7, and is delivered:
-//! journal 0 is complete up to 120, journal 1 up to 100, so the watermark stays. The committer waits for 120. The
-//! crossbar asks journal 1's adjudicator, and only it, to promise 120. The answer is "up to 121, after position 4";
-//! position 4 is delivered already, so the watermark becomes min(120, 121) = 120, storage applies T and records
-//! `(120, {0: 7, 1: 4})` with it, and the committer wakes.
+//! The crossbar stores nothing. When idle, it sets no timer and sends no request.
 //!
-//! Now the process dies before storage has persisted that. Storage reopens at `(100, {0: 6, 1: 4})`. The crossbar starts
-//! from there, the journals deliver again behind positions 6 and 4, T comes again, and the same happens again. Had an
-//! entry been released only in part (two transactions at 90 and 110 in one entry, watermark 100), its position would not
-//! have been recorded: it is delivered as a whole again, and the merge skips what is at or below 100.
+//! # A crash, step by step
 //!
-//! # What it does not do
+//! There are two journals, and the watermark is 100. Transaction T commits at 120 in journal 0,
+//! position 7, and is delivered. Journal 0 is now complete up to 120 and journal 1 up to 100, so
+//! the watermark stays. T's session waits for 120, so the crossbar asks journal 1's adjudicator to
+//! close 120. The answer is "up to 121, after position 4". Position 4 is already delivered, so the
+//! watermark becomes min(120, 121) = 120. Storage applies T together with `(120, {0: 7, 1: 4})`,
+//! and the session wakes.
 //!
-//! It stores nothing, decides nothing, and has no timer when nothing is wanted: an idle database sends no bump.
+//! Now the process dies before storage has flushed. Storage reopens at `(100, {0: 6, 1: 4})`. The
+//! crossbar starts there, the journals redeliver after positions 6 and 4, and T is applied again.
+//! An entry that was only partly released, say with commits at 90 and 110, does not advance the
+//! position. It is redelivered whole, and the merge skips the commits at or below 100.
 //!
-//! Upholds: I2 (a reader at τ sees all of every journal up to τ), L1 together with the wait for the watermark.
+//! Upholds: I2 (a reader at τ sees all of every journal up to τ), L1 together with the wait for the
+//! watermark.
 
 mod backlog;
 mod crossbar;
 mod driver;
-mod measure;
+mod inbox;
 mod merge;
+mod metrics;
 mod waiters;
 
 pub use crate::backlog::MAX_BACKLOG_BYTES;

@@ -3,75 +3,75 @@
 //! | input | effect |
 //! | --- | --- |
 //! | entry with transactions | buffered; its journal is complete up to the last `tau_commit` |
-//! | ceiling entry | only moves the position |
-//! | promise whose `after` is delivered | its journal is complete up to `up_to` |
-//! | promise whose `after` is not | waits for that position |
-//! | promise ahead of time | the same, and waits until the journal is complete up to its `over` |
+//! | ceiling entry | only advances the position |
+//! | closed timestamp | its journal is complete up to `up_to`, once position `after` is delivered |
+//! | pushed closed timestamp | the same, once the journal is also complete up to `in_flight_up_to` |
 //!
-//! `release` takes out whatever is at or below the smallest completeness.
+//! [`Merge::release`] returns the transactions up to the timestamp at which all journals are
+//! complete.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use protocol::adjudication::{Promise, PromiseAhead};
+use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp};
 use protocol::delivery::{DeliveredTransaction, Delivery};
 use protocol::journal::{JournalEntry, Position};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 
-/// Promises of one journal that wait for their position. When there are more, the last one is replaced: a later promise
-/// says at least as much.
-const MAX_WAITING_PROMISES: usize = 64;
+/// The most closed timestamps per journal that wait for their position. Beyond that the earliest is
+/// dropped, because a later one implies it.
+const MAX_WAITING_CLOSED_TIMESTAMPS: usize = 64;
 
-/// A journal or an adjudicator has broken its contract; nothing that follows can be trusted.
+/// A journal or an adjudicator has broken its contract. The merge cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
-    /// An entry or promise of a journal that nobody has announced.
+    /// An entry or a closed timestamp of a journal that is not part of the merge.
     #[error("unknown journal {journal}")]
     UnknownJournal { journal: JournalId },
-    /// Positions of one journal must rise.
+    /// The positions of a journal must increase.
     #[error("journal {journal} delivered position {} after {}", position.0, last.0)]
     OutOfOrder { journal: JournalId, last: Position, position: Position },
-    /// A transaction at or below a timestamp that the journal had promised or passed.
+    /// A transaction arrived at or below a timestamp up to which its journal was complete.
     #[error(
         "journal {journal} delivered a commit at {tau_commit} but was complete up to {complete}"
     )]
-    PromiseBroken { journal: JournalId, complete: Timestamp, tau_commit: Timestamp },
+    CommitBelowComplete { journal: JournalId, complete: Timestamp, tau_commit: Timestamp },
 }
 
-/// One journal's part of the merge.
+/// The merge's state for one journal.
 #[derive(Debug)]
-struct Lane {
-    /// Entries that are not completely released, in order of position.
-    queue: VecDeque<(Position, Arc<JournalEntry>)>,
-    /// Transactions of the first entry of `queue` that are released.
+struct JournalQueue {
+    /// Entries that are not completely released, in position order.
+    entries: VecDeque<(Position, Arc<JournalEntry>)>,
+    /// The number of released transactions in the first entry of `entries`.
     released_of_first: usize,
     /// The last entry that arrived.
     delivered: Position,
     /// The last entry that is completely released.
     released: Position,
-    /// Nothing at or below this will arrive.
+    /// No commit at or below this timestamp will arrive.
     complete: Timestamp,
-    /// Promises for positions that have not arrived.
-    promises: VecDeque<Promise>,
-    /// Promises over transactions that have not arrived, in order of these.
-    ahead: VecDeque<PromiseAhead>,
-    /// Bytes of entries let go and not yet asked for by [`Merge::take_freed_bytes`].
+    /// Closed timestamps whose position has not arrived yet.
+    closed: VecDeque<ClosedTimestamp>,
+    /// Pushed closed timestamps whose commits have not arrived yet, ordered by `in_flight_up_to`.
+    pushed: VecDeque<PushedClosedTimestamp>,
+    /// Bytes of the entries dropped since the last [`Merge::take_freed_bytes`].
     freed_bytes: usize,
-    /// The watermark with which delivery started: what is at or below was released before a restart.
+    /// The initial watermark. Commits at or below it were applied before a restart.
     started_at: Timestamp,
 }
 
-impl Lane {
-    fn new(released: Position, complete: Timestamp) -> Lane {
-        Lane {
-            queue: VecDeque::new(),
+impl JournalQueue {
+    fn new(released: Position, complete: Timestamp) -> JournalQueue {
+        JournalQueue {
+            entries: VecDeque::new(),
             released_of_first: 0,
             delivered: released,
             released,
             complete,
-            promises: VecDeque::new(),
-            ahead: VecDeque::new(),
+            closed: VecDeque::new(),
+            pushed: VecDeque::new(),
             freed_bytes: 0,
             started_at: complete,
         }
@@ -79,43 +79,44 @@ impl Lane {
 
     /// The first buffered transaction that is not released.
     fn head(&self) -> Option<&DecidedTransaction> {
-        transactions(&self.queue.front()?.1).get(self.released_of_first)
+        transactions(&self.entries.front()?.1).get(self.released_of_first)
     }
 
-    /// Lets go of entries that hold nothing (any more).
+    /// Drops the leading entries that have no unreleased transaction.
     fn trim(&mut self) {
-        while let Some((position, entry)) = self.queue.front() {
+        while let Some((position, entry)) = self.entries.front() {
             if self.released_of_first < transactions(entry).len() {
                 return;
             }
             self.released = *position;
             self.released_of_first = 0;
             self.freed_bytes += size_of_entry(entry);
-            self.queue.pop_front();
+            self.entries.pop_front();
         }
         self.released = self.delivered;
     }
 
-    fn take_due_promises(&mut self) {
-        while let Some(promise) = self.promises.front() {
-            if promise.after > self.delivered {
+    fn apply_due_closed_timestamps(&mut self) {
+        while let Some(closed) = self.closed.front() {
+            if closed.after > self.delivered {
                 return;
             }
-            self.complete = self.complete.max(promise.up_to);
-            self.promises.pop_front();
+            self.complete = self.complete.max(closed.up_to);
+            self.closed.pop_front();
         }
-        while let Some(PromiseAhead { promise, over }) = self.ahead.front() {
-            if promise.after > self.delivered || *over > self.complete {
+        while let Some(PushedClosedTimestamp { closed, in_flight_up_to }) = self.pushed.front() {
+            if closed.after > self.delivered || *in_flight_up_to > self.complete {
                 return;
             }
-            self.complete = self.complete.max(promise.up_to);
-            self.ahead.pop_front();
+            self.complete = self.complete.max(closed.up_to);
+            self.pushed.pop_front();
         }
     }
 
-    /// What the journal will be complete up to when all it has said comes true.
-    fn promised(&self) -> Timestamp {
-        self.promises.iter().fold(self.complete, |most, promise| most.max(promise.up_to))
+    /// The timestamp up to which the journal will be complete once the positions in `closed`
+    /// arrive.
+    fn closed_up_to(&self) -> Timestamp {
+        self.closed.iter().fold(self.complete, |most, closed| most.max(closed.up_to))
     }
 }
 
@@ -126,7 +127,7 @@ fn transactions(entry: &JournalEntry) -> &[DecidedTransaction] {
     }
 }
 
-/// What an entry weighs in the backlog.
+/// The size that an entry counts for in the backlog.
 pub(crate) fn size_of_entry(entry: &JournalEntry) -> usize {
     const PER_TRANSACTION: usize = 64;
     const PER_WRITE: usize = 64;
@@ -141,30 +142,20 @@ pub(crate) fn size_of_entry(entry: &JournalEntry) -> usize {
 /// The merge of all journals.
 #[derive(Debug)]
 pub struct Merge {
-    lanes: BTreeMap<JournalId, Lane>,
+    queues: BTreeMap<JournalId, JournalQueue>,
     watermark: Timestamp,
     buffered: usize,
 }
 
 impl Merge {
-    /// Starts where a subscriber stands: it has applied everything up to `watermark`, and each journal's entries up to
-    /// the position.
+    /// Starts from a subscriber's state: it has applied everything up to `watermark`, and each
+    /// journal up to its position.
     pub fn new(journals: &BTreeMap<JournalId, Position>, watermark: Timestamp) -> Merge {
-        let lanes = journals
+        let queues = journals
             .iter()
-            .map(|(journal, position)| (*journal, Lane::new(*position, watermark)))
+            .map(|(journal, position)| (*journal, JournalQueue::new(*position, watermark)))
             .collect();
-        Merge { lanes, watermark, buffered: 0 }
-    }
-
-    /// A journal that exists from now on. It commits nothing at or below the present watermark.
-    pub fn open_journal(&mut self, journal: JournalId, position: Position) {
-        let watermark = self.watermark;
-        self.lanes.entry(journal).or_insert_with(|| Lane::new(position, watermark));
-    }
-
-    pub fn journals(&self) -> impl Iterator<Item = JournalId> + '_ {
-        self.lanes.keys().copied()
+        Merge { queues, watermark, buffered: 0 }
     }
 
     pub fn watermark(&self) -> Timestamp {
@@ -176,53 +167,54 @@ impl Merge {
         self.buffered
     }
 
-    /// Bytes (by [`size_of_entry`]) of the entries that are completely released since the last call.
+    /// The bytes per journal, by [`size_of_entry`], of the entries completely released since the
+    /// last call.
     pub fn take_freed_bytes(&mut self) -> impl Iterator<Item = (JournalId, usize)> + '_ {
-        let freed = self.lanes.iter_mut().filter(|(_, lane)| lane.freed_bytes > 0);
-        freed.map(|(journal, lane)| (*journal, std::mem::take(&mut lane.freed_bytes)))
+        let freed = self.queues.iter_mut().filter(|(_, queue)| queue.freed_bytes > 0);
+        freed.map(|(journal, queue)| (*journal, std::mem::take(&mut queue.freed_bytes)))
     }
 
-    /// The highest timestamp that is delivered.
+    /// The highest buffered commit timestamp, or the watermark if there is none.
     pub fn newest(&self) -> Timestamp {
-        let newest = self.lanes.values().filter_map(|lane| {
+        let newest = self.queues.values().filter_map(|queue| {
             // The last entry may be a ceiling.
-            let last = lane.queue.iter().rev().find_map(|(_, entry)| transactions(entry).last());
+            let last = queue.entries.iter().rev().find_map(|(_, entry)| transactions(entry).last());
             last.map(|last| last.tau_commit)
         });
         newest.max().unwrap_or(self.watermark).max(self.watermark)
     }
 
-    /// Journals that have not promised `tau`: those to ask.
+    /// The journals that have not closed `tau`.
     pub fn behind(&self, tau: Timestamp) -> impl Iterator<Item = JournalId> + '_ {
-        self.lanes
+        self.queues
             .iter()
-            .filter(move |(_, lane)| lane.promised() < tau)
+            .filter(move |(_, queue)| queue.closed_up_to() < tau)
             .map(|(journal, _)| *journal)
     }
 
-    /// Whether the journal has promised `tau`.
-    pub fn has_promised(&self, journal: JournalId, tau: Timestamp) -> bool {
-        self.lanes.get(&journal).is_some_and(|lane| lane.promised() >= tau)
+    /// Whether the journal has closed `tau`.
+    pub fn has_closed(&self, journal: JournalId, tau: Timestamp) -> bool {
+        self.queues.get(&journal).is_some_and(|queue| queue.closed_up_to() >= tau)
     }
 
-    /// The next entry of a journal.
+    /// Adds the next entry of a journal.
     pub fn deliver(
         &mut self,
         journal: JournalId,
         position: Position,
         entry: Arc<JournalEntry>,
     ) -> Result<(), MergeError> {
-        let lane = self.lanes.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
-        if position <= lane.delivered {
-            return Err(MergeError::OutOfOrder { journal, last: lane.delivered, position });
+        let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
+        if position <= queue.delivered {
+            return Err(MergeError::OutOfOrder { journal, last: queue.delivered, position });
         }
         let all = transactions(&entry);
-        // The subscriber's position may lie behind its watermark.
-        let skipped = all.iter().take_while(|one| one.tau_commit <= lane.started_at).count();
-        let mut last = lane.complete;
+        // The subscriber's position may lag behind its watermark, so skip what it has applied.
+        let skipped = all.iter().take_while(|one| one.tau_commit <= queue.started_at).count();
+        let mut last = queue.complete;
         for one in &all[skipped..] {
             if one.tau_commit <= last {
-                return Err(MergeError::PromiseBroken {
+                return Err(MergeError::CommitBelowComplete {
                     journal,
                     complete: last,
                     tau_commit: one.tau_commit,
@@ -230,82 +222,76 @@ impl Merge {
             }
             last = one.tau_commit;
         }
-        lane.complete = last;
-        lane.delivered = position;
+        queue.complete = last;
+        queue.delivered = position;
         self.buffered += all.len() - skipped;
-        if skipped < all.len() || !lane.queue.is_empty() {
-            if lane.queue.is_empty() {
-                lane.released_of_first = skipped;
+        if skipped < all.len() || !queue.entries.is_empty() {
+            if queue.entries.is_empty() {
+                queue.released_of_first = skipped;
             }
-            lane.queue.push_back((position, entry));
+            queue.entries.push_back((position, entry));
         } else {
-            lane.freed_bytes += size_of_entry(&entry);
+            queue.freed_bytes += size_of_entry(&entry);
         }
-        lane.trim();
-        lane.take_due_promises();
+        queue.trim();
+        queue.apply_due_closed_timestamps();
         Ok(())
     }
 
-    /// The journal has nothing undelivered at or before `position`, although no entry came for it.
-    pub fn pass(&mut self, journal: JournalId, position: Position) -> Result<(), MergeError> {
-        let lane = self.lanes.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
-        lane.delivered = lane.delivered.max(position);
-        lane.trim();
-        lane.take_due_promises();
-        Ok(())
-    }
-
-    /// What an adjudicator said about its journal.
-    pub fn promise(&mut self, promise: Promise) -> Result<(), MergeError> {
-        let journal = promise.journal;
-        let lane = self.lanes.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
-        if promise.after <= lane.delivered {
-            lane.complete = lane.complete.max(promise.up_to);
-        } else if lane.promises.back().is_some_and(|last| last.after >= promise.after) {
-            // Overtaken on the way; what it says may still be more than the others say by then.
-            let place = lane.promises.partition_point(|other| other.after <= promise.after);
-            lane.promises.insert(place, promise);
+    /// Adds a closed timestamp that an adjudicator returned on request.
+    pub fn close(&mut self, closed: ClosedTimestamp) -> Result<(), MergeError> {
+        let journal = closed.journal;
+        let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
+        if closed.after <= queue.delivered {
+            queue.complete = queue.complete.max(closed.up_to);
+        } else if queue.closed.back().is_some_and(|last| last.after >= closed.after) {
+            // It arrived out of order. Keep it, because it may still be the highest for its
+            // position.
+            let place = queue.closed.partition_point(|other| other.after <= closed.after);
+            queue.closed.insert(place, closed);
         } else {
-            lane.promises.push_back(promise);
+            queue.closed.push_back(closed);
         }
-        if lane.promises.len() > MAX_WAITING_PROMISES {
-            // Forget the earliest: a later one says more.
-            lane.promises.pop_front();
+        if queue.closed.len() > MAX_WAITING_CLOSED_TIMESTAMPS {
+            // Drop the earliest: a later one implies it.
+            queue.closed.pop_front();
         }
         Ok(())
     }
 
-    /// What an adjudicator said without being asked. To be complete up to `over` is to have all transactions up to there:
-    /// no promise from after `over` was issued reaches it before they are durable.
-    pub fn promise_ahead(&mut self, ahead: PromiseAhead) -> Result<(), MergeError> {
-        let journal = ahead.promise.journal;
-        let lane = self.lanes.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
-        let place = lane.ahead.partition_point(|other| other.over <= ahead.over);
-        lane.ahead.insert(place, ahead);
-        if lane.ahead.len() > MAX_WAITING_PROMISES {
-            lane.ahead.pop_front();
+    /// Adds a closed timestamp that an adjudicator pushed. A journal that is complete up to
+    /// `in_flight_up_to` has delivered those commits, because no other closed timestamp covers them
+    /// before they are durable.
+    pub fn close_pushed(&mut self, pushed: PushedClosedTimestamp) -> Result<(), MergeError> {
+        let journal = pushed.closed.journal;
+        let queue = self.queues.get_mut(&journal).ok_or(MergeError::UnknownJournal { journal })?;
+        let place =
+            queue.pushed.partition_point(|other| other.in_flight_up_to <= pushed.in_flight_up_to);
+        queue.pushed.insert(place, pushed);
+        if queue.pushed.len() > MAX_WAITING_CLOSED_TIMESTAMPS {
+            queue.pushed.pop_front();
         }
-        lane.take_due_promises();
+        queue.apply_due_closed_timestamps();
         Ok(())
     }
 
-    /// Takes out everything at or below the new watermark; `None` if the watermark does not move.
+    /// Advances the watermark and returns the transactions up to it; `None` if it cannot advance.
     pub fn release(&mut self) -> Option<Delivery> {
-        let watermark = self.lanes.values().map(|lane| lane.complete).min()?;
+        let watermark = self.queues.values().map(|queue| queue.complete).min()?;
         if watermark <= self.watermark {
             return None;
         }
         let mut released = Vec::new();
-        for (journal, lane) in &mut self.lanes {
-            while lane.head().is_some_and(|head| head.tau_commit <= watermark) {
-                let (_, entry) = lane.queue.front().expect("there is a head");
-                let index = lane.released_of_first;
+        for (journal, queue) in &mut self.queues {
+            while queue.head().is_some_and(|head| head.tau_commit <= watermark) {
+                let (_, entry) = queue.entries.front().expect("there is a head");
+                let index = queue.released_of_first;
                 released.extend(DeliveredTransaction::new(*journal, entry.clone(), index));
-                lane.released_of_first += 1;
-                lane.trim();
+                queue.released_of_first += 1;
+                queue.trim();
             }
         }
-        // Lanes are visited in order of journal and the sort is stable, so ties are in order of journal.
+        // Journals are visited in id order and the sort is stable, so ties are ordered by journal.
         released.sort_by_key(|one| one.tau_commit);
         self.buffered -= released.len();
         self.watermark = watermark;
@@ -313,7 +299,7 @@ impl Merge {
     }
 
     fn positions(&self) -> Vec<(JournalId, Position)> {
-        self.lanes.iter().map(|(journal, lane)| (*journal, lane.released)).collect()
+        self.queues.iter().map(|(journal, queue)| (*journal, queue.released)).collect()
     }
 }
 

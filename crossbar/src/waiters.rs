@@ -1,14 +1,15 @@
-//! Those who wait for the watermark, in order of what they wait for.
+//! The readers that wait for the watermark, ordered by timestamp.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
 
 use protocol::Timestamp;
 
-/// Waiters at a time; more are told to come again. Ten times the connections a node accepts.
+/// The most concurrent waiters: ten times the connections that a node accepts. Further ones get an
+/// error and may retry.
 pub const MAX_WAITERS: usize = 100_000;
 
-/// Names one waiter.
+/// The awaited timestamp and a unique number.
 pub type WaiterId = (Timestamp, u64);
 
 #[derive(Debug, Default)]
@@ -18,7 +19,7 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// `None` if there are too many.
+    /// Returns `None` if there are too many waiters.
     pub fn add(&mut self, tau: Timestamp, waker: Waker) -> Option<WaiterId> {
         if self.waiting.len() >= MAX_WAITERS {
             return None;
@@ -29,7 +30,7 @@ impl Waiters {
         Some(id)
     }
 
-    /// The waiter has been polled by somebody else; does nothing if it is not waiting any more.
+    /// Updates the waker after the future was polled again. Does nothing if the wait has ended.
     pub fn replace(&mut self, id: WaiterId, waker: &Waker) {
         if let Some(present) = self.waiting.get_mut(&id) {
             present.clone_from(waker);
@@ -40,12 +41,12 @@ impl Waiters {
         self.waiting.remove(&id);
     }
 
-    /// The highest timestamp that somebody waits for.
+    /// The highest awaited timestamp.
     pub fn highest(&self) -> Option<Timestamp> {
         self.waiting.last_key_value().map(|((tau, _), _)| *tau)
     }
 
-    /// Those whose wait ends with `watermark`. They are to be woken when the lock is released.
+    /// Removes the waiters up to `watermark`. The caller wakes them after it has released the lock.
     pub fn take_up_to(&mut self, watermark: Timestamp) -> Vec<Waker> {
         let later = self.waiting.split_off(&(watermark.next(), 0));
         std::mem::replace(&mut self.waiting, later).into_values().collect()

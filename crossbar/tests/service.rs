@@ -1,4 +1,5 @@
-//! The crossbar with its thread: bumps exactly those journals that are behind, wakes waiters, survives failures.
+//! The crossbar with its thread: it asks only lagging journals to close, wakes waiters, and
+//! survives failures.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -10,51 +11,51 @@ use std::time::{Duration, Instant};
 
 use crossbar::Crossbar;
 use parking_lot::Mutex;
-use protocol::adjudication::{BumpError, Promise, Promises};
-use protocol::delivery::{ApplyError, Delivery, DeliverySink, Reach, ReachError};
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
+use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkError, WatermarkWait};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use uuid::Uuid;
 
-/// Promises whatever is asked for; counts who is asked.
+/// Closes every requested timestamp, and counts the requests per journal.
 #[derive(Default)]
 struct Adjudicators {
     asked: Mutex<BTreeMap<JournalId, usize>>,
     delivered: Mutex<BTreeMap<JournalId, Position>>,
     failures: AtomicUsize,
-    /// No promise beyond this; zero for no such limit.
+    /// The highest timestamp that may be closed; zero for no limit.
     at_most: AtomicU64,
 }
 
-impl Promises for Adjudicators {
-    fn bump(
+impl TimestampCloser for Adjudicators {
+    fn close_timestamp(
         &self,
         journal: JournalId,
         at_least: Timestamp,
-    ) -> BoxFuture<Result<Promise, BumpError>> {
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>> {
         *self.asked.lock().entry(journal).or_default() += 1;
         let fails = self
             .failures
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
             .is_ok();
         let after = self.delivered.lock().get(&journal).copied().unwrap_or_default();
-        let promise = Promise { journal, up_to: at_least, after };
+        let closed = ClosedTimestamp { journal, up_to: at_least, after };
         let at_most = Timestamp(self.at_most.load(Ordering::SeqCst));
         Box::pin(async move {
             if fails {
                 Err(refused())
             } else if at_most > Timestamp::ZERO && at_least > at_most {
-                Err(BumpError::TooFarAhead { at_most })
+                Err(CloseTimestampError::TooFarAhead { at_most })
             } else {
-                Ok(promise)
+                Ok(closed)
             }
         })
     }
 }
 
-fn refused() -> BumpError {
-    BumpError::Unavailable { reason: "no leader".to_owned() }
+fn refused() -> CloseTimestampError {
+    CloseTimestampError::Unavailable { reason: "no leader".to_owned() }
 }
 
 #[derive(Default)]
@@ -121,15 +122,15 @@ impl World {
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
             writes: Vec::new(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         };
         let entry = Arc::new(JournalEntry::Transactions(vec![transaction]));
         self.adjudicators.delivered.lock().insert(JournalId(journal), Position(position));
         self.crossbar.deliver(JournalId(journal), vec![(Position(position), entry)]);
     }
 
-    fn reach(&self, tau: u64) -> Result<(), ReachError> {
-        block_on(self.crossbar.reach(Timestamp(tau)))
+    fn wait_for(&self, tau: u64) -> Result<(), WatermarkError> {
+        block_on(self.crossbar.wait_for(Timestamp(tau)))
     }
 
     fn stop(self) -> Result<(), String> {
@@ -139,25 +140,25 @@ impl World {
 }
 
 #[test]
-fn a_commit_becomes_visible_after_one_bump_to_each_other_journal() {
+fn commit_is_visible_after_one_close_request_per_other_journal() {
     let world = world(4);
     world.commit(2, 1, 150);
-    world.reach(150).expect("reached");
+    world.wait_for(150).expect("reached");
     assert_eq!(*world.sink.taus.lock(), vec![150]);
     assert!(world.crossbar.watermark() >= Timestamp(150));
     let expected = BTreeMap::from([0, 1, 3].map(|journal| (JournalId(journal), 1)));
     assert_eq!(*world.adjudicators.asked.lock(), expected);
-    // Already there: nobody is asked.
-    world.reach(140).expect("reached");
+    // The watermark is already past 140, so no request is sent.
+    world.wait_for(140).expect("reached");
     assert_eq!(*world.adjudicators.asked.lock(), expected);
     assert_eq!(world.crossbar.backlog_bytes(), 0);
-    world.stop().expect("ends well");
+    world.stop().expect("the driver stops without an error");
 }
 
 #[test]
-fn without_readers_the_watermark_still_reaches_the_last_commit() {
+fn watermark_reaches_the_last_commit_without_readers() {
     let world = world(2);
-    // Long enough for the driver to start gathering deliveries.
+    // Long enough for the driver to start its batching delay.
     let (begun, mut last) = (Instant::now(), 0_u64);
     while begun.elapsed() < Duration::from_millis(600) {
         last += 1;
@@ -169,11 +170,11 @@ fn without_readers_the_watermark_still_reaches_the_last_commit() {
         std::thread::sleep(Duration::from_millis(1));
     }
     assert_eq!(*world.sink.taus.lock(), (101..=100 + last).collect::<Vec<_>>());
-    world.stop().expect("ends well");
+    world.stop().expect("the driver stops without an error");
 }
 
 #[test]
-fn refused_promises_and_a_full_disk_only_delay() {
+fn failed_close_requests_and_applies_are_retried() {
     let world = world(2);
     world.adjudicators.failures.store(3, Ordering::SeqCst);
     *world.sink.failures.lock() = vec![
@@ -181,56 +182,58 @@ fn refused_promises_and_a_full_disk_only_delay() {
         ApplyError::Retry { reason: "full".to_owned() },
     ];
     world.commit(0, 1, 150);
-    world.reach(150).expect("reached");
+    world.wait_for(150).expect("reached");
     assert_eq!(*world.sink.taus.lock(), vec![150]);
-    world.stop().expect("ends well");
+    world.stop().expect("the driver stops without an error");
 }
 
 #[test]
-fn one_who_waits_for_the_far_future_holds_up_nobody() {
+fn far_future_waiter_does_not_block_others() {
     let world = world(2);
     world.adjudicators.at_most.store(200, Ordering::SeqCst);
-    let mut far = world.crossbar.reach(Timestamp(10_000));
+    let mut far = world.crossbar.wait_for(Timestamp(10_000));
     assert!(far.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    world.reach(190).expect("reached");
+    world.wait_for(190).expect("reached");
     world.commit(0, 1, 1_000);
     world.adjudicators.at_most.store(1_005, Ordering::SeqCst);
-    world.reach(1_000).expect("reached");
+    world.wait_for(1_000).expect("reached");
     world.adjudicators.at_most.store(20_000, Ordering::SeqCst);
-    block_on(far).expect("its time comes");
-    world.stop().expect("ends well");
+    block_on(far).expect("the limit has risen");
+    world.stop().expect("the driver stops without an error");
 }
 
 #[test]
-fn a_fatal_failure_ends_all_waits() {
+fn fatal_apply_error_fails_all_waits() {
     let world = world(2);
     *world.sink.failures.lock() = vec![ApplyError::Fatal { reason: "broken".to_owned() }];
-    assert_eq!(world.reach(200), Err(ReachError::Stopped { reason: "broken".to_owned() }));
-    assert_eq!(world.reach(300), Err(ReachError::Stopped { reason: "broken".to_owned() }));
+    assert_eq!(world.wait_for(200), Err(WatermarkError::Stopped { reason: "broken".to_owned() }));
+    assert_eq!(world.wait_for(300), Err(WatermarkError::Stopped { reason: "broken".to_owned() }));
     assert_eq!(world.stop(), Err("broken".to_owned()));
 }
 
 #[test]
-fn stopping_tells_those_who_wait_and_a_dropped_wait_is_forgotten() {
+fn stop_fails_pending_waits_after_one_was_dropped() {
     let world = world(2);
     world.adjudicators.failures.store(usize::MAX / 2, Ordering::SeqCst);
-    let mut dropped = world.crossbar.reach(Timestamp(900));
+    let mut dropped = world.crossbar.wait_for(Timestamp(900));
     let waker = Waker::noop();
     assert!(dropped.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
     drop(dropped);
     let waiting = world.crossbar.clone();
-    let mut wait = waiting.reach(Timestamp(500));
+    let mut wait = waiting.wait_for(Timestamp(500));
     assert!(wait.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
-    world.stop().expect("ends well");
-    assert!(matches!(block_on(wait), Err(ReachError::Stopped { .. })));
+    world.stop().expect("the driver stops without an error");
+    assert!(matches!(block_on(wait), Err(WatermarkError::Stopped { .. })));
 }
 
-/// Many committers in all journals: everything arrives once, in order, and is visible to whoever comes after. Checks: I2, L1.
+/// With concurrent commits in all journals, each is applied once, in order, before its wait
+/// returns. Checks: I2, L1.
 #[test]
 fn concurrent_committers_all_see_their_own_commits() {
     const EACH: u64 = 400;
     let world = world(4);
-    // Journals issue their timestamps above what they have promised, as adjudicators do.
+    // Timestamps increase, so each commit is above all closed timestamps, as with real
+    // adjudicators.
     let clock = AtomicU64::new(1_000);
     let journals: Vec<Mutex<u64>> = (0..4).map(|_| Mutex::new(0)).collect();
     let turn = Mutex::new(());
@@ -241,8 +244,8 @@ fn concurrent_committers_all_see_their_own_commits() {
                 for _ in 0..EACH / 8 {
                     let journal = committer % 4;
                     let tau = {
-                        // A commit and a promise exclude each other, as in an adjudicator: promises go up to what is
-                        // wanted, and that is at most the newest commit.
+                        // The lock delivers commits in timestamp order. Only timestamps up to the
+                        // newest commit are requested, so no commit falls below a closed one.
                         let _turn = turn.lock();
                         let tau = clock.fetch_add(1, Ordering::SeqCst);
                         let mut position = journals[journal as usize].lock();
@@ -250,7 +253,7 @@ fn concurrent_committers_all_see_their_own_commits() {
                         world.commit(journal, *position, tau);
                         tau
                     };
-                    world.reach(tau).expect("reached");
+                    world.wait_for(tau).expect("reached");
                     assert!(world.sink.watermark.load(Ordering::SeqCst) >= tau);
                 }
             });
@@ -259,24 +262,24 @@ fn concurrent_committers_all_see_their_own_commits() {
     let taus = world.sink.taus.lock().clone();
     assert_eq!(taus.len() as u64, EACH);
     assert!(taus.is_sorted());
-    world.stop().expect("ends well");
+    world.stop().expect("the driver stops without an error");
 }
 
 #[test]
-fn a_full_journal_waits_alone_until_its_entries_are_applied_or_skipped() {
+fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
     // Storage is at 100, so the first transaction is a replay and causes no delivery.
     for tau in [50, 150] {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
-        let promises = Arc::new(Adjudicators::default());
+        let adjudicators = Arc::new(Adjudicators::default());
         let (crossbar, mut driver) =
-            Crossbar::new(&positions, Timestamp(100), promises, Vec::new());
+            Crossbar::new(&positions, Timestamp(100), adjudicators, Vec::new());
         let value = Some(vec![0; crossbar::MAX_BACKLOG_BYTES / 2].into());
         let entry = JournalEntry::Transactions(vec![DecidedTransaction {
             id: TransactionId(Uuid::from_u128(1)),
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
             writes: vec![DecidedWrite { key: vec![1].into(), value }],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         }]);
         crossbar.deliver(JournalId(0), vec![(Position(1), Arc::new(entry))]);
         let mut room = crossbar.back_pressure(JournalId(0)).expect("full");

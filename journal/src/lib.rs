@@ -39,7 +39,7 @@ pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
 pub use group::succession::Candidacy;
-pub use group::wire::{JOURNAL_SERVICE, JournalService, WireTransport};
+pub use group::wire::{JournalService, WireTransport};
 pub use log::{LogProgress, Pace};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use node::{JournalConfig, Node};

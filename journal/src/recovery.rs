@@ -245,7 +245,7 @@ mod tests {
             tau_start: Timestamp::ZERO,
             tau_commit: Timestamp(*tau),
             writes: Vec::new(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         };
         JournalEntry::Transactions(taus.iter().map(commit).collect())
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::journal::{Journal, JournalEntry, JournalSink, Position};
-use protocol::{JournalId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::files::SimulatedFiles;
 use tokio::net::TcpListener;
@@ -16,7 +16,7 @@ use transport::{
     node_name,
 };
 
-use crate::{JOURNAL_SERVICE, JournalConfig, JournalService, MembershipError, Node, WireTransport};
+use crate::{JournalConfig, JournalService, MembershipError, Node, WireTransport};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const JOURNALS: [JournalId; 2] = [JournalId(0), JournalId(1)];
@@ -151,7 +151,7 @@ impl Cluster {
         let journals = JOURNALS.map(|journal| (journal, Position(from))).to_vec();
         let node = Node::open(config, Arc::new(files), journals, sink.clone(), Some(carrier));
         let node = node.await.expect("opens");
-        services.register(JOURNAL_SERVICE, Arc::new(JournalService::new(node.receiver())));
+        services.register(ServiceId::Journal, Arc::new(JournalService::new(node.receiver())));
         self.members.insert(number, Member { node, sink, network });
     }
 
@@ -385,7 +385,8 @@ async fn a_leader_whose_connections_are_refused_is_replaced_without_waiting_for_
     let mut cluster = Cluster::three_of(Cluster { election_ms: 3_600_000, ..Cluster::new() }).await;
     for number in [2, 3] {
         // As in a node, which asks the leader for promises.
-        let route = transport::Route { node: 1, class: Class::Control, service: JOURNAL_SERVICE };
+        let route =
+            transport::Route { node: 1, class: Class::Control, service: ServiceId::Journal };
         let _ = transport::Transport::notify(
             &cluster.members[&number].network,
             route,

@@ -15,7 +15,7 @@ use membership::events::{JournalState, NodeObservation, Observation, State};
 use membership::{Member, NodeRecord, Role};
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
-use protocol::key::{CLUSTER_EVENT_TABLE, PRIMARY_INDEX, prefix};
+use protocol::key::SystemIndex;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Outcome, Write};
 use protocol::{ClusterVersion, JournalId, Timestamp};
@@ -58,7 +58,7 @@ pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Ro
 }
 
 fn state_key() -> Bytes {
-    Bytes::copy_from_slice(&prefix(CLUSTER_EVENT_TABLE, PRIMARY_INDEX + 1))
+    Bytes::copy_from_slice(&SystemIndex::ClusterEventState.prefix())
 }
 
 impl Recorder {

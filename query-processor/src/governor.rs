@@ -188,7 +188,7 @@ pub fn release_commit(request: &CommitRequest) {
         .writes
         .iter()
         .map(|write| &write.key)
-        .chain(request.additions.iter().map(|addition| &addition.key))
+        .chain(request.row_deltas.iter().map(|row_delta| &row_delta.key))
         .chain(request.checks.iter().map(|check| &check.key))
         .chain(request.ranges.iter().flat_map(|range| [&range.start, &range.end]));
     let sizes = keys.map(|key| key.len() + KEY_OVERHEAD_BYTES).chain(values.map(bytes::Bytes::len));

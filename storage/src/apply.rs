@@ -10,7 +10,7 @@
 //! | anything else | value or deletion | newest to `History`, write to `Latest` |
 //! | value | addition | newest to `History`, sum to `Latest` |
 //!
-//! A write to the lock log ([`LOCK_LOG_INDEX`]) is appended under a key of its own, and expires. One to
+//! A write to the lock log ([`SystemIndex::LockLog`]) is appended under a key of its own, and expires. One to
 //! [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
 
 mod newest;
@@ -20,12 +20,12 @@ use std::sync::Arc;
 
 use encoding::deltas::add_to_columns;
 use protocol::key::{
-    DESCRIPTOR_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, RANGE_DELETION_TABLE,
-    STAGED_TABLE, deleted_range, prefix, table_of,
+    DESCRIPTOR_TABLE, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, RANGE_DELETION_TABLE, STAGED_TABLE,
+    SystemIndex, deleted_range, prefix, table_of,
 };
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
-use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite};
+use protocol::transaction::{DecidedTransaction, DecidedWrite, RowDelta};
 use protocol::{Timestamp, TransactionId};
 
 use self::newest::{Newest, NewestVersions};
@@ -124,7 +124,7 @@ impl<'a> BatchBuilder<'a> {
     pub fn add(
         &mut self,
         transaction: &'a DecidedTransaction,
-        share: Share,
+        share: StorageShard,
     ) -> Result<(), EngineError> {
         let tau = transaction.tau_commit;
         self.last_tau = tau;
@@ -137,8 +137,9 @@ impl<'a> BatchBuilder<'a> {
         for write in writes() {
             self.write(write, transaction.id, tau)?;
         }
-        for addition in transaction.additions.iter().filter(|addition| share.has(&addition.key)) {
-            self.fold(addition, tau)?;
+        for row_delta in transaction.row_deltas.iter().filter(|row_delta| share.has(&row_delta.key))
+        {
+            self.fold(row_delta, tau)?;
         }
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);
         self.outcomes.extend_from_slice(transaction.id.0.as_bytes());
@@ -159,7 +160,7 @@ impl<'a> BatchBuilder<'a> {
             Some(STAGED_TABLE) if write.key.starts_with(&prefix(STAGED_TABLE, PRIMARY_INDEX)) => {
                 self.staged_changed_at = tau;
             }
-            Some(LOCK_TABLE) if write.key[..] == prefix(LOCK_TABLE, LOCK_LOG_INDEX) => {
+            Some(LOCK_TABLE) if write.key[..] == SystemIndex::LockLog.prefix() => {
                 self.log_locks(write, id, tau);
                 return Ok(());
             }
@@ -212,19 +213,19 @@ impl<'a> BatchBuilder<'a> {
         encode_garbage(GarbageKind::Expiring, &key, tau, &mut self.garbage);
     }
 
-    fn fold(&mut self, addition: &'a Addition, tau: Timestamp) -> Result<(), EngineError> {
+    fn fold(&mut self, row_delta: &'a RowDelta, tau: Timestamp) -> Result<(), EngineError> {
         let corrupt = |why: &dyn std::fmt::Display| {
             EngineError::Corrupt(format!("a delta at {tau} found {why}"))
         };
-        let place = self.newest(&addition.key, tau)?;
+        let place = self.newest(&row_delta.key, tau)?;
         let old = self.newest.take(place).ok_or_else(|| corrupt(&"no row"))?;
         let row = old.value.as_ref().ok_or_else(|| corrupt(&"a deleted row"))?;
-        let deltas = addition.deltas.iter().map(|delta| (delta.column, delta.amount));
+        let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
         let sum = add_to_columns(row, deltas).map_err(|error| corrupt(&error))?;
         // Additions do not conflict, so that two journals may give two of them the same timestamp. Nobody can read
         // between them: the watermark reaches it when both are applied.
         match old.tau.cmp(&tau) {
-            Ordering::Less => self.supersede(&addition.key, &old),
+            Ordering::Less => self.supersede(&row_delta.key, &old),
             Ordering::Equal => {}
             Ordering::Greater => return Err(out_of_order(tau, old.tau)),
         }

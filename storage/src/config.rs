@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use protocol::transaction::OUTCOME_RETENTION_NANOS;
 
 use crate::row_cache::RowCacheOptions;
@@ -23,7 +23,7 @@ pub struct StorageOptions {
     /// Rows kept in memory.
     pub row_cache: RowCacheOptions,
     /// Rows that are kept; others are not found here. The same for as long as the engine exists.
-    pub share: Share,
+    pub share: StorageShard,
 }
 
 impl Default for StorageOptions {
@@ -33,7 +33,7 @@ impl Default for StorageOptions {
             outcome_retention_nanos: OUTCOME_RETENTION_NANOS,
             persist_every: Duration::from_secs(1),
             row_cache: RowCacheOptions::default(),
-            share: Share::ALL,
+            share: StorageShard::ALL,
         }
     }
 }

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use protocol::TableId;
 use protocol::key::prefix_end;
-use protocol::share::Share;
 use protocol::storage::Direction;
+use protocol::storage_shard::StorageShard;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
@@ -63,7 +63,7 @@ pub struct CopyOut {
     spaces: Vec<Space>,
     /// Only the newest versions of this table's rows.
     only: Option<TableId>,
-    share: Share,
+    share: StorageShard,
     pairs: Option<(Space, Pairs)>,
     applied: Option<Applied>,
 }
@@ -80,14 +80,14 @@ impl Storage {
             position: None,
             spaces,
             only: None,
-            share: Share::ALL,
+            share: StorageShard::ALL,
             pairs: None,
             applied,
         }
     }
 
     /// The same of a part of the rows here, with their earlier versions and all outcomes.
-    pub fn copy_out_share(&self, share: Share) -> CopyOut {
+    pub fn copy_out_share(&self, share: StorageShard) -> CopyOut {
         assert!(self.options().share.includes(share), "only rows that are here can be copied");
         CopyOut { share, ..self.copy_out() }
     }
@@ -216,7 +216,7 @@ mod tests {
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
             writes: vec![DecidedWrite { key, value: Some(Bytes::from_static(value)) }],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         }]));
         let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();
         let positions = vec![(JournalId(0), journal::Position(tau))];

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::storage::HoldGuard;
+use protocol::storage::SnapshotPin;
 
 #[derive(Debug)]
 struct Shared {
@@ -46,10 +46,10 @@ impl Horizon {
     }
 
     /// A hold below the horizon holds nothing that is there: reads are refused all the same.
-    pub fn hold(&self, holder: Holder, tau: Timestamp) -> HoldGuard {
+    pub fn hold(&self, holder: Holder, tau: Timestamp) -> SnapshotPin {
         *self.shared.holds.lock()[holder as usize].entry(tau).or_default() += 1;
         let shared = self.shared.clone();
-        HoldGuard::new(move || {
+        SnapshotPin::new(move || {
             let holds = &mut shared.holds.lock()[holder as usize];
             let count = holds.get_mut(&tau).expect("a live hold is counted");
             *count -= 1;

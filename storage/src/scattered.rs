@@ -1,4 +1,4 @@
-//! Reading rows that other replicas keep, each a [`Share`] of them.
+//! Reading rows that other replicas keep, each a [`StorageShard`] of them.
 //!
 //! ```text
 //!  get(key, τ) ──▶ the nearest replica whose share has the key
@@ -25,11 +25,11 @@ use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::paging::{PAGE_BYTES, Page, PageSource, PagedCursor, Rows};
-use protocol::share::Share;
 use protocol::storage::{
-    ChangeWatch, ColumnTest, Direction, HoldGuard, ReadError, ReadStorage, RowFilter, ScanCursor,
-    ScanRequest,
+    ChangeWatch, ColumnTest, Direction, ReadError, ReadStorage, RowFilter, ScanCursor, ScanRequest,
+    SnapshotPin,
 };
+use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ pub enum Wanted {
         start: Bytes,
         end: Bytes,
         direction: Direction,
-        share: Share,
+        share: StorageShard,
         rows: u32,
     },
     /// The same, without most of the rows that fail one of the tests. Since cluster version 2.
@@ -60,9 +60,9 @@ pub enum Wanted {
 
 impl Wanted {
     /// The slots that a replica must have to answer.
-    pub fn shares(&self) -> Vec<Share> {
+    pub fn shares(&self) -> Vec<StorageShard> {
         match self {
-            Wanted::Keys(keys) => keys.iter().map(|key| Share::of(key)).collect(),
+            Wanted::Keys(keys) => keys.iter().map(|key| StorageShard::of(key)).collect(),
             Wanted::Range { share, .. } => vec![*share],
             Wanted::Filtered { range, .. } => vec![range.share],
         }
@@ -75,7 +75,7 @@ pub struct Range {
     start: Bytes,
     end: Bytes,
     direction: Direction,
-    share: Share,
+    share: StorageShard,
     rows: u32,
 }
 
@@ -90,7 +90,7 @@ pub enum Found {
 /// The way to the replicas of other nodes.
 pub trait Replicas: Send + Sync {
     /// Who keeps what, in the order in which they should be asked.
-    fn holders(&self) -> Vec<(u32, Share)>;
+    fn holders(&self) -> Vec<(u32, StorageShard)>;
 
     /// Whether all replicas understand [`Wanted::Filtered`].
     fn can_filter(&self) -> bool;
@@ -141,7 +141,7 @@ pub const LATE: &str = "the replica did not answer in time";
 
 /// Those that one read may still ask, and why the last of the others failed.
 struct Candidates {
-    holders: Vec<(u32, Share)>,
+    holders: Vec<(u32, StorageShard)>,
     /// Those that have been moved to the end of `holders`.
     late: Vec<u32>,
     failure: Option<ReadError>,
@@ -152,7 +152,7 @@ impl Candidates {
         Candidates { holders: replicas.holders(), late: Vec::new(), failure: None }
     }
 
-    fn divide(&mut self, share: Share) -> Result<Vec<(u32, Share)>, ReadError> {
+    fn divide(&mut self, share: StorageShard) -> Result<Vec<(u32, StorageShard)>, ReadError> {
         let nobody =
             || ReadError::Unreachable("the cluster has no replica of these rows".to_owned());
         share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(nobody))
@@ -188,7 +188,7 @@ impl ReadStorage for Scattered {
     }
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
-        if Share::NONE.has(key) {
+        if StorageShard::NONE.has(key) {
             return self.here.get(key, tau);
         }
         Ok(self.multi_get(&[Bytes::copy_from_slice(key)], tau)?.pop().flatten())
@@ -201,7 +201,7 @@ impl ReadStorage for Scattered {
         while !open.is_empty() {
             let mut asked = BTreeMap::<u32, Vec<usize>>::new();
             for place in open.split_off(open.len().saturating_sub(KEYS_MAX.get())) {
-                match candidates.divide(Share::of(&keys[place]))?.first() {
+                match candidates.divide(StorageShard::of(&keys[place]))?.first() {
                     Some((node, _)) => asked.entry(*node).or_default().push(place),
                     None => values[place] = self.here.get(&keys[place], tau)?,
                 }
@@ -258,8 +258,8 @@ impl ReadStorage for Scattered {
     }
 
     /// The others hear of it by [`Storage::oldest_hold`], long before their retention is over.
-    fn hold(&self, tau: Timestamp) -> HoldGuard {
-        self.here.hold(tau)
+    fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.here.pin_snapshot(tau)
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
@@ -271,14 +271,14 @@ impl ReadStorage for Scattered {
 struct Gathering {
     replicas: Arc<dyn Replicas>,
     /// Slots whose next row is not known.
-    dry: Vec<Share>,
+    dry: Vec<StorageShard>,
     /// Slots with rows that are not handed on yet.
-    flowing: Vec<(Share, Rows)>,
+    flowing: Vec<(StorageShard, Rows)>,
 }
 
 impl Gathering {
     fn new(replicas: Arc<dyn Replicas>) -> Gathering {
-        Gathering { replicas, dry: vec![Share::ALL], flowing: Vec::new() }
+        Gathering { replicas, dry: vec![StorageShard::ALL], flowing: Vec::new() }
     }
 
     fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
@@ -288,7 +288,7 @@ impl Gathering {
         while let Some(share) = self.dry.last() {
             let parts = candidates.divide(*share)?;
             self.dry.pop();
-            let question = |&(node, share): &(u32, Share)| {
+            let question = |&(node, share): &(u32, StorageShard)| {
                 let (start, end, direction) =
                     (rest.start.clone(), rest.end.clone(), rest.direction);
                 if tests.is_empty() {
@@ -339,7 +339,7 @@ impl PageSource for Gathering {
         Ok(Vec::new())
     }
 
-    fn another(&self) -> Gathering {
+    fn duplicate(&self) -> Gathering {
         Gathering::new(self.replicas.clone())
     }
 }

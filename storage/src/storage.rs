@@ -9,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::delivery::{ApplyError, Delivery, DeliverySink, Reach};
+use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
 use protocol::storage::{
-    ChangeWatch, Changed, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 use protocol::threshold::Threshold;
 use protocol::{Timestamp, TransactionId};
@@ -84,7 +84,7 @@ pub struct Storage {
     deletions: RangeDeletions,
     watches: Watches,
     condition: RwLock<Condition>,
-    reach: OnceLock<Arc<dyn Reach>>,
+    reach: OnceLock<Arc<dyn WatermarkWait>>,
     pub(crate) dirt: Dirt,
     batches: Operations,
     flushes: Operations,
@@ -146,7 +146,7 @@ impl Storage {
     }
 
     /// Where waiting readers turn to. Without it they are told that the replica has not got that far.
-    pub fn connect(&self, reach: Arc<dyn Reach>) {
+    pub fn connect(&self, reach: Arc<dyn WatermarkWait>) {
         // A second crossbar would be a mistake of the caller's that changes nothing here.
         let _ = self.reach.set(reach);
     }
@@ -191,8 +191,8 @@ impl Storage {
         self.horizon.oldest_local_hold()
     }
 
-    /// As [`ReadStorage::hold`], for the oldest snapshot of another node.
-    pub fn hold_for_peer(&self, tau: Timestamp) -> HoldGuard {
+    /// As [`ReadStorage::pin_snapshot`], for the oldest snapshot of another node.
+    pub fn hold_for_peer(&self, tau: Timestamp) -> SnapshotPin {
         self.horizon.hold(Holder::Peer, tau)
     }
 
@@ -410,7 +410,7 @@ impl ReadStorage for Storage {
         let Some(reach) = self.reach.get() else {
             return Box::pin(std::future::ready(Err(ReadError::NotYet { watermark })));
         };
-        let reached = reach.reach(tau);
+        let reached = reach.wait_for(tau);
         // The node is stopping, or too busy: another may have got that far.
         Box::pin(async move { reached.await.map_err(|_| ReadError::NotYet { watermark }) })
     }
@@ -509,7 +509,7 @@ impl ReadStorage for Storage {
         self.horizon.oldest_hold()
     }
 
-    fn hold(&self, tau: Timestamp) -> HoldGuard {
+    fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.horizon.hold(Holder::Local, tau)
     }
 

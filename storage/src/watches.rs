@@ -51,7 +51,7 @@ impl Watch {
     /// Whether it goes on.
     fn note(&self, transaction: &DecidedTransaction) -> bool {
         let written = transaction.writes.iter().map(|write| &write.key);
-        let added = transaction.additions.iter().map(|addition| &addition.key);
+        let added = transaction.row_deltas.iter().map(|row_delta| &row_delta.key);
         let mut guard = self.changed.lock();
         let Some(changed) = guard.as_mut() else { return false };
         for key in written.chain(added).filter(|key| self.start <= **key && **key < self.end) {
@@ -80,7 +80,7 @@ impl ChangeWatch for Watch {
 #[cfg(test)]
 mod tests {
     use protocol::TransactionId;
-    use protocol::transaction::{Addition, DecidedWrite, Delta};
+    use protocol::transaction::{DecidedWrite, Delta, RowDelta};
 
     use super::*;
 
@@ -95,9 +95,9 @@ mod tests {
             tau_start: Timestamp(tau - 1),
             tau_commit: Timestamp(tau),
             writes: written.iter().map(|one| DecidedWrite { key: key(one), value: None }).collect(),
-            additions: added
+            row_deltas: added
                 .iter()
-                .map(|one| Addition { key: key(one), deltas: vec![Delta { column: 0, amount: 1 }] })
+                .map(|one| RowDelta { key: key(one), deltas: vec![Delta { column: 0, amount: 1 }] })
                 .collect(),
         }
     }

@@ -1,4 +1,4 @@
-//! The cluster over journals in memory: outcomes, order, promises, several shards at once.
+//! Shards on in-memory journals: outcomes, commit order, closed timestamps and multi-shard commits.
 //!
 //! Checks: I1, I2, D2, A1
 
@@ -9,11 +9,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::ahead::Ahead;
-use adjudicator::elsewhere::{Answer, Elsewhere, NoAnswer, Owner, Question};
+use adjudicator::push::ClosedTimestampPusher;
+use adjudicator::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::adjudication::{BumpError, Commit, PromiseAhead, PromiseSink, ShardMessage};
+use protocol::adjudication::{
+    CloseTimestampError, ClosedTimestampSink, Commit, PushedClosedTimestamp, ShardMessage,
+};
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use protocol::key::{PRIMARY_INDEX, ShardMap, prefix};
 use protocol::transaction::{
@@ -25,12 +27,12 @@ use runtime::{Clock, ManualClock, SystemClock};
 use tokio::sync::Notify;
 use transport::{InProcess, Services};
 
-/// A journal in memory. Appends wait while it is held up.
+/// An in-memory journal. Appends do not complete while `is_stalled` is set.
 struct MemoryJournal {
     id: JournalId,
     entries: Mutex<Vec<Arc<JournalEntry>>>,
-    held_up: AtomicBool,
-    go_on: Notify,
+    is_stalled: AtomicBool,
+    resumed: Notify,
     fail: Mutex<Option<JournalError>>,
     terms: AtomicUsize,
 }
@@ -40,8 +42,8 @@ impl MemoryJournal {
         Arc::new(MemoryJournal {
             id: JournalId(id),
             entries: Mutex::new(Vec::new()),
-            held_up: AtomicBool::new(false),
-            go_on: Notify::new(),
+            is_stalled: AtomicBool::new(false),
+            resumed: Notify::new(),
             fail: Mutex::new(None),
             terms: AtomicUsize::new(0),
         })
@@ -57,8 +59,8 @@ impl MemoryJournal {
     }
 
     fn release(&self) {
-        self.held_up.store(false, Ordering::SeqCst);
-        self.go_on.notify_waiters();
+        self.is_stalled.store(false, Ordering::SeqCst);
+        self.resumed.notify_waiters();
     }
 }
 
@@ -81,8 +83,8 @@ impl Journal for Handle {
         };
         Box::pin(async move {
             loop {
-                let notified = journal.go_on.notified();
-                if !journal.held_up.load(Ordering::SeqCst) {
+                let notified = journal.resumed.notified();
+                if !journal.is_stalled.load(Ordering::SeqCst) {
                     return Ok(position);
                 }
                 notified.await;
@@ -113,23 +115,23 @@ impl Journal for Handle {
     }
 }
 
-struct Setting {
+struct Fixture {
     cluster: Cluster,
     journals: Vec<Arc<MemoryJournal>>,
     clock: Arc<SystemClock>,
     map: ShardMap,
 }
 
-fn setting(shards: u32) -> Setting {
+fn fixture(shards: u32) -> Fixture {
     let journals: Vec<_> = (0..shards).map(MemoryJournal::new).collect();
     let handles = journals.iter().map(|one| Arc::new(Handle(one.clone())) as Arc<dyn Journal>);
     let clock = Arc::new(SystemClock::new(0));
     let map = ShardMap::new(shards);
     let cluster = Cluster::start(map, handles.collect(), clock.clone());
-    Setting { cluster, journals, clock, map }
+    Fixture { cluster, journals, clock, map }
 }
 
-impl Setting {
+impl Fixture {
     fn key(&self, shard: u32, number: u64) -> Bytes {
         let mut found = 0;
         for stripe in 0u64.. {
@@ -156,7 +158,7 @@ impl Setting {
             id: TransactionId(uuid::Uuid::from_u128(rand::random())),
             tau_start: self.clock.now().latest,
             writes: keys.iter().map(write).collect(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: vec![],
             ranges: vec![],
             schema: vec![],
@@ -172,26 +174,26 @@ fn committed(outcome: &Outcome) -> Timestamp {
 }
 
 #[tokio::test]
-async fn single_shard_commits_once_and_answers_a_repeated_request_alike() {
-    let setting = setting(1);
-    let request = setting.request(&[setting.key(0, 0)]);
-    let first = setting.cluster.commit(request.clone()).await;
-    let again = setting.cluster.commit(request.clone()).await;
+async fn repeated_request_commits_once_with_the_same_outcome() {
+    let fixture = fixture(1);
+    let request = fixture.request(&[fixture.key(0, 0)]);
+    let first = fixture.cluster.commit(request.clone()).await;
+    let again = fixture.cluster.commit(request.clone()).await;
     assert_eq!(first, again);
-    assert_eq!(setting.journals[0].transactions().len(), 1);
-    let status = setting.cluster.status(request.id).await;
+    assert_eq!(fixture.journals[0].transactions().len(), 1);
+    let status = fixture.cluster.status(request.id).await;
     assert_eq!(status, TransactionStatus::Committed { tau_commit: committed(&first) });
 }
 
 #[tokio::test]
-async fn of_two_writers_of_one_key_the_second_is_refused_with_the_winner() {
-    let setting = setting(4);
-    let key = setting.key(2, 0);
+async fn write_conflict_refuses_the_second_writer_and_names_the_first() {
+    let fixture = fixture(4);
+    let key = fixture.key(2, 0);
     let (first, second) =
-        (setting.request(std::slice::from_ref(&key)), setting.request(std::slice::from_ref(&key)));
-    committed(&setting.cluster.commit(first.clone()).await);
+        (fixture.request(std::slice::from_ref(&key)), fixture.request(std::slice::from_ref(&key)));
+    committed(&fixture.cluster.commit(first.clone()).await);
     let Outcome::Refused(Refusal::Data { table, key: lost, winner }) =
-        setting.cluster.commit(second).await
+        fixture.cluster.commit(second).await
     else {
         panic!("a conflict")
     };
@@ -199,138 +201,141 @@ async fn of_two_writers_of_one_key_the_second_is_refused_with_the_winner() {
 }
 
 #[tokio::test]
-async fn several_shards_make_one_entry_in_one_journal() {
-    let setting = setting(4);
-    let keys: Vec<Bytes> = (0..4).map(|shard| setting.key(shard, 0)).collect();
-    let outcome = setting.cluster.commit(setting.request(&keys)).await;
+async fn multi_shard_commit_appends_one_entry_to_one_journal() {
+    let fixture = fixture(4);
+    let keys: Vec<Bytes> = (0..4).map(|shard| fixture.key(shard, 0)).collect();
+    let outcome = fixture.cluster.commit(fixture.request(&keys)).await;
     let tau_commit = committed(&outcome);
-    let all: Vec<_> = setting.journals.iter().flat_map(|journal| journal.transactions()).collect();
+    let all: Vec<_> = fixture.journals.iter().flat_map(|journal| journal.transactions()).collect();
     assert_eq!(all.len(), 1);
     assert_eq!((all[0].writes.len(), all[0].tau_commit), (4, tau_commit));
-    // The next on the same keys passes at once: the go-aheads have left before the answer.
-    committed(&setting.cluster.commit(setting.request(&keys)).await);
+    // The next commit on the same keys passes at once, because the decisions were sent before the
+    // reply.
+    committed(&fixture.cluster.commit(fixture.request(&keys)).await);
 }
 
 #[tokio::test]
-async fn definition_change_conflicts_with_rows_of_a_transaction_begun_before() {
-    let setting = setting(4);
-    let mut rows = setting.request(&[setting.key(1, 0)]);
+async fn schema_change_refuses_an_older_row_writer() {
+    let fixture = fixture(4);
+    let mut rows = fixture.request(&[fixture.key(1, 0)]);
     rows.schema.push(SchemaUse::Rows(TableId(2_000)));
-    let mut change = setting.request(&[setting.key(3, 7)]);
+    let mut change = fixture.request(&[fixture.key(3, 7)]);
     change.schema.push(SchemaUse::Definition(TableId(2_000)));
-    committed(&setting.cluster.commit(change).await);
-    let outcome = setting.cluster.commit(rows).await;
+    committed(&fixture.cluster.commit(change).await);
+    let outcome = fixture.cluster.commit(rows).await;
     assert_eq!(outcome, Outcome::Refused(Refusal::Schema { table: TableId(2_000) }));
 }
 
 #[tokio::test]
-async fn promise_waits_for_entries_below_it_and_then_holds() {
-    let setting = setting(1);
-    let journal = setting.journals[0].clone();
-    let first = setting.cluster.bump(JournalId(0), setting.clock.now().latest).await;
+async fn closed_timestamp_waits_for_appends_and_bounds_later_commits() {
+    let fixture = fixture(1);
+    let journal = fixture.journals[0].clone();
+    let first = fixture.cluster.close_timestamp(JournalId(0), fixture.clock.now().latest).await;
     assert!(first.is_ok());
-    journal.held_up.store(true, Ordering::SeqCst);
-    let commit = setting.cluster.commit(setting.request(&[setting.key(0, 0)]));
+    journal.is_stalled.store(true, Ordering::SeqCst);
+    let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
     while journal.transactions().is_empty() {
         tokio::task::yield_now().await;
     }
     let tau_commit = journal.transactions()[0].tau_commit;
-    let mut bump = setting.cluster.bump(JournalId(0), tau_commit);
-    // The task has taken the bump when it answers what was asked afterwards.
-    setting.cluster.standing(protocol::ShardId(0)).await.expect("the shard runs");
-    assert!(futures::poll!(&mut bump).is_pending());
+    let mut close = fixture.cluster.close_timestamp(JournalId(0), tau_commit);
+    // The task handles requests in order, so this answer proves that it has received the close
+    // request.
+    fixture.cluster.shard_state(protocol::ShardId(0)).await.expect("the shard runs");
+    assert!(futures::poll!(&mut close).is_pending());
     journal.release();
-    let promise = bump.await.expect("a promise");
-    assert!(promise.up_to >= tau_commit);
-    assert!(promise.after >= Position(2), "behind the ceiling and the commit");
+    let closed = close.await.expect("a closed timestamp");
+    assert!(closed.up_to >= tau_commit);
+    assert!(closed.after >= Position(2), "after the ceiling and the commit");
     committed(&commit.await);
-    let later = committed(&setting.cluster.commit(setting.request(&[setting.key(0, 1)])).await);
-    assert!(later > promise.up_to);
+    let later = committed(&fixture.cluster.commit(fixture.request(&[fixture.key(0, 1)])).await);
+    assert!(later > closed.up_to);
 }
 
 #[tokio::test]
 async fn other_shards_close_the_timestamp_of_a_lone_commit_during_its_append() {
-    let setting = setting(2);
-    setting.journals[0].held_up.store(true, Ordering::SeqCst);
-    let commit = setting.cluster.commit(setting.request(&[setting.key(0, 0)]));
+    let fixture = fixture(2);
+    fixture.journals[0].is_stalled.store(true, Ordering::SeqCst);
+    let commit = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)]));
     // Closing needs a ceiling, which the idle shard appends only on request.
     let raised = async {
-        while setting.journals[1].entries.lock().is_empty() {
+        while fixture.journals[1].entries.lock().is_empty() {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(Duration::from_secs(30), raised).await.expect("shard 1 was asked");
-    setting.cluster.standing(ShardId(1)).await.expect("the shard runs");
-    let tau_commit = setting.journals[0].transactions()[0].tau_commit;
-    let closed = futures::poll!(setting.cluster.bump(JournalId(1), tau_commit));
-    assert!(matches!(closed, Poll::Ready(Ok(promise)) if promise.up_to >= tau_commit));
-    setting.journals[0].release();
+    fixture.cluster.shard_state(ShardId(1)).await.expect("the shard runs");
+    let tau_commit = fixture.journals[0].transactions()[0].tau_commit;
+    let closed = futures::poll!(fixture.cluster.close_timestamp(JournalId(1), tau_commit));
+    assert!(matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to >= tau_commit));
+    fixture.journals[0].release();
     assert_eq!(committed(&commit.await), tau_commit);
 }
 
 #[tokio::test]
-async fn bumps_far_ahead_and_of_unknown_journals_are_refused() {
-    let setting = setting(1);
-    let far = setting.clock.now().latest.plus_nanos(3_600_000_000_000);
-    let answer = setting.cluster.bump(JournalId(0), far).await;
-    assert!(matches!(answer, Err(BumpError::TooFarAhead { .. })));
-    let answer = setting.cluster.bump(JournalId(9), Timestamp(1)).await;
-    assert_eq!(answer, Err(BumpError::UnknownJournal));
+async fn close_timestamp_rejects_the_far_future_and_unknown_journals() {
+    let fixture = fixture(1);
+    let far = fixture.clock.now().latest.plus_nanos(3_600_000_000_000);
+    let answer = fixture.cluster.close_timestamp(JournalId(0), far).await;
+    assert!(matches!(answer, Err(CloseTimestampError::TooFarAhead { .. })));
+    let answer = fixture.cluster.close_timestamp(JournalId(9), Timestamp(1)).await;
+    assert_eq!(answer, Err(CloseTimestampError::UnknownJournal));
 }
 
 #[tokio::test]
-async fn idle_cluster_appends_nothing_and_steady_bumps_append_a_ceiling_per_stride() {
-    let setting = setting(2);
-    setting.cluster.standing(protocol::ShardId(0)).await.expect("the shard runs");
-    assert!(setting.journals.iter().all(|journal| journal.entries.lock().is_empty()));
+async fn ceilings_are_appended_once_per_stride_and_never_when_idle() {
+    let fixture = fixture(2);
+    fixture.cluster.shard_state(protocol::ShardId(0)).await.expect("the shard runs");
+    assert!(fixture.journals.iter().all(|journal| journal.entries.lock().is_empty()));
     for _ in 0..1_000 {
-        let promise = setting.cluster.bump(JournalId(1), setting.clock.now().latest).await;
-        promise.expect("a promise");
+        let closed =
+            fixture.cluster.close_timestamp(JournalId(1), fixture.clock.now().latest).await;
+        closed.expect("a closed timestamp");
     }
-    assert!(setting.journals[1].entries.lock().len() <= 4);
-    assert!(setting.journals[0].entries.lock().is_empty());
+    assert!(fixture.journals[1].entries.lock().len() <= 4);
+    assert!(fixture.journals[0].entries.lock().is_empty());
 }
 
 #[tokio::test]
-async fn unknown_append_is_told_as_unknown_and_the_shard_goes_on_with_a_higher_floor() {
-    let setting = setting(1);
-    let request = setting.request(&[setting.key(0, 0)]);
+async fn unknown_append_is_reported_as_unknown_and_the_shard_resumes() {
+    let fixture = fixture(1);
+    let request = fixture.request(&[fixture.key(0, 0)]);
     let reason = "test".to_owned();
-    *setting.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
-    let outcome = setting.cluster.commit(request).await;
+    *fixture.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
+    let outcome = fixture.cluster.commit(request).await;
     assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
-    let next = setting.request(&[setting.key(0, 0)]);
-    committed(&setting.cluster.commit(next).await);
+    let next = fixture.request(&[fixture.key(0, 0)]);
+    committed(&fixture.cluster.commit(next).await);
 }
 
 #[tokio::test]
 async fn full_journal_refuses_and_leaves_the_shard_leading() {
-    let setting = setting(1);
-    *setting.journals[0].fail.lock() = Some(JournalError::Full);
-    let outcome = setting.cluster.commit(setting.request(&[setting.key(0, 0)])).await;
+    let fixture = fixture(1);
+    *fixture.journals[0].fail.lock() = Some(JournalError::Full);
+    let outcome = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await;
     assert!(matches!(outcome, Outcome::Refused(Refusal::DiskFull)), "{outcome:?}");
-    committed(&setting.cluster.commit(setting.request(&[setting.key(0, 0)])).await);
+    committed(&fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await);
 }
 
-/// Sixteen clients move between four counters on four shards; each commit reads a snapshot and writes two keys. What
-/// the journals say afterwards has no two overlapping writers of a key, and every acknowledged commit once.
+/// Sixteen clients commit pairs of keys on four shards. The journals must hold every acknowledged
+/// commit once, and no two writers of a key may overlap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_commits_of_several_shards_never_overlap_on_a_key() {
-    let setting = Arc::new(setting(4));
+async fn concurrent_multi_shard_commits_never_overlap_on_a_key() {
+    let fixture = Arc::new(fixture(4));
     let acknowledged = Arc::new(Mutex::new(HashMap::new()));
     let mut clients = Vec::new();
     for client in 0..16u64 {
-        let (setting, acknowledged) = (setting.clone(), acknowledged.clone());
+        let (fixture, acknowledged) = (fixture.clone(), acknowledged.clone());
         clients.push(tokio::spawn(async move {
             for round in 0..100u64 {
                 let (one, other) = ((client + round) % 4, (client * 7 + round * 3) % 4);
-                let mut keys = vec![setting.key(one as u32, round % 3)];
+                let mut keys = vec![fixture.key(one as u32, round % 3)];
                 if other != one {
-                    keys.push(setting.key(other as u32, round % 2));
+                    keys.push(fixture.key(other as u32, round % 2));
                 }
-                let request = setting.request(&keys);
+                let request = fixture.request(&keys);
                 let id = request.id;
-                match setting.cluster.commit(request).await {
+                match fixture.cluster.commit(request).await {
                     Outcome::Committed { tau_commit } => {
                         acknowledged.lock().insert(id, tau_commit);
                     }
@@ -343,7 +348,7 @@ async fn concurrent_commits_of_several_shards_never_overlap_on_a_key() {
     for client in clients {
         client.await.expect("the client ends");
     }
-    let all: Vec<_> = setting.journals.iter().flat_map(|journal| journal.transactions()).collect();
+    let all: Vec<_> = fixture.journals.iter().flat_map(|journal| journal.transactions()).collect();
     let acknowledged = acknowledged.lock();
     assert_eq!(all.len(), acknowledged.len());
     assert!(all.len() > 100, "most transactions get through: {}", all.len());
@@ -362,164 +367,179 @@ async fn concurrent_commits_of_several_shards_never_overlap_on_a_key() {
     }
 }
 
-/// After its adjudicator was lost a commit ended as the journals say, and only an owner that will never take it in any
-/// more may say so.
+/// After an unknown append, storage decides the outcome, but only once the leader's floor rules out
+/// a later commit.
 ///
 /// Checks: A1
 #[tokio::test]
-async fn a_lost_commit_is_settled_by_what_was_delivered() {
-    let setting = setting(1);
+async fn in_doubt_commit_is_resolved_from_storage() {
+    let fixture = fixture(1);
     let lose = || async {
-        let request = setting.request(&[setting.key(0, 0)]);
+        let request = fixture.request(&[fixture.key(0, 0)]);
         let reason = "test".to_owned();
-        *setting.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
-        let outcome = setting.cluster.commit(request.clone()).await;
+        *fixture.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
+        let outcome = fixture.cluster.commit(request.clone()).await;
         assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
-        setting.cluster.route(request).unsettled().expect("there is something to decide")
+        fixture.cluster.route(request).in_doubt().expect("the transaction is not empty")
     };
     let early = lose().await;
-    let unasked = |_| async { panic!("the owner would still take it in") };
-    assert_eq!(setting.cluster.settle(&early, unasked).await, None);
-    // A ceiling above what follows: the next owner begins above it.
-    let now = setting.clock.now().latest;
-    setting.cluster.bump(JournalId(0), now).await.expect("promised");
+    let unasked = |_| async { panic!("the leader could still admit the transaction") };
+    assert_eq!(fixture.cluster.resolve_in_doubt(&early, unasked).await, None);
+    // Raise the ceiling above the next snapshot, so that the next leader's floor is above it too.
+    let now = fixture.clock.now().latest;
+    fixture.cluster.close_timestamp(JournalId(0), now).await.expect("a closed timestamp");
     let lost = lose().await;
-    let floor = setting.cluster.standing(ShardId(0)).await.expect("leads").floor;
+    let floor = fixture.cluster.shard_state(ShardId(0)).await.expect("leads").floor;
     assert!(floor > lost.tau_start);
     let absent = |up_to| async move { (up_to >= floor).then_some(None) };
-    let outcome = setting.cluster.settle(&lost, absent).await;
+    let outcome = fixture.cluster.resolve_in_doubt(&lost, absent).await;
     assert_eq!(outcome, Some(Outcome::Refused(Refusal::TooOld { floor })));
     let tau_commit = lost.tau_start.next();
     let present = |_| async move { Some(Some(tau_commit)) };
-    let outcome = setting.cluster.settle(&lost, present).await;
+    let outcome = fixture.cluster.resolve_in_doubt(&lost, present).await;
     assert_eq!(outcome, Some(Outcome::Committed { tau_commit }));
     let behind = |_| async { None };
-    assert_eq!(setting.cluster.settle(&lost, behind).await, None);
-    // Promises ahead of time let it be seen before its time; the client is told after that.
-    let tau_commit = Timestamp(setting.clock.now().latest.0 + 50_000_000);
+    assert_eq!(fixture.cluster.resolve_in_doubt(&lost, behind).await, None);
+    // With pushed closed timestamps, storage may show a commit before its time. The commit wait
+    // still applies.
+    let tau_commit = Timestamp(fixture.clock.now().latest.0 + 50_000_000);
     let early = |_| async move { Some(Some(tau_commit)) };
-    let outcome = setting.cluster.settle(&lost, early).await;
+    let outcome = fixture.cluster.resolve_in_doubt(&lost, early).await;
     assert_eq!(outcome, Some(Outcome::Committed { tau_commit }));
-    assert!(setting.clock.now().earliest > tau_commit);
+    assert!(fixture.clock.now().earliest > tau_commit);
 }
 
-/// Another node's shards by function calls; who leads is a list that is worked off.
+/// A remote node, reached by function calls. Each leader lookup consumes one element of `leaders`,
+/// except the last.
 struct OtherNode {
     cluster: Cluster,
-    owners: Mutex<Vec<Owner>>,
+    leaders: Mutex<Vec<ShardLeader>>,
     asked: AtomicUsize,
 }
 
-impl Elsewhere for OtherNode {
-    fn several(&self) -> bool {
+impl RemoteShards for OtherNode {
+    fn has_peers(&self) -> bool {
         true
     }
 
-    fn owner(&self, _shard: ShardId) -> Owner {
-        let mut owners = self.owners.lock();
-        if owners.len() > 1 { owners.remove(0) } else { owners[0] }
+    fn leader(&self, _shard: ShardId) -> ShardLeader {
+        let mut leaders = self.leaders.lock();
+        if leaders.len() > 1 { leaders.remove(0) } else { leaders[0] }
     }
 
-    fn ask(
+    fn call(
         &self,
         node: u64,
         shard: ShardId,
-        question: Question,
-    ) -> BoxFuture<Result<Answer, NoAnswer>> {
+        request: ShardRequest,
+    ) -> BoxFuture<Result<ShardResponse, RpcError>> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         let cluster = self.cluster.clone();
         Box::pin(async move {
             match node {
-                1 => Ok(Answer::NotOwner),
-                2 => Ok(cluster.answer(shard, question).await),
-                _ => Err(NoAnswer::NotSent { reason: "no such node".to_owned() }),
+                1 => Ok(ShardResponse::NotLeader),
+                2 => Ok(cluster.handle_request(shard, request).await),
+                _ => Err(RpcError::NotSent { reason: "no such node".to_owned() }),
             }
         })
     }
 
-    fn tell(&self, _node: u64, shard: ShardId, message: ShardMessage) {
-        self.cluster.take(shard, message);
+    fn send(&self, _node: u64, shard: ShardId, message: ShardMessage) {
+        self.cluster.handle_message(shard, message);
     }
 }
 
 /// Checks: A1, F1
 #[tokio::test]
-async fn a_commit_finds_the_owner_of_its_shard_and_is_decided_there_once() {
-    let there = setting(1);
+async fn commit_finds_the_remote_leader_and_is_decided_once() {
+    let remote_node = fixture(1);
     let here = MemoryJournal::new(0);
-    let owners = vec![Owner::Nobody, Owner::Node(3), Owner::Node(1), Owner::Node(2)];
+    let leaders = vec![
+        ShardLeader::Unknown,
+        ShardLeader::Remote(3),
+        ShardLeader::Remote(1),
+        ShardLeader::Remote(2),
+    ];
     let other = Arc::new(OtherNode {
-        cluster: there.cluster.clone(),
-        owners: Mutex::new(owners),
+        cluster: remote_node.cluster.clone(),
+        leaders: Mutex::new(leaders),
         asked: AtomicUsize::new(0),
     });
     let handle: Arc<dyn Journal> = Arc::new(Handle(here.clone()));
     let bounds = adjudicator::Config::default();
     let cluster = Cluster::start_with(
-        there.map,
+        remote_node.map,
         vec![handle],
-        there.clock.clone(),
+        remote_node.clock.clone(),
         bounds,
         Some(other.clone()),
     );
-    let request = there.request(&[there.key(0, 0)]);
+    let request = remote_node.request(&[remote_node.key(0, 0)]);
     let tau_commit = committed(&cluster.commit(request.clone()).await);
-    assert_eq!(other.asked.load(Ordering::SeqCst), 3, "one unreachable, one not the owner");
-    assert_eq!(there.journals[0].transactions().len(), 1);
+    assert_eq!(other.asked.load(Ordering::SeqCst), 3, "one unreachable, one not the leader");
+    assert_eq!(remote_node.journals[0].transactions().len(), 1);
     assert!(here.transactions().is_empty(), "this node decides nothing");
     let status = cluster.status(request.id).await;
     assert_eq!(status, TransactionStatus::Committed { tau_commit });
-    let promise = cluster.bump(JournalId(0), tau_commit).await.expect("the owner promises");
-    assert!(promise.up_to >= tau_commit);
+    let closed =
+        cluster.close_timestamp(JournalId(0), tau_commit).await.expect("the leader closes it");
+    assert!(closed.up_to >= tau_commit);
 }
 
-/// A leader that does not hear from a majority takes no appends for a moment, though it is in office. What was refused for that
-/// stays refused: asking again under the same name would go on until patience ends.
+/// A leader without a quorum rejects appends for a moment. It records that refusal, so resending
+/// the same transaction id would only repeat it until the leader timeout.
 ///
 /// Checks: A1
 #[tokio::test]
-async fn a_commit_that_a_shard_without_followers_refused_is_told_at_once() {
+async fn refusal_by_a_leader_without_quorum_is_not_retried() {
     for deposed in 0..2 {
-        let there = setting(2);
+        let remote_node = fixture(2);
         let other = Arc::new(OtherNode {
-            cluster: there.cluster.clone(),
-            owners: Mutex::new(vec![Owner::Node(2)]),
+            cluster: remote_node.cluster.clone(),
+            leaders: Mutex::new(vec![ShardLeader::Remote(2)]),
             asked: AtomicUsize::new(0),
         });
         let handles = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);
         let cluster = Cluster::start_with(
-            there.map,
+            remote_node.map,
             handles.collect(),
-            there.clock.clone(),
+            remote_node.clock.clone(),
             adjudicator::Config::default(),
             Some(other.clone()),
         );
-        let keys = [there.key(0, 0), there.key(0, 1), there.key(1, 0)];
-        *there.journals[deposed].fail.lock() = Some(JournalError::NotLeader { leader: None });
-        let outcome = cluster.commit(there.request(&keys)).await;
+        let keys = [remote_node.key(0, 0), remote_node.key(0, 1), remote_node.key(1, 0)];
+        *remote_node.journals[deposed].fail.lock() = Some(JournalError::NotLeader { leader: None });
+        let outcome = cluster.commit(remote_node.request(&keys)).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. })), "{outcome:?}");
         assert_eq!(other.asked.load(Ordering::SeqCst), 1, "shard {deposed} was deposed");
     }
 }
 
 #[derive(Default)]
-struct Renewals(Mutex<Vec<Vec<PromiseAhead>>>);
+struct Renewals(Mutex<Vec<Vec<PushedClosedTimestamp>>>);
 
-impl PromiseSink for Renewals {
-    fn promised(&self, promises: Vec<PromiseAhead>) {
-        self.0.lock().push(promises);
+impl ClosedTimestampSink for Renewals {
+    fn push(&self, closed: Vec<PushedClosedTimestamp>) {
+        self.0.lock().push(closed);
     }
 }
 
 #[tokio::test]
-async fn only_a_watermark_that_is_about_to_expire_is_renewed_and_only_once() {
+async fn only_an_expiring_watermark_is_renewed_and_only_once() {
     let now = Timestamp(1_000_000_000_000);
     let (clock, sink) = (Arc::new(ManualClock::new(now)), Arc::new(Renewals::default()));
     let journals = (0..2).map(|id| Arc::new(Handle(MemoryJournal::new(id))) as Arc<dyn Journal>);
     let cluster = Cluster::start(ShardMap::new(2), journals.collect(), clock.clone());
-    let wire = Arc::new(InProcess::default().join(1, Services::default()));
+    let transport = Arc::new(InProcess::default().join(1, Services::default()));
     let (is_far, reading_nodes) = Default::default();
-    let ahead = Ahead::start(cluster, wire, clock, sink.clone(), is_far, reading_nodes);
+    let pusher = ClosedTimestampPusher::start(
+        cluster,
+        transport,
+        clock,
+        sink.clone(),
+        is_far,
+        reading_nodes,
+    );
     for (watermark, renewals) in [
         (now.previous(), 0),
         (now.plus_nanos(10_000_000), 0),
@@ -527,12 +547,12 @@ async fn only_a_watermark_that_is_about_to_expire_is_renewed_and_only_once() {
         (now.plus_nanos(1_000), 1),
         (now.plus_nanos(2_000), 2),
     ] {
-        ahead.renew_if_expiring(watermark);
+        pusher.renew_if_expiring(watermark);
         // All tasks run on this thread, and none waits for a timer.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
         assert_eq!(sink.0.lock().len(), renewals, "{watermark}");
     }
-    assert!(sink.0.lock().iter().all(|promises| promises.len() == 2), "one for each journal");
+    assert!(sink.0.lock().iter().all(|closed| closed.len() == 2), "one for each journal");
 }

@@ -1,4 +1,4 @@
-//! How many entries are on their way at the same time, near and far from a quorum.
+//! The limit on appends in flight, with a nearby and a distant quorum.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ fn step(adjudicator: &mut Adjudicator, input: Input) -> Vec<usize> {
     sizes.collect()
 }
 
-/// Transactions of the entries that are sent for so many commits, one after the other, while no append ends.
+/// Submits the commits one by one while no append completes. Returns the number of transactions in
+/// each entry that is sent.
 fn sent(adjudicator: &mut Adjudicator, commits: std::ops::Range<u8>) -> Vec<usize> {
     let mut sizes = Vec::new();
     for number in commits {
@@ -37,7 +38,7 @@ fn sent(adjudicator: &mut Adjudicator, commits: std::ops::Range<u8>) -> Vec<usiz
             id: TransactionId(uuid::Uuid::from_u128(u128::from(number) + 1)),
             tau_start: Timestamp(NOW - 1),
             writes: vec![write],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),
             schema: Vec::new(),
@@ -49,7 +50,7 @@ fn sent(adjudicator: &mut Adjudicator, commits: std::ops::Range<u8>) -> Vec<usiz
 }
 
 #[test]
-fn commits_gather_behind_a_few_entries_unless_appends_take_long() {
+fn in_flight_limit_grows_with_append_latency() {
     let config = Config { max_in_flight: 8, ..Config::default() };
     let mut adjudicator = Adjudicator::new(ShardId(0), Arc::new(config));
     let leadership = Leadership {
@@ -58,13 +59,13 @@ fn commits_gather_behind_a_few_entries_unless_appends_take_long() {
         last_commit: Timestamp(900),
         position: Position(0),
     };
-    assert_eq!(step(&mut adjudicator, Input::Gained(leadership)), []);
-    adjudicator.appends_take(300_000);
+    assert_eq!(step(&mut adjudicator, Input::LeadershipGained(leadership)), []);
+    adjudicator.set_append_latency(300_000);
     assert_eq!(sent(&mut adjudicator, 0..12), [1; 8], "four wait");
-    adjudicator.appends_take(30_000_000);
+    adjudicator.set_append_latency(30_000_000);
     let mut expected = vec![5];
     expected.extend([1; 21]);
-    assert_eq!(sent(&mut adjudicator, 12..40), expected, "30 entries are under way");
-    adjudicator.appends_take(60_000_000_000);
+    assert_eq!(sent(&mut adjudicator, 12..40), expected, "30 entries are in flight");
+    adjudicator.set_append_latency(60_000_000_000);
     assert_eq!(sent(&mut adjudicator, 40..200).len(), 34, "64 at most");
 }

@@ -1,11 +1,11 @@
-//! What a successor knows after a planned transfer, and when it must not use it.
+//! Planned transfers: the state that a successor adopts, and when it must discard the handover.
 
 use std::sync::Arc;
 
 use adjudicator::handover::Handover;
 use adjudicator::{Adjudicator, Config, Input, Output};
 use bytes::Bytes;
-use protocol::adjudication::{ShardMessage, StatusQuestion};
+use protocol::adjudication::{ShardMessage, StatusQuery};
 use protocol::journal::{Leadership, Position};
 use protocol::transaction::{CommitRequest, ConflictClass, Outcome, Refusal, SchemaUse, Write};
 use protocol::{ClockReading, ShardId, TableId, Timestamp, TransactionId};
@@ -47,7 +47,12 @@ impl Leader {
 
     fn gain(&mut self, term: u64, position: Position, ceiling: Timestamp) {
         self.position = position;
-        self.step(Input::Gained(Leadership { term, ceiling, last_commit: ceiling, position }));
+        self.step(Input::LeadershipGained(Leadership {
+            term,
+            ceiling,
+            last_commit: ceiling,
+            position,
+        }));
     }
 
     fn commit(&mut self, request: CommitRequest) -> Outcome {
@@ -57,7 +62,7 @@ impl Leader {
         }
     }
 
-    /// Passes through the wire format.
+    /// Drains the leader, and passes its handover through the wire format.
     fn hand_over(&mut self) -> Arc<Handover> {
         let [Output::Handover(handover)] = &self.step(Input::Drain)[..] else { panic!("not idle") };
         let bytes = postcard::to_stdvec(&**handover).expect("encodes");
@@ -66,7 +71,7 @@ impl Leader {
 
     fn successor(&mut self, config: &Config, term: u64) -> Leader {
         let mut next = Leader::new(config);
-        next.step(Input::Offered(self.hand_over()));
+        next.step(Input::HandoverReceived(self.hand_over()));
         next.gain(term, self.position, CEILING);
         next
     }
@@ -82,7 +87,7 @@ fn write(number: u32, key: u32, tau_start: u64) -> CommitRequest {
         id: id(number),
         tau_start: Timestamp(tau_start),
         writes: vec![Write { key, value: None, class: Some(ConflictClass::Exclusive) }],
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),
         schema: Vec::new(),
@@ -90,7 +95,7 @@ fn write(number: u32, key: u32, tau_start: u64) -> CommitRequest {
 }
 
 #[test]
-fn successors_judge_old_snapshots_and_repeat_outcomes_as_the_first_leader_would() {
+fn handover_preserves_conflicts_and_outcomes_across_successors() {
     let (config, table) = (Config::default(), TableId(7));
     let mut leader = Leader::first(&config);
     let altering =
@@ -109,7 +114,7 @@ fn successors_judge_old_snapshots_and_repeat_outcomes_as_the_first_leader_would(
 }
 
 #[test]
-fn a_large_history_is_cut_to_size_and_the_floor_covers_the_rest() {
+fn truncated_handover_raises_the_floor() {
     let few_keys = Config { max_handover_key_bytes: 1_000, ..Config::default() };
     let few_outcomes = Config { max_handover_outcome_bytes: 1_000, ..Config::default() };
     for config in [few_keys, few_outcomes] {
@@ -131,14 +136,18 @@ fn a_large_history_is_cut_to_size_and_the_floor_covers_the_rest() {
 }
 
 #[test]
-fn a_leader_whose_transfer_failed_revokes_the_handover_before_it_counts_as_leading() {
+fn failed_transfer_revokes_the_handover_before_leading_again() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
-    next.step(Input::Offered(leader.hand_over()));
-    assert_eq!(leader.step(Input::TransferEnded), [Output::Relead]);
+    next.step(Input::HandoverReceived(leader.hand_over()));
+    assert_eq!(leader.step(Input::TransferEnded), [Output::AwaitLeadership]);
     let (start, mut outputs) = (Timestamp(START), Vec::new());
     let same = Leadership { term: 1, ceiling: start, last_commit: start, position: Position(0) };
-    leader.machine.step(ClockReading::exact(Timestamp(NOW)), Input::Gained(same), &mut outputs);
+    leader.machine.step(
+        ClockReading::exact(Timestamp(NOW)),
+        Input::LeadershipGained(same),
+        &mut outputs,
+    );
     let [Output::Append { number, .. }] = outputs[..] else { panic!("{outputs:?}") };
     assert!(!leader.machine.is_established());
     leader.step(Input::Appended { number, result: Ok(Position(1)) });
@@ -149,13 +158,13 @@ fn a_leader_whose_transfer_failed_revokes_the_handover_before_it_counts_as_leadi
 
 /// Checks: A1
 #[test]
-fn a_successor_that_denied_knowing_a_commit_starts_with_a_floor_that_covers_it() {
+fn successor_that_answered_unknown_raises_its_floor_over_earlier_commits() {
     let config = Config::default();
     let (mut leader, mut next) = (Leader::first(&config), Leader::new(&config));
     leader.commit(write(1, 1, START));
-    let question = StatusQuestion { id: id(1), tau_start: Some(Timestamp(START)) };
-    next.step(Input::Message(ShardMessage::Status(question)));
-    next.step(Input::Offered(leader.hand_over()));
+    let request = StatusQuery { id: id(1), tau_start: Some(Timestamp(START)) };
+    next.step(Input::Message(ShardMessage::Status(request)));
+    next.step(Input::HandoverReceived(leader.hand_over()));
     next.gain(2, leader.position, CEILING);
     assert_eq!(next.machine.floor(), Timestamp(NOW));
 }

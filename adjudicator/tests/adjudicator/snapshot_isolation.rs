@@ -1,5 +1,5 @@
-//! Random histories of one shard against brute force: the adjudicator commits exactly what snapshot isolation (and, with
-//! reads, serializability in the order of `tau_commit`) allows.
+//! Compares random single-shard histories with brute force. The adjudicator must commit exactly
+//! what snapshot isolation allows or, with read checks, serializability in `tau_commit` order.
 //!
 //! Checks: I1, I3
 
@@ -12,17 +12,17 @@ use proptest::prelude::*;
 use protocol::adjudication::ShardMessage;
 use protocol::journal::{JournalEntry, Leadership, Position};
 use protocol::transaction::{
-    Addition, Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, SchemaUse,
+    Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse,
     Write,
 };
 use protocol::{ClockReading, ShardId, TableId, Timestamp, TransactionId};
 
 #[derive(Clone, Debug)]
-struct Wish {
+struct Plan {
     /// How long ago the snapshot was taken.
     age: u64,
-    /// Time that passes before the commit.
-    passes: u64,
+    /// The time between the previous commit and this one.
+    delay: u64,
     writes: Vec<(u8, ConflictClass)>,
     checks: Vec<(u8, ConflictClass)>,
     range: Option<(u8, u8)>,
@@ -49,7 +49,7 @@ fn schema_use() -> impl Strategy<Value = SchemaUse> {
     ]
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn plan() -> impl Strategy<Value = Plan> {
     (
         0..12u64,
         0..4u64,
@@ -58,9 +58,9 @@ fn wish() -> impl Strategy<Value = Wish> {
         prop::option::weighted(0.2, (0..10u8, 0..12u8)),
         prop::option::weighted(0.3, schema_use()),
     )
-        .prop_map(|(age, passes, writes, checks, range, schema)| Wish {
+        .prop_map(|(age, delay, writes, checks, range, schema)| Plan {
             age,
-            passes,
+            delay,
             writes,
             checks,
             range,
@@ -72,51 +72,51 @@ fn key(number: u8) -> Bytes {
     vec![0, 0, 7, 208, 0, 1, number].into()
 }
 
-fn request(number: usize, now: u64, wish: &Wish) -> CommitRequest {
+fn request(number: usize, now: u64, plan: &Plan) -> CommitRequest {
     let mut writes: Vec<Write> = Vec::new();
-    let mut additions: Vec<Addition> = Vec::new();
-    for (place, class) in &wish.writes {
+    let mut row_deltas: Vec<RowDelta> = Vec::new();
+    for (place, class) in &plan.writes {
         let key = key(*place);
         let known = writes.iter().any(|write| write.key == key)
-            || additions.iter().any(|addition| addition.key == key);
+            || row_deltas.iter().any(|row_delta| row_delta.key == key);
         match class {
             _ if known => {}
             ConflictClass::Delta => {
                 let deltas = vec![Delta { column: 0, amount: 1 }];
-                additions.push(Addition { key, deltas });
+                row_deltas.push(RowDelta { key, deltas });
             }
             class => writes.push(Write { key, value: None, class: Some(*class) }),
         }
     }
     CommitRequest {
         id: TransactionId(uuid::Uuid::from_u128(number as u128 + 1)),
-        tau_start: Timestamp(now.saturating_sub(wish.age)),
+        tau_start: Timestamp(now.saturating_sub(plan.age)),
         writes,
-        additions,
-        checks: wish
+        row_deltas,
+        checks: plan
             .checks
             .iter()
             .map(|(place, class)| Check { key: key(*place), class: *class })
             .collect(),
-        ranges: wish
+        ranges: plan
             .range
             .iter()
             .map(|(start, end)| RangeCheck { start: key(*start), end: key(*end) })
             .collect(),
-        schema: wish.schema.into_iter().collect(),
+        schema: plan.schema.into_iter().collect(),
     }
 }
 
 fn claims(request: &CommitRequest) -> Vec<(Bytes, ConflictClass)> {
     let written = request.writes.iter().filter_map(|write| Some((write.key.clone(), write.class?)));
-    let added = request.additions.iter().map(|one| (one.key.clone(), ConflictClass::Delta));
+    let added = request.row_deltas.iter().map(|one| (one.key.clone(), ConflictClass::Delta));
     written
         .chain(added)
         .chain(request.checks.iter().map(|check| (check.key.clone(), check.class)))
         .collect()
 }
 
-/// What the definition of snapshot isolation says.
+/// Whether `mine` conflicts with a commit, by the definition of snapshot isolation.
 fn conflicts(mine: &CommitRequest, committed: &[(CommitRequest, Timestamp)]) -> bool {
     let later = committed.iter().filter(|(_, tau_commit)| *tau_commit > mine.tau_start);
     later.into_iter().any(|(other, _)| {
@@ -144,7 +144,7 @@ fn conflicts(mine: &CommitRequest, committed: &[(CommitRequest, Timestamp)]) -> 
     })
 }
 
-fn run(wishes: &[Wish], max_keys: usize) -> Result<(), TestCaseError> {
+fn run(plans: &[Plan], max_keys: usize) -> Result<(), TestCaseError> {
     let config = Config { max_keys, ..Config::default() };
     let mut adjudicator = Adjudicator::new(ShardId(0), Arc::new(config));
     let mut outputs = Vec::new();
@@ -156,17 +156,17 @@ fn run(wishes: &[Wish], max_keys: usize) -> Result<(), TestCaseError> {
         position: Position(0),
     };
     let reading = |now| ClockReading::exact(Timestamp(now));
-    adjudicator.step(reading(now), Input::Gained(leadership), &mut outputs);
+    adjudicator.step(reading(now), Input::LeadershipGained(leadership), &mut outputs);
     let mut committed: Vec<(CommitRequest, Timestamp)> = Vec::new();
     let mut position = 0;
-    for (number, wish) in wishes.iter().enumerate() {
-        now += wish.passes;
-        let request = request(number, now, wish);
+    for (number, plan) in plans.iter().enumerate() {
+        now += plan.delay;
+        let request = request(number, now, plan);
         let commit = Input::Message(ShardMessage::Commit(request.clone()));
         adjudicator.step(reading(now), commit, &mut outputs);
         adjudicator.step(reading(now), Input::Flush, &mut outputs);
         let mut outcome = None;
-        // A refusal may need a ceiling first, a commit an entry: two rounds at most.
+        // A refusal may first need a ceiling, and a commit needs an entry: at most two rounds.
         for _ in 0..3 {
             for output in std::mem::take(&mut outputs) {
                 match output {
@@ -179,7 +179,7 @@ fn run(wishes: &[Wish], max_keys: usize) -> Result<(), TestCaseError> {
                         let input = Input::Appended { number, result };
                         adjudicator.step(reading(now), input, &mut outputs);
                     }
-                    Output::Reply { outcome: told, .. } => outcome = Some(told),
+                    Output::Reply { outcome: replied, .. } => outcome = Some(replied),
                     other => prop_assert!(false, "unexpected {:?}", other),
                 }
             }
@@ -209,13 +209,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn verdicts_are_those_of_brute_force(wishes in prop::collection::vec(wish(), 1..60)) {
-        run(&wishes, 1_000)?;
+    fn verdicts_match_brute_force(plans in prop::collection::vec(plan(), 1..60)) {
+        run(&plans, 1_000)?;
     }
 
-    /// With room for a few keys only the floor rises; what passes is still right.
+    /// A tiny conflict history raises the floor, but never changes another verdict.
     #[test]
-    fn verdicts_stay_right_when_memory_is_short(wishes in prop::collection::vec(wish(), 1..60)) {
-        run(&wishes, 3)?;
+    fn verdicts_match_brute_force_under_eviction(plans in prop::collection::vec(plan(), 1..60)) {
+        run(&plans, 3)?;
     }
 }

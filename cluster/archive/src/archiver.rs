@@ -215,7 +215,8 @@ fn write_commits(commits: &[DeliveredTransaction], writer: &mut LayerWriter<'_>)
     for commit in commits {
         let writes =
             commit.writes.iter().map(|one| (&one.key[..], Operation::Write(one.value.as_deref())));
-        let deltas = commit.additions.iter().map(|one| (&one.key[..], Operation::Add(&one.deltas)));
+        let deltas =
+            commit.row_deltas.iter().map(|one| (&one.key[..], Operation::Add(&one.deltas)));
         let archived = writes.chain(deltas).filter(|(key, _)| is_archived(key));
         operations.extend(archived.map(|(key, operation)| (key, commit.tau_commit, operation)));
     }

@@ -113,7 +113,7 @@ pub fn scan(
     at: Timestamp,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let _pin = rows.hold(at);
+    let _pin = rows.pin_snapshot(at);
     let mut request = ScanRequest {
         start: Bytes::new(),
         end: Bytes::copy_from_slice(&FIRST_TEMPORARY_TABLE.to_be_bytes()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crossbar::{Merge, MergeError};
 use parking_lot::Mutex;
-use protocol::adjudication::Promise;
+use protocol::adjudication::ClosedTimestamp;
 use protocol::delivery::DeliveredTransaction;
 use protocol::journal::{JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
@@ -140,7 +140,7 @@ impl CommitStream {
                 let entries = journals.read(journal, after)?;
                 if entries.is_empty() {
                     self.merge
-                        .promise(Promise { journal, up_to: watermark, after })
+                        .close(ClosedTimestamp { journal, up_to: watermark, after })
                         .map_err(broken)?;
                 }
                 for (position, entry) in entries {

@@ -11,7 +11,7 @@ use exit::{Code, Exit, from_io};
 use membership::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
 use membership::record::Role;
 use parking_lot::Mutex;
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -297,7 +297,7 @@ pub fn removed_message(path: &Path, node: u32) -> String {
 }
 
 /// The role and storage shard of a directory's node; `None` if the directory has no identity.
-pub fn role(path: &Path) -> Option<(Role, Share)> {
+pub fn role(path: &Path) -> Option<(Role, StorageShard)> {
     read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
 }
 

@@ -30,7 +30,7 @@ use journal::recovery::{StoppedLog, Tail};
 use membership::recovery::plan::{Plan, Survey};
 use membership::{Identity, Member, NodeRecord, NodeState};
 use parking_lot::Mutex;
-use protocol::{JournalId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use runtime::files::SystemFiles;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -38,7 +38,6 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::DataDirectory;
 
-const ORDER_SERVICE: u16 = 51;
 pub const FILE: &str = "recovery.json";
 /// The folder that keeps the journals' tails as they were before the edit.
 const TAILS: &str = "recovery";
@@ -122,7 +121,7 @@ fn to_json(message: &impl Serialize) -> Bytes {
 
 async fn call<T: serde::de::DeserializeOwned>(
     network: &Network,
-    (node, service): (u32, u16),
+    (node, service): (u32, ServiceId),
     request: &impl Serialize,
 ) -> Result<T, String> {
     let route = Route { node: node.into(), class: Class::Control, service };
@@ -187,7 +186,7 @@ impl Recovery {
         let stored = Record::read(&directory.path)?;
         let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
         let recovery = Arc::new(Recovery { record, order });
-        rpc.register(ORDER_SERVICE, recovery.clone());
+        rpc.register(ServiceId::RecoveryOrder, recovery.clone());
         let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
             return Ok(recovery);
         };
@@ -248,7 +247,8 @@ impl Recovery {
                 record.waiting_for.clone_from(&missing);
                 self.store(&directory.path, record)?;
             }
-            let asked = missing.iter().map(|node| call(network, (*node, ORDER_SERVICE), &order));
+            let asked =
+                missing.iter().map(|node| call(network, (*node, ServiceId::RecoveryOrder), &order));
             let answers: Vec<Result<OrderResponse, String>> = join_all(asked).await;
             for (node, answer) in missing.iter().zip(answers) {
                 match answer {

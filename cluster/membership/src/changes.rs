@@ -89,7 +89,7 @@ impl MembershipChanges {
             id: TransactionId(id),
             tau_start,
             writes,
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),
             schema: Vec::new(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::{JournalId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use runtime::clock::{counter_nanos, machine_time};
 use runtime::{Clock, SystemClock, kernel_clock_error};
 use tokio::sync::Notify;
@@ -23,10 +23,9 @@ use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Tran
 use self::estimator::{CEILING_MARGIN, Estimator, Local};
 pub use self::peer::Report;
 use self::peer::{Bounds, SECOND, Source};
-use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeat};
+use crate::heartbeat::Heartbeat;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
-pub const CLOCK_SERVICE: u16 = 20;
 const INTERVAL: Duration = Duration::from_millis(900);
 /// Between rounds while this node or another is not settled.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -169,7 +168,7 @@ impl ClockSync {
     }
 
     async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Report, Bounds)> {
-        let route = Route { node, class: Class::Control, service: CLOCK_SERVICE };
+        let route = Route { node, class: Class::Control, service: ServiceId::Clock };
         let ask = || self.network.request(route, wire::encode(&is_urgent), PROBE_TIMEOUT);
         let is_missing =
             |error: &CallError| matches!(error, CallError::Refused(Refusal::NoService { .. }));
@@ -178,7 +177,7 @@ impl ClockSync {
             Ok(body) => Some((wire::decode(&body).ok()?, Bounds { low, high: counter_nanos() })),
             Err(error) if is_missing(&error) => {
                 let legacy =
-                    self.probe_legacy(Route { service: HEARTBEAT_SERVICE, ..route }).await?;
+                    self.probe_legacy(Route { service: ServiceId::Heartbeat, ..route }).await?;
                 // A current binary lacks the service for a moment too, while it starts.
                 ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
             }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::ClusterVersion;
+use protocol::{ClusterVersion, ServiceId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service};
@@ -27,7 +27,6 @@ use crate::member::Context;
 use crate::platform::blocking;
 use crate::{ChangeError, Identity, wire};
 
-pub const VERSION_SERVICE: u16 = 21;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A cluster has tried the new binary throughout its rolling upgrade.
@@ -164,8 +163,11 @@ impl Versions {
         let others =
             membership.nodes().into_iter().filter(|record| record.node != membership.node_id());
         let asked = others.map(|record| async move {
-            let route =
-                Route { node: record.node.into(), class: Class::Control, service: VERSION_SERVICE };
+            let route = Route {
+                node: record.node.into(),
+                class: Class::Control,
+                service: ServiceId::ClusterVersion,
+            };
             (record.node, membership.call(route, &request, REQUEST_TIMEOUT).await)
         });
         let own = (membership.node_id(), self.answer(request));

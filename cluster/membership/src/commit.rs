@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::cluster::{Commitment, Unsettled};
+use adjudicator::{InDoubtCommit, RoutedCommit};
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{
-    CommitRequest, Outcome, Refusal, TransactionStatus, size_of_additions,
+    CommitRequest, Outcome, Refusal, TransactionStatus, size_of_row_deltas,
 };
 use protocol::{Timestamp, TransactionId};
 use storage::Storage;
@@ -56,14 +56,14 @@ impl CommitService {
     }
 
     /// Commits on a node that has peers.
-    async fn decide(self, commitment: Commitment, unsettled: Option<Unsettled>) -> Outcome {
+    async fn decide(self, routed: RoutedCommit, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let deciding = async {
             let in_flight = self.batcher.clone().join().await;
-            let outcome = commitment.run().await;
+            let outcome = routed.run().await;
             drop(in_flight);
             match outcome {
                 Outcome::Committed { .. } => outcome,
-                _ => Box::pin(self.after_failure(outcome, unsettled)).await,
+                _ => Box::pin(self.after_failure(outcome, in_doubt)).await,
             }
         };
         let outcome = tokio::select! {
@@ -72,19 +72,19 @@ impl CommitService {
             () = isolated(&self.context) => Outcome::Unknown { reason: "this node cannot reach a majority".to_owned() },
         };
         // A status query relies on the snapshot being in the past.
-        if let (Outcome::Unknown { .. }, Some(unsettled)) = (&outcome, unsettled) {
-            self.adjudicators.until_past(unsettled.tau_start).await;
+        if let (Outcome::Unknown { .. }, Some(in_doubt)) = (&outcome, in_doubt) {
+            self.adjudicators.wait_until_past(in_doubt.tau_start).await;
         }
         outcome
     }
 
     /// Resolves an in-doubt commit, or delays a refusal until a retry can succeed.
-    async fn after_failure(&self, outcome: Outcome, unsettled: Option<Unsettled>) -> Outcome {
+    async fn after_failure(&self, outcome: Outcome, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let Context { hooks, storage, .. } = &*self.context;
-        match (outcome, unsettled) {
-            (Outcome::Unknown { reason }, Some(unsettled)) => {
+        match (outcome, in_doubt) {
+            (Outcome::Unknown { reason }, Some(in_doubt)) => {
                 hooks.observe(Event::CommitInDoubt);
-                let settled = settle(&self.adjudicators, storage, unsettled).await;
+                let settled = settle(&self.adjudicators, storage, in_doubt).await;
                 let settled = settled.inspect(|_| hooks.observe(Event::DoubtResolved));
                 settled.unwrap_or(Outcome::Unknown { reason })
             }
@@ -112,12 +112,12 @@ async fn delivered(
 async fn settle(
     adjudicators: &Cluster,
     storage: &Arc<Storage>,
-    unsettled: Unsettled,
+    in_doubt: InDoubtCommit,
 ) -> Option<Outcome> {
     let look = async {
         loop {
-            let found = |up_to| delivered(storage.clone(), unsettled.id, up_to);
-            if let Some(outcome) = adjudicators.settle(&unsettled, found).await {
+            let found = |up_to| delivered(storage.clone(), in_doubt.id, up_to);
+            if let Some(outcome) = adjudicators.resolve_in_doubt(&in_doubt, found).await {
                 return outcome;
             }
             tokio::time::sleep(SETTLE_POLL).await;
@@ -155,21 +155,23 @@ impl Commit for CommitService {
             .writes
             .iter()
             .map(|write| write.key.len() + write.value.as_ref().map_or(0, bytes::Bytes::len))
-            .chain([size_of_additions(&request.additions)]);
+            .chain([size_of_row_deltas(&request.row_deltas)]);
         let now_ms = self.context.clock.now().latest.0 / 1_000_000;
         if !self.context.platform.has_space(sizes.sum::<usize>() as u64, now_ms) {
             let refused = Outcome::Refused(Refusal::DiskFull);
             return Box::pin(std::future::ready(refused));
         }
-        let commitment = self.adjudicators.route(request);
+        let routed = self.adjudicators.route(request);
         if !self.context.membership.is_multi_node() {
-            return Box::pin(commitment.run());
+            return Box::pin(routed.run());
         }
-        let unsettled = commitment.unsettled();
-        if unsettled.is_some_and(|one| self.context.shards.home_of_shard(one.leader).is_none()) {
+        let in_doubt = routed.in_doubt();
+        if in_doubt
+            .is_some_and(|one| self.context.shards.home_of_shard(one.deciding_shard).is_none())
+        {
             self.context.heartbeats.count_commit();
         }
-        Box::pin(self.clone().decide(commitment, unsettled))
+        Box::pin(self.clone().decide(routed, in_doubt))
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus> {

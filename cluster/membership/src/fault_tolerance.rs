@@ -1,6 +1,6 @@
 //! Computes how many more node failures the cluster survives in the worst case.
 
-use protocol::share::{SLOTS, Share};
+use protocol::storage_shard::{SLOTS, StorageShard};
 use serde::{Deserialize, Serialize};
 
 use crate::record::NodeRecord;
@@ -15,7 +15,10 @@ pub struct FaultTolerance {
 /// The replica count of the least replicated storage shard.
 pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
     let copies = |start| {
-        nodes.iter().filter(|one| one.rows().includes(Share { start, end: start + 1 })).count()
+        nodes
+            .iter()
+            .filter(|one| one.rows().includes(StorageShard { start, end: start + 1 }))
+            .count()
     };
     (0..SLOTS).map(copies).min().unwrap_or(0)
 }

@@ -3,12 +3,12 @@
 //! Each line of `golden/messages-1.txt` holds a kind, the encoded bytes and the value as JSON. Postcard is positional, so moving
 //! a field or variant, here or in openraft, silently changes the encoding. Lines may be added but never changed.
 
-use adjudicator::elsewhere::{Answer, Question};
+use adjudicator::remote::{ShardRequest, ShardResponse};
 use journal::group::early::Synced;
 use journal::{GroupRequest, GroupResponse};
-use protocol::adjudication::{PromiseAhead, ShardMessage};
+use protocol::adjudication::{PushedClosedTimestamp, ShardMessage};
 use protocol::journal::JournalEntry;
-use protocol::paging::FarReadError;
+use protocol::paging::RemoteReadError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage::scattered::{Found, Wanted};
@@ -26,6 +26,34 @@ fn bytes<T: Serialize + DeserializeOwned>(
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
+/// Fields and variants that were renamed after their lines were written: kind, name in the file and
+/// current name. Names are not part of the encoding.
+const RENAMED: &[(&str, &str, &str)] = &[
+    ("shard", "additions", "row_deltas"),
+    ("shard", "leader", "deciding_shard"),
+    ("shard", "lead", "deciding_part"),
+    ("shard", "GoAhead", "Decision"),
+    ("shard", "Abandoned", "Aborted"),
+    ("entry", "additions", "row_deltas"),
+    ("question", "Bump", "CloseTimestamp"),
+    ("question", "Standing", "State"),
+    ("answer", "ElsewhereBy", "OtherShardDecides"),
+    ("answer", "leader", "deciding_shard"),
+    ("answer", "Promise", "ClosedTimestamp"),
+    ("answer", "Standing", "State"),
+    ("answer", "NotOwner", "NotLeader"),
+    ("handover", "bar", "highest_used"),
+    ("promise-ahead", "promise", "closed"),
+    ("promise-ahead", "over", "in_flight_up_to"),
+];
+
+fn with_current_names(kind: &str, json: &str) -> String {
+    let renamed = RENAMED.iter().filter(|(of_kind, ..)| *of_kind == kind);
+    renamed.fold(json.to_owned(), |json, (_, old, new)| {
+        json.replace(&format!("\"{old}\""), &format!("\"{new}\""))
+    })
+}
+
 #[test]
 fn messages_have_the_bytes_that_they_always_had() {
     let mut changed = Vec::new();
@@ -35,10 +63,10 @@ fn messages_have_the_bytes_that_they_always_had() {
         };
         let encode = match kind {
             "shard" => bytes::<ShardMessage>,
-            "question" => bytes::<Question>,
-            "answer" => bytes::<Answer>,
+            "question" => bytes::<ShardRequest>,
+            "answer" => bytes::<ShardResponse>,
             "handover" => bytes::<adjudicator::handover::Handover>,
-            "promise-ahead" => bytes::<PromiseAhead>,
+            "promise-ahead" => bytes::<PushedClosedTimestamp>,
             "entry" => bytes::<JournalEntry>,
             "group-request" => bytes::<GroupRequest>,
             "group-response" => bytes::<GroupResponse>,
@@ -54,10 +82,11 @@ fn messages_have_the_bytes_that_they_always_had() {
             "confirmed" => bytes::<stale_data_check::Acknowledged>,
             "recovery" => bytes::<recovery::Phase>,
             "wanted" => bytes::<Wanted>,
-            "found" => bytes::<Result<Found, FarReadError>>,
+            "found" => bytes::<Result<Found, RemoteReadError>>,
             _ => panic!("no such kind: {kind}"),
         };
-        let now = encode(meaning).unwrap_or_else(|error| format!("({error})"));
+        let now =
+            encode(&with_current_names(kind, meaning)).unwrap_or_else(|error| format!("({error})"));
         if now != golden {
             changed.push(format!("{kind} {now} {meaning}"));
         }

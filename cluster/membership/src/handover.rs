@@ -9,13 +9,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use journal::{LeaderState, TransferGuard};
 use parking_lot::Mutex;
-use protocol::{ClusterVersion, JournalId, ShardId};
+use protocol::{ClusterVersion, JournalId, ServiceId, ShardId};
 use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service};
 
 use crate::{Membership, wire};
 
-pub const HANDOVER_SERVICE: u16 = 17;
 /// How long the commits in flight may take to finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(750);
 /// The same for a while after a timeout, so that a stalled disk does not delay each of the node's shards in turn.
@@ -49,7 +48,7 @@ impl HandoverService {
             return Err("commits in flight did not finish in time".to_owned());
         };
         let handover = handover.ok_or("the adjudicator is not leading")?;
-        let route = Route { node: to, class: Class::Journal, service: HANDOVER_SERVICE };
+        let route = Route { node: to, class: Class::Journal, service: ServiceId::Handover };
         self.membership.call(route, &(shard, &*handover), SEND_TIMEOUT).await
     }
 }

@@ -20,9 +20,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::Timestamp;
-use protocol::storage::{HoldGuard, ReadStorage};
+use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::Threshold;
+use protocol::{ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use tokio::sync::Notify;
@@ -35,7 +35,6 @@ use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
 use crate::{Membership, NodeRecord, NodeState, wire};
 
-pub const HEARTBEAT_SERVICE: u16 = 11;
 /// Also the request timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A silent node's snapshot stays pinned for this many milliseconds.
@@ -91,7 +90,7 @@ pub struct Heartbeats {
     commits: AtomicU64,
     /// From the last round.
     responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
-    pins: Mutex<BTreeMap<u32, (Instant, Option<HoldGuard>)>>,
+    pins: Mutex<BTreeMap<u32, (Instant, Option<SnapshotPin>)>>,
     write_locality: Mutex<WriteLocality>,
 }
 
@@ -195,7 +194,7 @@ impl Heartbeats {
     }
 
     async fn poll(&self, node: u64, applied: Timestamp) -> Option<(u32, HeartbeatResponse)> {
-        let route = Route { node, class: Class::Control, service: HEARTBEAT_SERVICE };
+        let route = Route { node, class: Class::Control, service: ServiceId::Heartbeat };
         // Keep Raft connections open, so that an election does not wait for handshakes.
         self.membership.connect(Route { class: Class::Journal, ..route });
         let begun = Instant::now();

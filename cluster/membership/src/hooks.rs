@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crossbar::Crossbar;
 use journal::JournalConfig;
 use protocol::JournalId;
-use protocol::adjudication::Promises;
+use protocol::adjudication::TimestampCloser;
 use protocol::journal::{JournalSink, Position};
 
 /// Something that a checker cannot see from outside.
@@ -41,7 +41,10 @@ pub trait Hooks: Send + Sync {
     }
 
     /// Where the crossbar requests closed timestamps.
-    fn closed_timestamps(&self, adjudicators: Arc<dyn Promises>) -> Arc<dyn Promises> {
+    fn closed_timestamps(
+        &self,
+        adjudicators: Arc<dyn TimestampCloser>,
+    ) -> Arc<dyn TimestampCloser> {
         adjudicators
     }
 

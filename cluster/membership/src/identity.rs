@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::ClusterVersion;
 use protocol::key::ShardMap;
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Role,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub share: Share,
+    pub share: StorageShard,
     /// The node was removed from its cluster and must never serve again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gone: bool,
@@ -96,7 +96,7 @@ impl Identity {
             secure: config.secure,
             joined: None,
             role: Role::Full,
-            share: Share::ALL,
+            share: StorageShard::ALL,
             gone: false,
             cluster_version: ClusterVersion::V1,
             hold_version: false,

@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::ahead::Ahead;
+use adjudicator::push::ClosedTimestampPusher;
 use crossbar::Crossbar;
 use futures::future::BoxFuture;
 use journal::Node as Journals;
 use protocol::JournalId;
 use protocol::adjudication::Commit;
 use protocol::key::ShardMap;
-use protocol::share::Share;
 use protocol::storage::ReadStorage;
+use protocol::storage_shard::StorageShard;
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -131,7 +131,7 @@ pub struct Member {
     context: Arc<Context>,
     adjudicators: Cluster,
     crossbar: Arc<Crossbar>,
-    ahead: Arc<Ahead>,
+    pusher: Arc<ClosedTimestampPusher>,
     commits: Arc<dyn Commit>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
@@ -170,8 +170,8 @@ impl Member {
         &self.context.clock
     }
 
-    pub fn ahead(&self) -> &Arc<Ahead> {
-        &self.ahead
+    pub fn pusher(&self) -> &Arc<ClosedTimestampPusher> {
+        &self.pusher
     }
 
     pub fn commits(&self) -> &Arc<dyn Commit> {
@@ -211,7 +211,7 @@ impl Member {
     /// A reader of all rows, local or remote.
     pub fn rows(&self) -> Arc<dyn ReadStorage> {
         let here = self.storage().clone();
-        if here.options().share == Share::ALL {
+        if here.options().share == StorageShard::ALL {
             return here;
         }
         let replicas = RemoteReplicas::new(self.membership().clone(), self.heartbeats().clone());
@@ -222,7 +222,8 @@ impl Member {
     pub async fn become_ready(&self) -> Result<(), NodeError> {
         let catch_up = async {
             for shard in self.shards().shards() {
-                while !self.adjudicators.standing(shard).await.is_some_and(|state| state.leading) {
+                while !self.adjudicators.shard_state(shard).await.is_some_and(|state| state.leading)
+                {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }

@@ -8,8 +8,8 @@
 //! A full member without tags is written in version 1, which older binaries also read.
 
 use bytes::Bytes;
-use protocol::key::{NODE_TABLE, PRIMARY_INDEX, prefix};
-use protocol::share::Share;
+use protocol::key::{NODE_TABLE, PRIMARY_INDEX, SystemIndex, prefix};
+use protocol::storage_shard::StorageShard;
 use protocol::transaction::{ConflictClass, Write};
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,6 @@ use crate::wire::take_optional;
 const PLAIN_VERSION: u8 = 1;
 const EXTENDED_VERSION: u8 = 2;
 const SETTINGS_VERSION: u8 = 1;
-/// The settings row sorts after the node rows.
-const SETTINGS_INDEX: u16 = PRIMARY_INDEX + 1;
 
 /// A node's failure domain, from `--locality`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,8 +91,8 @@ impl Role {
     }
 
     /// The rows that this role stores, given its `--share`.
-    pub fn rows(self, share: Share) -> Share {
-        if self.keeps_rows() { share } else { Share::NONE }
+    pub fn rows(self, share: StorageShard) -> StorageShard {
+        if self.keeps_rows() { share } else { StorageShard::NONE }
     }
 }
 
@@ -154,7 +152,7 @@ pub struct NodeRecord {
     pub tags: Vec<String>,
     /// The storage shard; see [`NodeRecord::rows`].
     #[serde(skip)]
-    pub share: Share,
+    pub share: StorageShard,
     /// Started with `--ephemeral`: the cluster removes it when it dies. Set from cluster version 3 on.
     #[serde(skip)]
     pub is_ephemeral: bool,
@@ -178,15 +176,15 @@ impl NodeRecord {
     }
 
     /// The rows that this node can serve.
-    pub fn rows(&self) -> Share {
+    pub fn rows(&self) -> StorageShard {
         match self.state {
-            NodeState::Joining | NodeState::Gone => Share::NONE,
+            NodeState::Joining | NodeState::Gone => StorageShard::NONE,
             _ => self.role.rows(self.share),
         }
     }
 
     /// Whether this node can supply the storage snapshot for a node with that role and shard.
-    pub fn can_seed(&self, role: Role, share: Share) -> bool {
+    pub fn can_seed(&self, role: Role, share: StorageShard) -> bool {
         let has_storage = !matches!(self.state, NodeState::Joining | NodeState::Gone);
         let has_catalog = self.role != Role::Witness;
         has_storage
@@ -245,13 +243,13 @@ impl Default for ClusterSettings {
 
 impl ClusterSettings {
     pub fn is_key(key: &[u8]) -> bool {
-        key.starts_with(&prefix(NODE_TABLE, SETTINGS_INDEX))
+        key.starts_with(&SystemIndex::ClusterSettings.prefix())
     }
 
     pub fn write(&self) -> Write {
         let value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
         let class = Some(ConflictClass::Exclusive);
-        let key = Bytes::copy_from_slice(&prefix(NODE_TABLE, SETTINGS_INDEX));
+        let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());
         Write { key, value: Some(value.into()), class }
     }
 

@@ -15,12 +15,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Node as Journals;
+use protocol::ServiceId;
 use transport::{Caller, Class, Route, Service};
 
 use crate::member::Context;
 use crate::{ChangeError, wire};
 
-pub const RECOVERY_SERVICE: u16 = 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `Ask` only validates; `Declare` takes effect.
@@ -58,7 +58,7 @@ pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), 
         let request = (phase, &lost);
         let survivors = context.membership.peers().into_iter().filter(|node| !lost.contains(node));
         let asked = survivors.map(|node| {
-            let route = Route { node, class: Class::Control, service: RECOVERY_SERVICE };
+            let route = Route { node, class: Class::Control, service: ServiceId::QuorumRecovery };
             context.membership.call::<()>(route, &request, REQUEST_TIMEOUT)
         });
         if let Some(reason) = join_all(asked).await.into_iter().find_map(Result::err) {
@@ -81,8 +81,11 @@ pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
     });
     let mut asked = Vec::new();
     for node in &peers {
-        let route =
-            Route { node: (*node).into(), class: Class::Control, service: RECOVERY_SERVICE };
+        let route = Route {
+            node: (*node).into(),
+            class: Class::Control,
+            service: ServiceId::QuorumRecovery,
+        };
         asked.push(membership.call::<()>(route, &request, REQUEST_TIMEOUT));
     }
     let answers = join_all(asked).await;

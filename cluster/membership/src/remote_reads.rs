@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use adjudicator::ahead::Ahead;
+use adjudicator::push::ClosedTimestampPusher;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::paging::FarReadError;
-use protocol::share::Share;
+use protocol::paging::RemoteReadError;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::storage_shard::StorageShard;
+use protocol::{ClusterVersion, ServiceId, Timestamp};
 use storage::Storage;
 use storage::scattered::{Found, Replicas, Wanted};
 use tokio::sync::watch;
@@ -29,7 +29,6 @@ use crate::heartbeat::Heartbeats;
 use crate::platform::blocking;
 use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 
-pub const READ_SERVICE: u16 = 12;
 /// Longer than an election, which a replica may have to wait for.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A replica that failed is tried last for this long.
@@ -55,7 +54,7 @@ struct Rank {
 struct Holder {
     rank: Rank,
     node: u32,
-    share: Share,
+    share: StorageShard,
 }
 
 struct Ranking {
@@ -99,8 +98,9 @@ impl RemoteReplicas {
     }
 
     async fn send(&self, node: u32, tau: Timestamp, wanted: &Wanted) -> Result<Found, ReadError> {
-        let route = Route { node: node.into(), class: Class::Reads, service: READ_SERVICE };
-        let answer: Result<Result<Found, FarReadError>, _> =
+        let route =
+            Route { node: node.into(), class: Class::Reads, service: ServiceId::RemoteRead };
+        let answer: Result<Result<Found, RemoteReadError>, _> =
             self.membership.call(route, &(tau, wanted), REQUEST_TIMEOUT).await;
         if answer.is_err() {
             metrics::counter!("quorate_replica_failures_total").increment(1);
@@ -152,11 +152,11 @@ impl RemoteReplicas {
 }
 
 /// Who besides `asked` has all of `shares`. `holders` are sorted best first.
-fn alternative(holders: &[Holder], shares: &[Share], asked: &[u32]) -> Alternative {
+fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
     let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));
     let good = others().filter(|one| !one.rank.is_avoided).map(|one| (one.node, one.share));
-    let good: Vec<(u32, Share)> = good.collect();
+    let good: Vec<(u32, StorageShard)> = good.collect();
     let is_divisible = || shares.iter().all(|share| share.divide(&good).is_some());
     match single {
         Some(one) if !one.rank.is_avoided => Alternative::Replica(one.node),
@@ -203,7 +203,7 @@ impl hedging::Read for RemoteRead<'_> {
 }
 
 impl Replicas for RemoteReplicas {
-    fn holders(&self) -> Vec<(u32, Share)> {
+    fn holders(&self) -> Vec<(u32, StorageShard)> {
         let ranked = self.ranked();
         let mut holders: Vec<&Holder> = ranked.iter().collect();
         holders.sort_by_cached_key(|one| (one.rank, rand::random::<u32>()));
@@ -224,19 +224,20 @@ impl Replicas for RemoteReplicas {
 pub(crate) struct ReadService {
     pub platform: Arc<dyn Platform>,
     pub storage: Arc<Storage>,
-    pub ahead: Arc<Ahead>,
+    pub pusher: Arc<ClosedTimestampPusher>,
 }
 
 impl Service for ReadService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.ahead.reader_begins();
+        self.pusher.reader_begins();
         let (storage, platform) = (self.storage.clone(), self.platform.clone());
         Box::pin(async move {
             let (tau, wanted): (Timestamp, Wanted) = wire::decode(&body)?;
             let is_probe = matches!(&wanted, Wanted::Keys(keys) if keys.is_empty());
             metrics::counter!("quorate_replica_reads_total").increment(u64::from(!is_probe));
             storage.wait_for(tau).await.map_err(|error| error.to_string())?;
-            let find = move || wire::encode(&storage.find(tau, wanted).map_err(FarReadError::from));
+            let find =
+                move || wire::encode(&storage.find(tau, wanted).map_err(RemoteReadError::from));
             blocking(&*platform, find).await
         })
     }
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn the_alternative_has_all_slots_of_the_read_and_is_healthy_if_possible() {
-        let share = |text: &str| text.parse::<Share>().expect("a share");
+        let share = |text: &str| text.parse::<StorageShard>().expect("a share");
         let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
             let holder = |(node, text): (u32, &str)| {
                 let rank = Rank {
@@ -261,7 +262,7 @@ mod tests {
             };
             let mut holders = [(1, "1/1"), (2, "1/2"), (3, "2/2"), (4, "1/1")].map(holder);
             holders.sort_by_key(|one| one.rank);
-            let wanted: Vec<Share> = wanted.iter().map(|text| share(text)).collect();
+            let wanted: Vec<StorageShard> = wanted.iter().map(|text| share(text)).collect();
             alternative(&holders, &wanted, asked)
         };
         assert_eq!(of(&["3/4"], &[1], 0), Alternative::Replica(3));

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use protocol::ServiceId;
 use protocol::transaction::Write;
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -28,7 +29,6 @@ use crate::member::Context;
 use crate::view::MembershipSnapshot;
 use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
-pub const RELEASE_SERVICE: u16 = 50;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The earlier nodes that `new` replaces. It has received the journals at their address, so they are not there.
@@ -118,7 +118,7 @@ impl Service for ReleaseService {
 
 /// Asks a peer whether this node may give up its log and rows.
 pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String> {
-    let route = Route { node: peer.into(), class: Class::Control, service: RELEASE_SERVICE };
+    let route = Route { node: peer.into(), class: Class::Control, service: ServiceId::Replacement };
     let answer = network.request(route, wire::encode(&()), RELEASE_TIMEOUT).await;
     answer.map(drop).map_err(|error| format!("node {peer}: {error}"))
 }

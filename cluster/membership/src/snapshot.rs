@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::ClusterVersion;
+use protocol::{ClusterVersion, ServiceId};
 use serde::{Deserialize, Serialize};
 use storage::KvEngine;
 use storage::copy::{Position, copy_in};
@@ -23,8 +23,6 @@ pub(crate) use self::service::{ResumableSnapshotService, SnapshotService};
 use crate::platform::{Folder, blocking};
 use crate::{Identity, Platform, Role, wire};
 
-pub const SNAPSHOT_SERVICE: u16 = 4;
-pub const RESUMABLE_SNAPSHOT_SERVICE: u16 = 13;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the source of an unfinished snapshot is tried without progress, before another may be.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
@@ -119,10 +117,10 @@ impl Fetcher<'_> {
             self.network.open(route, body, OPEN_TIMEOUT).await.map_err(|error| error.to_string())
         };
         if self.identity.cluster_version < ClusterVersion::V2 {
-            return Ok((open(SNAPSHOT_SERVICE, selection).await?, false));
+            return Ok((open(ServiceId::Snapshot, selection).await?, false));
         }
         let request = wire::encode(&Request { selection: selection.to_vec(), position });
-        let mut stream = open(RESUMABLE_SNAPSHOT_SERVICE, request).await?;
+        let mut stream = open(ServiceId::ResumableSnapshot, request).await?;
         let first = stream.receiver.next().await.map_err(|ended| ended.reason)?;
         Ok((stream, wire::decode(&first.unwrap_or_default())?))
     }

@@ -13,16 +13,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Node as Journals;
-use protocol::JournalId;
 use protocol::journal::Position;
 use protocol::key::ShardMap;
+use protocol::{JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Route, Service};
 
 use crate::trimming::Trimmer;
 use crate::{Membership, NodeError, wire};
 
-pub const STALE_DATA_SERVICE: u16 = 9;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How much of a journal a node has reported as durable.
@@ -55,7 +54,7 @@ impl Service for StaleDataService {
 /// What the reachable peers remember about this node.
 pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     let asked = membership.peers().into_iter().map(|node| {
-        let route = Route { node, class: Class::Control, service: STALE_DATA_SERVICE };
+        let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
         membership.call::<Vec<Acknowledged>>(route, &(), REQUEST_TIMEOUT)
     });
     join_all(asked).await.into_iter().flatten().flatten().collect()

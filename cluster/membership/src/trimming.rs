@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::journal::{BoxFuture, JournalSink, Position};
-use protocol::{ClusterVersion, JournalId};
+use protocol::{ClusterVersion, JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
 use storage::{Applied, EngineError, MaintenanceEvents};
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -22,8 +22,6 @@ use self::retention::Progress;
 use crate::hooks::Event;
 use crate::member::{Context, MemberConfig};
 use crate::{FailureSignal, NodeError, wire};
-
-pub const TRIM_SERVICE: u16 = 3;
 
 type Positions = BTreeMap<JournalId, Position>;
 
@@ -118,7 +116,7 @@ impl MaintenanceEvents for StorageEvents {
             let positions = applied.positions.iter().map(|(journal, at)| (*journal, *at)).collect();
             let body = wire::encode(&DurablePositions { positions });
             for node in others {
-                let route = Route { node, class: Class::Control, service: TRIM_SERVICE };
+                let route = Route { node, class: Class::Control, service: ServiceId::Trim };
                 if let Err(error) = trimmer.network.notify(route, body.clone()) {
                     // The next flush reports again.
                     tracing::debug!(node, %error, "could not report durable positions");

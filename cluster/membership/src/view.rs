@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::key::{NODE_TABLE, PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
-use protocol::{ActiveVersion, ClusterVersion, Timestamp};
+use protocol::{ActiveVersion, ClusterVersion, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
@@ -306,7 +306,6 @@ impl Membership {
     }
 }
 
-pub const ADDRESS_SERVICE: u16 = 5;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Sends a starting node's address to its peers. If the address has changed, the node cannot update its row until
@@ -319,7 +318,7 @@ pub(crate) async fn announce_address(
     let body = Bytes::from(address);
     while !is_registered() {
         for node in membership.peers() {
-            let route = Route { node, class: Class::Control, service: ADDRESS_SERVICE };
+            let route = Route { node, class: Class::Control, service: ServiceId::Address };
             // Unreachable peers are retried in the next round.
             let _ = membership.network.notify(route, body.clone());
         }

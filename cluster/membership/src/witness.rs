@@ -22,7 +22,7 @@ impl DeliverySink for WitnessSink {
         let transactions = delivery.transactions.iter().filter_map(|transaction| {
             let writes = transaction.writes.iter().filter(|write| is_membership(write));
             let writes: Vec<DecidedWrite> = writes.cloned().collect();
-            let kept = DecidedTransaction { writes, additions: Vec::new(), ..**transaction };
+            let kept = DecidedTransaction { writes, row_deltas: Vec::new(), ..**transaction };
             let is_empty = kept.writes.is_empty();
             let entry = Arc::new(JournalEntry::Transactions(vec![kept]));
             DeliveredTransaction::new(transaction.journal, entry, 0).filter(|_| !is_empty)

@@ -7,7 +7,7 @@ use archive::stream::StreamPosition;
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::key::{REPLICATION_TABLE, deleted_range, table_of};
-use protocol::transaction::{Addition, DecidedTransaction, Delta, Write};
+use protocol::transaction::{DecidedTransaction, Delta, RowDelta, Write};
 use protocol::{JournalId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
@@ -69,11 +69,12 @@ impl Change {
 /// The replicated changes of a transaction, in the order in which storage applies them.
 pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, Change)> {
     let writes = commit.writes.iter().filter(|write| is_replicated(&write.key));
-    let additions = commit.additions.iter().filter(|addition| is_replicated(&addition.key));
+    let row_deltas = commit.row_deltas.iter().filter(|row_delta| is_replicated(&row_delta.key));
     writes
         .map(|write| (write.key.clone(), write.value.clone().map_or(Change::Delete, Change::Put)))
         .chain(
-            additions.map(|addition| (addition.key.clone(), Change::Add(addition.deltas.clone()))),
+            row_deltas
+                .map(|row_delta| (row_delta.key.clone(), Change::Add(row_delta.deltas.clone()))),
         )
 }
 
@@ -196,8 +197,8 @@ impl Changes {
 
     /// The writes need no conflict checks, because all commits of a standby conflict on the
     /// checkpoint row.
-    pub fn to_request(&self) -> (Vec<Write>, Vec<Addition>) {
-        let (mut writes, mut additions) = (Vec::new(), Vec::new());
+    pub fn to_request(&self) -> (Vec<Write>, Vec<RowDelta>) {
+        let (mut writes, mut row_deltas) = (Vec::new(), Vec::new());
         for (key, change) in &self.by_key {
             let key = key.clone();
             match change {
@@ -205,10 +206,10 @@ impl Changes {
                     writes.push(Write { key, value: Some(row.clone()), class: None })
                 }
                 Change::Delete => writes.push(Write { key, value: None, class: None }),
-                Change::Add(deltas) => additions.push(Addition { key, deltas: deltas.clone() }),
+                Change::Add(deltas) => row_deltas.push(RowDelta { key, deltas: deltas.clone() }),
             }
         }
-        (writes, additions)
+        (writes, row_deltas)
     }
 }
 
@@ -232,7 +233,7 @@ mod tests {
             tau_start: Timestamp::ZERO,
             tau_commit: Timestamp(tau),
             writes: vec![DecidedWrite { key: key(table), value: Some(vec![0; bytes].into()) }],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         }
     }
 

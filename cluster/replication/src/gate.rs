@@ -75,7 +75,7 @@ impl Gate {
 
 impl Commit for Gate {
     fn commit(&self, mut request: CommitRequest) -> BoxFuture<Outcome> {
-        let added = request.additions.iter().map(|addition| &addition.key);
+        let added = request.row_deltas.iter().map(|row_delta| &row_delta.key);
         if !request.writes.iter().map(|write| &write.key).chain(added).any(|key| is_replicated(key))
         {
             return self.commits.commit(request);
@@ -92,13 +92,11 @@ impl Commit for Gate {
                 return Box::pin(async move {
                     match gate.storage.wait_for(request.tau_start).await {
                         Ok(()) => gate.commit(request).await,
-                        Err(error) => {
-                            Outcome::Refused(Refusal::Unavailable { reason: error.to_string() })
-                        }
+                        Err(error) => Outcome::Refused(Refusal::unavailable(error.to_string())),
                     }
                 });
             }
-            Err(error) => Refusal::Unavailable { reason: error.to_string() },
+            Err(error) => Refusal::unavailable(error.to_string()),
         };
         Box::pin(std::future::ready(Outcome::Refused(refusal)))
     }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use protocol::key::{REPLICATION_TABLE, prefix};
+use protocol::key::SystemIndex;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::OUTCOME_RETENTION_NANOS;
 use protocol::{Timestamp, TransactionId};
@@ -17,7 +17,6 @@ use protocol::{Timestamp, TransactionId};
 use crate::batch::{Change, Changes};
 use crate::error::Result;
 
-const INDEX: u16 = 2;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 /// Rows deleted with one commit.
 const EXPIRY_ROWS: usize = 10_000;
@@ -30,7 +29,7 @@ pub fn created_at(id: TransactionId) -> Option<Timestamp> {
 
 fn key(run: u64, time: Timestamp) -> Vec<u8> {
     let second = time.0 / NANOS_PER_SECOND;
-    [&prefix(REPLICATION_TABLE, INDEX)[..], &run.to_be_bytes(), &second.to_be_bytes()].concat()
+    [&SystemIndex::StandbyOutcomes.prefix()[..], &run.to_be_bytes(), &second.to_be_bytes()].concat()
 }
 
 fn scan(

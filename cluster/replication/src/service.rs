@@ -29,8 +29,8 @@ use archive::stream::{Holder, Positions, Retention};
 use archive::{Location, Source};
 use membership::{Identity, Member};
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::storage::ReadStorage;
+use protocol::{ServiceId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use topology::ClusterRole;
@@ -160,8 +160,11 @@ impl Replication {
             shown_standbys: Mutex::default(),
         });
         service.refresh()?;
-        rpc.register(reports::REPORT_SERVICE, Arc::new(reports::ReportService(service.clone())));
-        rpc.register(transport::OTHER_CLUSTERS, Arc::new(exchange::PeerService(service.clone())));
+        rpc.register(
+            ServiceId::ReplicationReport,
+            Arc::new(reports::ReportService(service.clone())),
+        );
+        rpc.register(ServiceId::OtherClusters, Arc::new(exchange::PeerService(service.clone())));
         runtime::spawn(service.clone().tick());
         Ok(service)
     }

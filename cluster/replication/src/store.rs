@@ -246,7 +246,7 @@ impl Store {
         before: Option<&Record>,
         after: &Record,
     ) -> CommitRequest {
-        let (mut writes, additions) = changes.to_request();
+        let (mut writes, row_deltas) = changes.to_request();
         let (own, schema) = writes_between(before, after);
         writes.extend(own);
         let now = Duration::from_nanos(self.clock.now().latest.0);
@@ -256,7 +256,7 @@ impl Store {
             id,
             tau_start,
             writes,
-            additions,
+            row_deltas,
             checks: Vec::new(),
             ranges: Vec::new(),
             schema,

@@ -12,7 +12,7 @@ fn transaction(tau: u64) -> DecidedTransaction {
         tau_start: Timestamp(tau - 1),
         tau_commit: Timestamp(tau),
         writes: Vec::new(),
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
     }
 }
 
@@ -24,8 +24,8 @@ fn journals(count: u32) -> BTreeMap<JournalId, Position> {
     (0..count).map(|journal| (JournalId(journal), Position(0))).collect()
 }
 
-fn promise(journal: u32, up_to: u64, after: u64) -> Promise {
-    Promise { journal: JournalId(journal), up_to: Timestamp(up_to), after: Position(after) }
+fn closed(journal: u32, up_to: u64, after: u64) -> ClosedTimestamp {
+    ClosedTimestamp { journal: JournalId(journal), up_to: Timestamp(up_to), after: Position(after) }
 }
 
 fn taus(delivery: &Delivery) -> Vec<u64> {
@@ -33,28 +33,28 @@ fn taus(delivery: &Delivery) -> Vec<u64> {
 }
 
 #[test]
-fn the_watermark_waits_for_the_slowest_journal() {
+fn watermark_waits_for_the_slowest_journal() {
     let mut merge = Merge::new(&journals(2), Timestamp(100));
     merge.deliver(JournalId(0), Position(1), entry(&[110, 120])).expect("valid");
     assert!(merge.release().is_none());
     assert_eq!(merge.behind(Timestamp(120)).collect::<Vec<_>>(), vec![JournalId(1)]);
-    merge.promise(promise(1, 115, 0)).expect("valid");
+    merge.close(closed(1, 115, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![110], Timestamp(115)));
-    // The entry is released in part, so its position is not.
+    // The entry is only partly released, so its position does not advance.
     assert_eq!(delivery.positions[0], (JournalId(0), Position(0)));
-    merge.promise(promise(1, 130, 0)).expect("valid");
+    merge.close(closed(1, 130, 0)).expect("valid");
     let delivery = merge.release().expect("the watermark moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![120], Timestamp(120)));
     assert_eq!(delivery.positions[0], (JournalId(0), Position(1)));
 }
 
 #[test]
-fn a_promise_holds_only_behind_its_position() {
+fn closed_timestamp_applies_once_its_position_is_delivered() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
-    merge.promise(promise(0, 200, 2)).expect("valid");
+    merge.close(closed(0, 200, 2)).expect("valid");
     assert!(merge.release().is_none());
-    assert!(merge.has_promised(JournalId(0), Timestamp(200)), "nobody needs to ask again");
+    assert!(merge.has_closed(JournalId(0), Timestamp(200)), "no further request is needed");
     merge.deliver(JournalId(0), Position(1), entry(&[150])).expect("valid");
     assert_eq!(merge.release().expect("moves").watermark, Timestamp(150));
     let ceiling = Arc::new(JournalEntry::Ceiling(Timestamp(300)));
@@ -65,54 +65,48 @@ fn a_promise_holds_only_behind_its_position() {
 }
 
 #[test]
-fn a_promise_ahead_of_time_waits_for_the_transactions_that_it_names() {
+fn pushed_closed_timestamp_waits_for_commits_in_flight() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
-    let ahead = |up_to, after, over| PromiseAhead {
-        promise: promise(0, up_to, after),
-        over: Timestamp(over),
+    let pushed = |up_to, after, in_flight_up_to| PushedClosedTimestamp {
+        closed: closed(0, up_to, after),
+        in_flight_up_to: Timestamp(in_flight_up_to),
     };
-    merge.promise_ahead(ahead(140, 0, 0)).expect("valid");
-    assert_eq!(merge.release().expect("nothing is on its way").watermark, Timestamp(140));
-    merge.promise_ahead(ahead(200, 0, 160)).expect("valid");
-    merge.promise_ahead(ahead(220, 0, 210)).expect("valid");
-    assert!(merge.release().is_none(), "a transaction at 160 is to come");
+    merge.close_pushed(pushed(140, 0, 0)).expect("valid");
+    assert_eq!(merge.release().expect("nothing is in flight").watermark, Timestamp(140));
+    merge.close_pushed(pushed(200, 0, 160)).expect("valid");
+    merge.close_pushed(pushed(220, 0, 210)).expect("valid");
+    assert!(merge.release().is_none(), "the commit at 160 has not arrived");
     merge.deliver(JournalId(0), Position(1), entry(&[150, 160])).expect("valid");
     let delivery = merge.release().expect("moves");
     assert_eq!((taus(&delivery), delivery.watermark), (vec![150, 160], Timestamp(200)));
-    // The transaction at 210 was lost with its leader; the next one commits above all promises.
+    // The transaction at 210 was lost with its leader. The successor commits above all closed
+    // timestamps.
     merge.deliver(JournalId(0), Position(2), entry(&[300])).expect("valid");
     assert_eq!(merge.release().expect("moves").watermark, Timestamp(300));
 }
 
 #[test]
-fn a_position_without_an_entry_can_be_passed() {
-    let mut merge = Merge::new(&journals(1), Timestamp(100));
-    merge.promise(promise(0, 200, 5)).expect("valid");
-    merge.pass(JournalId(0), Position(5)).expect("valid");
-    assert_eq!(merge.release().expect("moves").watermark, Timestamp(200));
-}
-
-#[test]
-fn after_a_restart_the_released_part_of_an_entry_is_skipped() {
+fn restart_skips_the_released_part_of_an_entry() {
     let start = BTreeMap::from([(JournalId(0), Position(6)), (JournalId(1), Position(0))]);
     let mut merge = Merge::new(&start, Timestamp(100));
     merge.deliver(JournalId(0), Position(7), entry(&[90, 110])).expect("valid");
-    merge.promise(promise(1, 500, 0)).expect("valid");
+    merge.close(closed(1, 500, 0)).expect("valid");
     let delivery = merge.release().expect("moves");
     assert_eq!(taus(&delivery), vec![110]);
     assert_eq!(delivery.positions[0], (JournalId(0), Position(7)));
     let again = merge.deliver(JournalId(0), Position(8), entry(&[105]));
-    assert!(matches!(again, Err(MergeError::PromiseBroken { .. })));
+    assert!(matches!(again, Err(MergeError::CommitBelowComplete { .. })));
 }
 
 #[test]
-fn broken_contracts_are_noticed() {
+fn merge_reports_contract_violations() {
     let mut merge = Merge::new(&journals(1), Timestamp(100));
-    merge.promise(promise(0, 200, 0)).expect("valid");
-    // Entries behind the start may be old, but not lie between watermark and promise.
+    merge.close(closed(0, 200, 0)).expect("valid");
+    // A replayed commit may be below the initial watermark, but not between it and a closed
+    // timestamp.
     assert!(matches!(
         merge.deliver(JournalId(0), Position(1), entry(&[150])),
-        Err(MergeError::PromiseBroken { .. })
+        Err(MergeError::CommitBelowComplete { .. })
     ));
     merge.deliver(JournalId(0), Position(2), entry(&[201])).expect("valid");
     assert!(matches!(
@@ -125,13 +119,13 @@ fn broken_contracts_are_noticed() {
     ));
 }
 
-/// What each journal says, in its own order.
+/// One message from a journal.
 enum Step {
     Entry(Position, Arc<JournalEntry>),
-    Promise(Promise),
+    ClosedTimestamp(ClosedTimestamp),
 }
 
-fn random_lanes(random: &mut StdRng, count: u32) -> Vec<VecDeque<Step>> {
+fn random_journals(random: &mut StdRng, count: u32) -> Vec<VecDeque<Step>> {
     (0..count)
         .map(|journal| {
             let mut steps = VecDeque::new();
@@ -139,7 +133,7 @@ fn random_lanes(random: &mut StdRng, count: u32) -> Vec<VecDeque<Step>> {
             for _ in 0..random.random_range(5..60) {
                 if random.random_bool(0.3) {
                     tau += random.random_range(1..50);
-                    steps.push_back(Step::Promise(promise(journal, tau, position)));
+                    steps.push_back(Step::ClosedTimestamp(closed(journal, tau, position)));
                 } else {
                     let taus: Vec<u64> = (0..random.random_range(1..4))
                         .map(|_| {
@@ -151,47 +145,47 @@ fn random_lanes(random: &mut StdRng, count: u32) -> Vec<VecDeque<Step>> {
                     steps.push_back(Step::Entry(Position(position), entry(&taus)));
                 }
             }
-            steps.push_back(Step::Promise(promise(journal, 100_000, position)));
+            steps.push_back(Step::ClosedTimestamp(closed(journal, 100_000, position)));
             steps
         })
         .collect()
 }
 
-fn merged(lanes: &[VecDeque<Step>], random: &mut StdRng) -> Vec<(u64, JournalId)> {
-    let mut merge = Merge::new(&journals(lanes.len() as u32), Timestamp(100));
-    let mut entries: Vec<usize> = vec![0; lanes.len()];
-    let mut promises: Vec<usize> = vec![0; lanes.len()];
+fn merged(queues: &[VecDeque<Step>], random: &mut StdRng) -> Vec<(u64, JournalId)> {
+    let mut merge = Merge::new(&journals(queues.len() as u32), Timestamp(100));
+    let mut entries: Vec<usize> = vec![0; queues.len()];
+    let mut closes: Vec<usize> = vec![0; queues.len()];
     let mut history = Vec::new();
     let mut last = Timestamp(100);
     loop {
-        // Entries come in order; promises come in order too, but overtake entries and are overtaken at will.
+        // Entries arrive in order, and so do closed timestamps, but the two interleave arbitrarily.
         let mut open = Vec::new();
-        for (lane, steps) in lanes.iter().enumerate() {
-            for (next, is_entry) in [(entries[lane], true), (promises[lane], false)] {
+        for (queue, steps) in queues.iter().enumerate() {
+            for (next, is_entry) in [(entries[queue], true), (closes[queue], false)] {
                 let found = steps
                     .iter()
                     .enumerate()
                     .skip(next)
                     .find(|(_, step)| matches!(step, Step::Entry(..)) == is_entry);
                 if let Some((index, _)) = found {
-                    open.push((lane, index, is_entry));
+                    open.push((queue, index, is_entry));
                 }
             }
         }
         if open.is_empty() {
             break;
         }
-        let (lane, index, is_entry) = open[random.random_range(0..open.len())];
+        let (queue, index, is_entry) = open[random.random_range(0..open.len())];
         if is_entry {
-            entries[lane] = index + 1;
+            entries[queue] = index + 1;
         } else {
-            promises[lane] = index + 1;
+            closes[queue] = index + 1;
         }
-        match &lanes[lane][index] {
+        match &queues[queue][index] {
             Step::Entry(position, entry) => {
-                merge.deliver(JournalId(lane as u32), *position, entry.clone()).expect("valid");
+                merge.deliver(JournalId(queue as u32), *position, entry.clone()).expect("valid");
             }
-            Step::Promise(promise) => merge.promise(*promise).expect("valid"),
+            Step::ClosedTimestamp(closed) => merge.close(*closed).expect("valid"),
         }
         if let Some(delivery) = merge.release() {
             assert!(delivery.watermark > last);
@@ -206,34 +200,34 @@ fn merged(lanes: &[VecDeque<Step>], random: &mut StdRng) -> Vec<(u64, JournalId)
     history
 }
 
-/// Checks: I2 — the merged order is a function of the journals, not of arrival.
+/// Checks: I2 — the merged order depends on the journals' contents, not on arrival order.
 #[test]
-fn every_order_of_arrival_gives_the_same_history() {
+fn merged_history_is_independent_of_arrival_order() {
     let seed = rand::rng().random();
     eprintln!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     for _ in 0..100 {
         let count = random.random_range(1..6);
-        let lanes = random_lanes(&mut random, count);
-        let history = merged(&lanes, &mut random);
+        let queues = random_journals(&mut random, count);
+        let history = merged(&queues, &mut random);
         assert!(history.is_sorted());
-        let all: usize = lanes
+        let all: usize = queues
             .iter()
             .flatten()
             .map(|step| match step {
                 Step::Entry(_, entry) => transactions(entry).len(),
-                Step::Promise(_) => 0,
+                Step::ClosedTimestamp(_) => 0,
             })
             .sum();
         assert_eq!(history.len(), all, "nothing is lost or doubled");
         for _ in 0..5 {
-            assert_eq!(merged(&lanes, &mut random), history);
+            assert_eq!(merged(&queues, &mut random), history);
         }
     }
 }
 
 #[test]
-fn a_commit_is_still_wanted_when_a_ceiling_follows_it() {
+fn newest_finds_a_commit_before_a_ceiling_entry() {
     let mut merge = Merge::new(&journals(2), Timestamp(100));
     merge.deliver(JournalId(0), Position(1), entry(&[110])).expect("valid");
     let ceiling = Arc::new(JournalEntry::Ceiling(Timestamp(300)));

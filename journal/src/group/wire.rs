@@ -23,8 +23,8 @@ use openraft::OptionalSend;
 use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use protocol::JournalId;
 use protocol::journal::BoxFuture;
+use protocol::{JournalId, ServiceId};
 use serde::Serialize;
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
@@ -36,8 +36,6 @@ use super::network::{
 };
 use super::types::JournalTypes;
 
-/// The journals' number among a node's services.
-pub const JOURNAL_SERVICE: u16 = 1;
 const WIRE_VERSION: u8 = 1;
 /// Appends of one stream that the group works on; the stream's window bounds their bytes.
 const APPENDS_AHEAD: usize = 64;
@@ -96,7 +94,7 @@ impl Transport for WireTransport {
         request: GroupRequest,
         timeout: Duration,
     ) -> BoxFuture<Result<GroupResponse, TransportError>> {
-        let route = Route { node: target, class: class(&request), service: JOURNAL_SERVICE };
+        let route = Route { node: target, class: class(&request), service: ServiceId::Journal };
         let mut body = header(journal).to_vec();
         body = match postcard::to_extend(&request, body) {
             Ok(body) => body,
@@ -115,7 +113,7 @@ impl Transport for WireTransport {
         journal: JournalId,
         timeout: Duration,
     ) -> Option<BoxFuture<Result<AppendStream, TransportError>>> {
-        let route = Route { node: target, class: Class::Journal, service: JOURNAL_SERVICE };
+        let route = Route { node: target, class: Class::Journal, service: ServiceId::Journal };
         let opening = self.wire.open(route, header(journal).freeze(), timeout);
         Some(Box::pin(async move {
             let WireStream { sender, receiver } = opening.await.map_err(failed)?;
@@ -128,7 +126,7 @@ impl Transport for WireTransport {
     }
 
     fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
-        let route = Route { node: target, class: Class::Control, service: JOURNAL_SERVICE };
+        let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
             // Lost: the leader's next append says more.
             let _ = self.wire.notify(route, body.into());

@@ -1,66 +1,68 @@
-//! One transaction's commit, from the first message to the outcome.
+//! The state machine for one transaction's commit, from the first request to the outcome.
 
 use protocol::ShardId;
-use protocol::adjudication::{ShardMessage, ShardStatus, StatusQuestion};
+use protocol::adjudication::{ShardMessage, ShardStatus, StatusQuery};
 use protocol::key::ShardMap;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
 
 use crate::route::Route;
 
-/// Attempts before the outcome is looked up.
+/// Commit requests sent before the coordinator switches to status queries.
 pub const MAX_ATTEMPTS: u32 = 3;
-/// Look-ups before the outcome is given up as unknown.
-pub const MAX_QUESTIONS: u32 = 3;
-/// The first wait for an answer; each later one is twice as long. Longer than votes are good for, so that most
-/// transactions are over before they are sent again.
-pub const FIRST_WAIT_NANOS: u64 = 2_000_000_000;
+/// Status queries sent before the outcome is reported as unknown.
+pub const MAX_STATUS_QUERIES: u32 = 3;
+/// The first timeout; each later one doubles. It is longer than a vote is valid, so most
+/// transactions have ended before they are sent again.
+pub const FIRST_TIMEOUT_NANOS: u64 = 2_000_000_000;
 
-/// What happens to a coordinator.
+/// An input of the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// The leader's answer.
+    /// The deciding shard's reply to the commit.
     Reply(Outcome),
-    /// The leader's answer to a question.
+    /// The deciding shard's answer to a status query.
     Status(ShardStatus),
-    /// The wait that was asked for is over.
+    /// The time from the last [`Action::Wait`] has passed.
     Timeout,
 }
 
-/// What it wants done.
+/// An action for the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Send {
         to: ShardId,
         message: ShardMessage,
     },
-    /// Call again with [`Event::Timeout`] unless something happens before. Replaces an earlier wait.
+    /// Send [`Event::Timeout`] after this time, unless another event comes first. Replaces an
+    /// earlier wait.
     Wait {
         nanos: u64,
     },
-    /// The end.
+    /// The final outcome.
     Done(Outcome),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
-    /// So many attempts are sent.
+    /// Awaiting a reply, with the number of attempts sent.
     Sent(u32),
-    /// So many questions are asked.
-    Asking(u32),
+    /// Awaiting a status, with the number of queries sent.
+    Querying(u32),
     Done,
 }
 
-/// Takes one transaction through its commit.
+/// Coordinates the commit of one transaction.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     request: CommitRequest,
     route: Option<Route>,
     state: State,
-    /// A refusal that says nothing about earlier copies of the request.
+    /// A refusal that applies to one copy of the request only. It is reported once a status query
+    /// confirms the abort.
     refusal: Option<Refusal>,
 }
 
-/// Whether a refusal settles all copies of a request, not only the one it answers.
+/// Whether a refusal applies to all copies of a request, and not only to the one that it answers.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. })
 }
@@ -71,12 +73,12 @@ impl Coordinator {
         Coordinator { request, route, state: State::Sent(0), refusal: None }
     }
 
-    /// The shard whose word counts.
-    pub fn leader(&self) -> Option<ShardId> {
-        self.route.as_ref().map(|route| route.leader)
+    /// `None` for an empty transaction.
+    pub fn deciding_shard(&self) -> Option<ShardId> {
+        self.route.as_ref().map(|route| route.deciding_shard)
     }
 
-    /// Where it stands: all that changes over its life.
+    /// Hashes the mutable state, for the model checker.
     pub fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
         std::hash::Hash::hash(&(self.state, &self.refusal), hasher);
     }
@@ -84,21 +86,21 @@ impl Coordinator {
     /// Sends the first attempt.
     pub fn start(&mut self, actions: &mut Vec<Action>) {
         if self.route.is_none() {
-            // Nothing is written and nothing is checked: it is as it was at its start.
+            // An empty transaction commits at its snapshot.
             let tau_commit = self.request.tau_start;
             return self.finish(Outcome::Committed { tau_commit }, actions);
         }
         self.send(1, actions);
     }
 
-    /// Takes one event.
+    /// Processes one event, and adds the resulting actions to `actions`.
     pub fn step(&mut self, event: Event, actions: &mut Vec<Action>) {
         match (self.state, event) {
             (State::Done, _) => {}
             (State::Sent(attempts), Event::Reply(outcome)) => {
-                self.reply(attempts, outcome, actions)
+                self.on_reply(attempts, outcome, actions)
             }
-            (State::Asking(_), Event::Reply(outcome)) => match outcome {
+            (State::Querying(_), Event::Reply(outcome)) => match outcome {
                 Outcome::Unknown { .. } => {}
                 Outcome::Refused(refusal) if !is_final(&refusal) => self.refusal = Some(refusal),
                 known => self.finish(known, actions),
@@ -106,48 +108,50 @@ impl Coordinator {
             (State::Sent(attempts), Event::Timeout) if attempts < MAX_ATTEMPTS => {
                 self.send(attempts + 1, actions);
             }
-            (State::Sent(_), Event::Timeout) => self.ask(1, actions),
-            (State::Asking(questions), Event::Timeout) if questions < MAX_QUESTIONS => {
-                self.ask(questions + 1, actions);
+            (State::Sent(_), Event::Timeout) => self.query_status(1, actions),
+            (State::Querying(queries), Event::Timeout) if queries < MAX_STATUS_QUERIES => {
+                self.query_status(queries + 1, actions);
             }
-            (State::Asking(_), Event::Timeout) => {
+            (State::Querying(_), Event::Timeout) => {
                 let reason = "the adjudicators did not answer".to_owned();
                 self.finish(Outcome::Unknown { reason }, actions);
             }
-            (State::Asking(questions), Event::Status(status)) => {
-                self.status(questions, status, actions);
+            (State::Querying(queries), Event::Status(status)) => {
+                self.on_status(queries, status, actions);
             }
             (State::Sent(_), Event::Status(_)) => {}
         }
     }
 
-    fn reply(&mut self, attempts: u32, outcome: Outcome, actions: &mut Vec<Action>) {
+    fn on_reply(&mut self, attempts: u32, outcome: Outcome, actions: &mut Vec<Action>) {
         match outcome {
-            Outcome::Unknown { .. } => self.ask(1, actions),
-            // Another copy of the request may still be under way and find the leader in a better state; or the leader
-            // is a successor that cannot know what its predecessor did with an earlier copy.
+            Outcome::Unknown { .. } => self.query_status(1, actions),
+            // Another copy of the request may still be in transit and succeed. Or the refusal comes
+            // from a successor, which cannot know what its predecessor did with an earlier copy.
             Outcome::Refused(refusal) if attempts > 1 && !is_final(&refusal) => {
                 self.refusal = Some(refusal);
-                self.ask(1, actions);
+                self.query_status(1, actions);
             }
             known => self.finish(known, actions),
         }
     }
 
-    fn status(&mut self, questions: u32, status: ShardStatus, actions: &mut Vec<Action>) {
+    fn on_status(&mut self, queries: u32, status: ShardStatus, actions: &mut Vec<Action>) {
         match status {
             ShardStatus::Committed { tau_commit } => {
                 self.finish(Outcome::Committed { tau_commit }, actions);
             }
             ShardStatus::NotCommitted => {
-                let refusal = self.refusal.take().unwrap_or_else(|| Refusal::Unavailable {
-                    reason: "the commit did not reach its adjudicator in time".to_owned(),
+                let refusal = self.refusal.take().unwrap_or_else(|| {
+                    Refusal::unavailable("the commit did not reach its adjudicator in time")
                 });
                 self.finish(Outcome::Refused(refusal), actions);
             }
-            // Ask again after a while.
-            ShardStatus::InProgress if questions <= MAX_QUESTIONS => {}
-            ShardStatus::InProgress | ShardStatus::ElsewhereBy { .. } | ShardStatus::Unknown => {
+            // The pending timeout sends the next query.
+            ShardStatus::InProgress if queries <= MAX_STATUS_QUERIES => {}
+            ShardStatus::InProgress
+            | ShardStatus::OtherShardDecides { .. }
+            | ShardStatus::Unknown => {
                 let reason = "the connection to the adjudicator was lost during commit".to_owned();
                 self.finish(Outcome::Unknown { reason }, actions);
             }
@@ -159,15 +163,16 @@ impl Coordinator {
         self.state = State::Sent(attempt);
         let messages = route.messages(&self.request);
         actions.extend(messages.into_iter().map(|(to, message)| Action::Send { to, message }));
-        actions.push(Action::Wait { nanos: FIRST_WAIT_NANOS << (attempt - 1) });
+        actions.push(Action::Wait { nanos: FIRST_TIMEOUT_NANOS << (attempt - 1) });
     }
 
-    fn ask(&mut self, question: u32, actions: &mut Vec<Action>) {
+    fn query_status(&mut self, number: u32, actions: &mut Vec<Action>) {
         let Some(route) = &self.route else { return };
-        self.state = State::Asking(question);
-        let asked = StatusQuestion { id: self.request.id, tau_start: Some(self.request.tau_start) };
-        actions.push(Action::Send { to: route.leader, message: ShardMessage::Status(asked) });
-        actions.push(Action::Wait { nanos: FIRST_WAIT_NANOS << (question - 1) });
+        self.state = State::Querying(number);
+        let query = StatusQuery { id: self.request.id, tau_start: Some(self.request.tau_start) };
+        actions
+            .push(Action::Send { to: route.deciding_shard, message: ShardMessage::Status(query) });
+        actions.push(Action::Wait { nanos: FIRST_TIMEOUT_NANOS << (number - 1) });
     }
 
     fn finish(&mut self, outcome: Outcome, actions: &mut Vec<Action>) {
@@ -192,7 +197,7 @@ mod tests {
                 value: None,
                 class: Some(ConflictClass::Exclusive),
             }],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: vec![],
             ranges: vec![],
             schema: vec![],
@@ -210,7 +215,7 @@ mod tests {
     }
 
     fn unavailable() -> Outcome {
-        Outcome::Refused(Refusal::Unavailable { reason: "test".into() })
+        Outcome::Refused(Refusal::unavailable("test"))
     }
 
     fn unknown() -> Outcome {
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_word_is_the_outcome_and_later_words_change_nothing() {
+    fn first_reply_is_the_outcome_and_later_replies_are_ignored() {
         let (mut coordinator, actions) = started();
         assert!(matches!(actions[..], [Action::Send { .. }, Action::Wait { .. }]));
         let outcome = Outcome::Committed { tau_commit: Timestamp(9) };
@@ -241,11 +246,12 @@ mod tests {
         assert!(matches!(&done[..], [Action::Done(Outcome::Refused(_))]));
     }
 
-    /// A successor below whose floor the transaction is cannot know whether its predecessor committed it.
+    /// A successor whose floor is above the snapshot cannot know whether its predecessor committed
+    /// the transaction.
     ///
     /// Checks: A1
     #[test]
-    fn too_old_after_a_second_attempt_is_unknown_unless_the_leader_knows() {
+    fn too_old_after_a_retry_is_unknown_unless_a_status_query_resolves_it() {
         let too_old = Outcome::Refused(Refusal::TooOld { floor: Timestamp(9) });
         let (mut moved, _) = started();
         step(&mut moved, Event::Timeout);
@@ -261,7 +267,7 @@ mod tests {
 
     /// Checks: A1
     #[test]
-    fn unknown_stays_unknown_unless_the_leader_settles_it() {
+    fn unknown_stays_unknown_unless_a_status_query_resolves_it() {
         let (mut lost, _) = started();
         step(&mut lost, Event::Reply(unknown()));
         let done = step(&mut lost, Event::Status(ShardStatus::Unknown));
@@ -274,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_ends_after_a_bounded_number_of_attempts_as_unknown() {
+    fn repeated_timeouts_end_as_unknown() {
         let (mut coordinator, _) = started();
         let mut timeouts = 0;
         loop {
@@ -285,6 +291,6 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(timeouts, MAX_ATTEMPTS + MAX_QUESTIONS);
+        assert_eq!(timeouts, MAX_ATTEMPTS + MAX_STATUS_QUERIES);
     }
 }

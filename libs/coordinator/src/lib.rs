@@ -1,21 +1,30 @@
-//! Takes one transaction through its commit: a state machine without I/O.
+//! The commit coordinator: a state machine without I/O that runs one transaction's commit.
 //!
-//! It finds the shards that have a say, picks the one that leads (`docs/internals/commit-protocol.md`: nearest, most keys, lowest id), sends each
-//! its part, and turns what comes back into one outcome. It holds nothing that must survive: when it dies, the leader
-//! decides without it.
+//! It finds the participating shards, chooses the deciding shard, sends each shard its part, and
+//! turns the replies into one outcome. It has no durable state: if it crashes, the deciding shard
+//! finishes without it.
 //!
-//! Only the leader's answer counts, and the leader stays the same over all attempts, so there is one place that knows.
+//! # Rules
 //!
-//! | what happened | what the client is told |
+//! Only the deciding shard's reply counts, and every attempt uses the same deciding shard.
+//!
+//! | reply | outcome |
 //! | --- | --- |
-//! | the leader says committed or refused | that |
-//! | the leader says unavailable to the only request sent | that: nothing happened |
-//! | unavailable or below the floor, but there was an earlier copy of the request | unknown, unless the leader settles it |
-//! | the leader says unknown | unknown, unless the leader settles it |
-//! | no answer to any attempt | unknown, unless the leader settles it |
+//! | committed, or refused for a conflict | the same |
+//! | *unavailable*, *too old* or *disk full*, to the only request sent | the same: the request had no effect |
+//! | one of those three, after more than one request | decided by a status query |
+//! | unknown, or no reply to any attempt | decided by a status query |
 //!
-//! The leader settles it when it is asked for the status: with `tau_start` in the question it answers *not committed*
-//! for what it has never heard of, and refuses it from then on.
+//! A status query carries `tau_start`. That lets the shard answer *not committed* for a transaction
+//! that it has never received, and refuse it from then on. If no query gets a definite answer, the
+//! outcome is *unknown*.
+//!
+//! # A crash, step by step
+//!
+//! The deciding shard's leader commits T and crashes before it replies. The coordinator times out
+//! and sends T again. The successor's floor is above T's snapshot, so it replies *too old*.
+//! Reporting that as an abort would be wrong, so the coordinator asks for the status. The successor
+//! does not know T, and the outcome is *unknown*. The caller then resolves it from storage.
 //!
 //! Upholds: A1, D2
 

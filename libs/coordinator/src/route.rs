@@ -1,21 +1,21 @@
-//! Which shards have a say in a transaction, and which of them leads.
+//! Splits a transaction among its participating shards, and chooses the deciding shard.
 
 use std::collections::BTreeMap;
 
 use protocol::ShardId;
-use protocol::adjudication::{LeaderPart, Part, Prepare, ShardMessage};
+use protocol::adjudication::{DecidingPart, Part, Prepare, ShardMessage};
 use protocol::key::{PRIMARY_INDEX, ShardMap, prefix};
 use protocol::transaction::{Check, CommitRequest, ConflictClass, DecidedWrite};
 
-/// Where a transaction goes.
+/// The participants of a transaction, each with the keys that it validates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    pub leader: ShardId,
+    pub deciding_shard: ShardId,
     pub parts: BTreeMap<ShardId, Part>,
 }
 
 impl Route {
-    /// `None` for a transaction that asks for nothing.
+    /// Returns `None` for an empty transaction.
     pub fn new(request: &CommitRequest, map: &ShardMap, nearest: Option<ShardId>) -> Option<Route> {
         let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
         for write in &request.writes {
@@ -24,9 +24,9 @@ impl Route {
                 part.keys.push(Check { key: write.key.clone(), class });
             }
         }
-        for addition in &request.additions {
-            let part = parts.entry(map.shard_of(&addition.key)).or_default();
-            part.keys.push(Check { key: addition.key.clone(), class: ConflictClass::Delta });
+        for row_delta in &request.row_deltas {
+            let part = parts.entry(map.shard_of(&row_delta.key)).or_default();
+            part.keys.push(Check { key: row_delta.key.clone(), class: ConflictClass::Delta });
         }
         for check in &request.checks {
             parts.entry(map.shard_of(&check.key)).or_default().keys.push(check.clone());
@@ -42,7 +42,7 @@ impl Route {
             }
         }
         if parts.is_empty() {
-            // Nothing is checked; somebody has to put it into a journal nevertheless.
+            // Nothing needs validation, but one shard must still append the transaction.
             let shard = match (request.writes.first(), request.schema.first()) {
                 (Some(write), _) => map.shard_of(&write.key),
                 (None, Some(used)) => map.shard_of(&prefix(used.table(), PRIMARY_INDEX)),
@@ -53,33 +53,35 @@ impl Route {
         for part in parts.values_mut() {
             part.schema.clone_from(&request.schema);
         }
-        let leader = leader(&parts, nearest)?;
-        Some(Route { leader, parts })
+        let deciding_shard = choose_deciding_shard(&parts, nearest)?;
+        Some(Route { deciding_shard, parts })
     }
 
-    /// The messages of one attempt, the leader's first so that votes do not overtake it needlessly.
+    /// The messages of one attempt. The deciding shard's comes first, so that it usually arrives
+    /// before the votes.
     pub fn messages(&self, request: &CommitRequest) -> Vec<(ShardId, ShardMessage)> {
         if self.parts.len() == 1 {
-            return vec![(self.leader, ShardMessage::Commit(request.clone()))];
+            return vec![(self.deciding_shard, ShardMessage::Commit(request.clone()))];
         }
         let participants: Vec<ShardId> =
-            self.parts.keys().copied().filter(|shard| *shard != self.leader).collect();
+            self.parts.keys().copied().filter(|shard| *shard != self.deciding_shard).collect();
         let writes = request
             .writes
             .iter()
             .map(|write| DecidedWrite { key: write.key.clone(), value: write.value.clone() })
             .collect();
-        let additions = request.additions.clone();
-        let mut lead = Some(LeaderPart { participants: participants.clone(), writes, additions });
-        std::iter::once(self.leader)
+        let row_deltas = request.row_deltas.clone();
+        let mut deciding_part =
+            Some(DecidingPart { participants: participants.clone(), writes, row_deltas });
+        std::iter::once(self.deciding_shard)
             .chain(participants)
             .map(|shard| {
                 let prepare = Prepare {
                     id: request.id,
                     tau_start: request.tau_start,
-                    leader: self.leader,
+                    deciding_shard: self.deciding_shard,
                     part: self.parts.get(&shard).cloned().unwrap_or_default(),
-                    lead: lead.take(),
+                    deciding_part: deciding_part.take(),
                 };
                 (shard, ShardMessage::Prepare(prepare))
             })
@@ -87,7 +89,10 @@ impl Route {
     }
 }
 
-fn leader(parts: &BTreeMap<ShardId, Part>, nearest: Option<ShardId>) -> Option<ShardId> {
+fn choose_deciding_shard(
+    parts: &BTreeMap<ShardId, Part>,
+    nearest: Option<ShardId>,
+) -> Option<ShardId> {
     if let Some(nearest) = nearest.filter(|shard| parts.contains_key(shard)) {
         return Some(nearest);
     }
@@ -128,7 +133,7 @@ mod tests {
             id: TransactionId(uuid::Uuid::from_u128(1)),
             tau_start: Timestamp(1),
             writes: keys.iter().map(write).collect(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: vec![],
             ranges: vec![],
             schema: vec![],
@@ -136,20 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn leader_is_the_nearest_then_the_one_with_most_keys_then_the_lowest() {
+    fn deciding_shard_is_chosen_by_proximity_then_key_count_then_id() {
         let map = ShardMap::new(3);
         let even = request(&[key(&map, 2, 0), key(&map, 1, 0)]);
-        assert_eq!(Route::new(&even, &map, None).expect("a route").leader, ShardId(1));
+        assert_eq!(Route::new(&even, &map, None).expect("a route").deciding_shard, ShardId(1));
         let uneven = request(&[key(&map, 2, 0), key(&map, 1, 0), key(&map, 2, 1)]);
-        assert_eq!(Route::new(&uneven, &map, None).expect("a route").leader, ShardId(2));
+        assert_eq!(Route::new(&uneven, &map, None).expect("a route").deciding_shard, ShardId(2));
         let near = Route::new(&uneven, &map, Some(ShardId(1))).expect("a route");
-        assert_eq!(near.leader, ShardId(1));
+        assert_eq!(near.deciding_shard, ShardId(1));
         let far = Route::new(&uneven, &map, Some(ShardId(0))).expect("a route");
-        assert_eq!(far.leader, ShardId(2));
+        assert_eq!(far.deciding_shard, ShardId(2));
     }
 
     #[test]
-    fn every_shard_gets_its_keys_only_and_the_leader_all_writes() {
+    fn participants_get_their_keys_and_the_deciding_shard_all_writes() {
         let map = ShardMap::new(3);
         let request = request(&[key(&map, 0, 0), key(&map, 1, 0), key(&map, 0, 1)]);
         let route = Route::new(&request, &map, None).expect("a route");
@@ -159,16 +164,16 @@ mod tests {
         for (shard, message) in messages {
             let ShardMessage::Prepare(prepare) = message else { panic!("a prepare") };
             assert!(prepare.part.keys.iter().all(|check| map.shard_of(&check.key) == shard));
-            assert_eq!(prepare.lead.is_some(), shard == ShardId(0));
-            if let Some(lead) = prepare.lead {
-                assert_eq!(lead.writes.len(), 3);
-                assert_eq!(lead.participants, [ShardId(1)]);
+            assert_eq!(prepare.deciding_part.is_some(), shard == ShardId(0));
+            if let Some(part) = prepare.deciding_part {
+                assert_eq!(part.writes.len(), 3);
+                assert_eq!(part.participants, [ShardId(1)]);
             }
         }
     }
 
     #[test]
-    fn definitions_concern_all_shards_and_ranges_those_that_may_own_keys() {
+    fn schema_changes_and_wide_ranges_involve_all_shards() {
         let map = ShardMap::new(4);
         let mut change = request(&[key(&map, 1, 0)]);
         change.schema.push(SchemaUse::Definition(TableId(2_000)));
@@ -182,11 +187,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_checked_still_has_a_journal_and_nothing_has_none() {
+    fn unchecked_writes_have_a_route_and_empty_requests_none() {
         let map = ShardMap::new(4);
         let mut unchecked = request(&[key(&map, 3, 0)]);
         unchecked.writes[0].class = None;
-        assert_eq!(Route::new(&unchecked, &map, None).expect("a route").leader, ShardId(3));
+        assert_eq!(Route::new(&unchecked, &map, None).expect("a route").deciding_shard, ShardId(3));
         assert_eq!(Route::new(&request(&[]), &map, None), None);
     }
 }

@@ -1,4 +1,6 @@
-//! What query processors and adjudicators say to each other, and adjudicators among themselves (`docs/internals/commit-protocol.md`).
+//! The messages and traits of the commit protocol (`docs/internals/commit-protocol.md`).
+//!
+//! The order of fields and variants is part of the wire format.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,94 +8,96 @@ use crate::identity::{JournalId, ShardId, TransactionId};
 use crate::journal::{BoxFuture, Position};
 use crate::time::Timestamp;
 use crate::transaction::{
-    Addition, Check, CommitRequest, DecidedWrite, Outcome, RangeCheck, Refusal, SchemaUse,
+    Check, CommitRequest, DecidedWrite, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse,
     TransactionStatus,
 };
 
-/// Decides commits: the query processor's view of all adjudicators together.
+/// The query processor's interface to all adjudicators.
 ///
-/// Contract: the same request (same id) may be sent again and has the same outcome. Dropping the future leaves that
-/// unknown. `Outcome::Committed` is durable; it is visible to reads once storage's watermark has reached
-/// `tau_commit`, which the caller waits for before it tells its client.
+/// Contract: a request may be sent again with the same id, and gets the same outcome. Dropping the
+/// future leaves the outcome unknown. `Outcome::Committed` is durable. It becomes visible to reads
+/// once storage's watermark has reached `tau_commit`, and the caller waits for that before it
+/// replies to its client.
 pub trait Commit: Send + Sync {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome>;
 
-    /// As [`Commit::commit`], for a session whose client waits for it. Whoever passes commits on for others may have to
-    /// tell that client how it ended.
+    /// As [`Commit::commit`], for a session whose client awaits the outcome. An implementation that
+    /// forwards commits for another process may have to reply to that client itself.
     fn commit_for(&self, _session: i32, request: CommitRequest) -> BoxFuture<Outcome> {
         self.commit(request)
     }
 
-    /// What became of a transaction (`docs/internals/commit-protocol.md`).
+    /// Looks up the outcome of a transaction.
     fn status(&self, id: TransactionId) -> BoxFuture<TransactionStatus>;
 }
 
-/// What an adjudicator says about the future of its journal: once all entries up to `after` are delivered, nothing at
-/// or before `up_to` will follow, whoever leads the journal.
+/// A journal's guarantee that no entry after position `after` has a commit at or below `up_to`. It
+/// holds across leader changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Promise {
+pub struct ClosedTimestamp {
     pub journal: JournalId,
     pub up_to: Timestamp,
     pub after: Position,
 }
 
-/// Why there is no promise.
+/// Why a timestamp could not be closed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-pub enum BumpError {
-    /// The adjudicator does not lead its journal now, or has too much to do: ask again.
+pub enum CloseTimestampError {
+    /// The adjudicator is not the leader, or is overloaded. The caller may retry.
     #[error("closed timestamp unavailable: {reason}")]
     Unavailable { reason: String },
-    /// Too far in the future; a promise for it would hold up every commit until then.
+    /// The timestamp is too far in the future. Closing it would delay every commit until then.
     #[error("cannot close timestamps beyond {at_most} yet")]
     TooFarAhead { at_most: Timestamp },
-    /// There is no such journal.
     #[error("no such journal")]
     UnknownJournal,
 }
 
-/// Asks adjudicators for promises.
+/// Asks adjudicators to close timestamps.
 ///
-/// Contract: an answer has `up_to >= at_least`. It comes at once while `at_least` is under the ceiling and nothing at
-/// or below it is on its way to the journal; otherwise after one append. Dropping the future withdraws nothing.
-pub trait Promises: Send + Sync {
-    fn bump(
+/// Contract: the result has `up_to >= at_least`. It is immediate if `at_least` is under the ceiling
+/// and no commit at or below it is in flight; otherwise it takes one append. Dropping the future
+/// does not withdraw the request.
+pub trait TimestampCloser: Send + Sync {
+    fn close_timestamp(
         &self,
         journal: JournalId,
         at_least: Timestamp,
-    ) -> BoxFuture<Result<Promise, BumpError>>;
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>>;
 }
 
-/// A promise that nobody asked for and that waits for nothing where it is made: it counts once everything up to `after`
-/// *and* all transactions up to `over` are delivered, which are on their way to the journal.
+/// A closed timestamp that a leader sends unasked, without waiting for its appends. It takes effect
+/// once position `after` *and* all commits up to `in_flight_up_to` are delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct PromiseAhead {
-    pub promise: Promise,
-    /// The last timestamp issued at or below `up_to` that may not be durable yet; zero if there is none.
-    pub over: Timestamp,
+pub struct PushedClosedTimestamp {
+    pub closed: ClosedTimestamp,
+    /// The last timestamp issued at or below `up_to` that may not be durable yet; zero if there is
+    /// none.
+    pub in_flight_up_to: Timestamp,
 }
 
-/// Takes promises ahead of time, in any order.
-pub trait PromiseSink: Send + Sync {
-    fn promised(&self, promises: Vec<PromiseAhead>);
+/// Receives pushed closed timestamps, in any order.
+pub trait ClosedTimestampSink: Send + Sync {
+    fn push(&self, closed: Vec<PushedClosedTimestamp>);
 }
 
-/// What one shard has to check of a transaction.
+/// The part of a transaction that one shard validates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Part {
-    /// Written and checked keys of this shard alike.
+    /// The shard's keys, both written and only checked.
     pub keys: Vec<Check>,
     pub ranges: Vec<RangeCheck>,
     pub schema: Vec<SchemaUse>,
 }
 
-/// What the leader of a transaction gets on top of its part.
+/// The extra contents of the deciding shard's [`Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct LeaderPart {
+pub struct DecidingPart {
     /// The other shards, whose votes are needed.
     pub participants: Vec<ShardId>,
     /// The writes of all shards.
     pub writes: Vec<DecidedWrite>,
-    pub additions: Vec<Addition>,
+    pub row_deltas: Vec<RowDelta>,
 }
 
 /// Asks a shard for its vote.
@@ -101,14 +105,14 @@ pub struct LeaderPart {
 pub struct Prepare {
     pub id: TransactionId,
     pub tau_start: Timestamp,
-    /// The shard that decides, and in whose journal the transaction will be.
-    pub leader: ShardId,
+    /// The shard that collects the votes and appends the transaction to its journal.
+    pub deciding_shard: ShardId,
     pub part: Part,
-    /// For the leader only.
-    pub lead: Option<LeaderPart>,
+    /// Set only in the message to the deciding shard.
+    pub deciding_part: Option<DecidingPart>,
 }
 
-/// A shard's answer to [`Prepare`], sent to the leader of the transaction.
+/// A participant's answer to [`Prepare`], sent to the deciding shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
     pub id: TransactionId,
@@ -126,52 +130,55 @@ pub enum VoteAnswer {
     No(Refusal),
 }
 
-/// What the leader decided.
+/// The outcome that the deciding shard has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
-    /// Is being appended at this timestamp. It may still be lost; then its keys only look written.
+    /// The transaction is being appended at this timestamp. If the append is lost, participants
+    /// have recorded writes that never happened, which can only cause extra aborts.
     Committed { tau_commit: Timestamp },
-    /// Will never be in a journal.
-    Abandoned,
+    /// The transaction will never be in a journal.
+    Aborted,
 }
 
-/// The leader of a transaction tells the other shards.
+/// The deciding shard's message to the other participants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct GoAhead {
+pub struct Decision {
     pub id: TransactionId,
     pub verdict: Verdict,
 }
 
-/// Asks the shard that leads (or alone decides) a transaction what became of it.
+/// Asks the deciding shard for the outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct StatusQuestion {
+pub struct StatusQuery {
     pub id: TransactionId,
-    /// With it the shard can answer `NotCommitted` for a transaction it has never heard of, and refuses it from then on.
+    /// Lets the shard answer `NotCommitted` for a transaction that it has never received, and
+    /// refuse it from then on.
     pub tau_start: Option<Timestamp>,
 }
 
-/// What one shard knows about a transaction.
+/// One shard's knowledge of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardStatus {
     /// Durable.
     Committed { tau_commit: Timestamp },
-    /// Is not and will never be in this shard's journal.
+    /// The transaction is not in this shard's journal, and never will be.
     NotCommitted,
-    /// This shard has yet to decide, or its append is under way.
+    /// This shard has yet to decide, or its append is in flight.
     InProgress,
-    /// Another shard leads it.
-    ElsewhereBy { leader: ShardId },
-    /// Nothing can be said (never heard of, too long ago, append lost from sight, or not leading now).
+    /// This shard is only a participant.
+    OtherShardDecides { deciding_shard: ShardId },
+    /// The shard never received the transaction, has evicted its outcome, has lost track of its
+    /// append, or is not the leader.
     Unknown,
 }
 
-/// Everything that is sent to a shard by query processors and by other shards.
+/// A message to a shard, from a coordinator or from another shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardMessage {
-    /// All keys belong to this shard.
+    /// A single-shard commit: all keys belong to this shard.
     Commit(CommitRequest),
     Prepare(Prepare),
     Vote(Vote),
-    GoAhead(GoAhead),
-    Status(StatusQuestion),
+    Decision(Decision),
+    Status(StatusQuery),
 }

@@ -1,4 +1,4 @@
-//! What the crossbar hands to its subscribers, and what they ask of it.
+//! The interface between the crossbar and its subscribers.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::journal::{BoxFuture, JournalEntry, Position};
 use crate::time::Timestamp;
 use crate::transaction::DecidedTransaction;
 
-/// One transaction inside a journal entry that is shared rather than copied.
+/// A reference to one transaction in a shared journal entry.
 #[derive(Clone, Debug)]
 pub struct DeliveredTransaction {
     pub journal: JournalId,
@@ -17,7 +17,7 @@ pub struct DeliveredTransaction {
 }
 
 impl DeliveredTransaction {
-    /// The `index`-th transaction of `entry`; `None` if there is no such one.
+    /// The `index`-th transaction of `entry`; `None` if there is none.
     pub fn new(
         journal: JournalId,
         entry: Arc<JournalEntry>,
@@ -43,50 +43,52 @@ impl Deref for DeliveredTransaction {
     }
 }
 
-/// The next part of the merged history: all transactions of all journals above the last delivery's watermark and at or
-/// below this one's.
+/// The next part of the merged history: the transactions of all journals above the previous
+/// delivery's watermark, up to this one's.
 #[derive(Clone, Debug, Default)]
 pub struct Delivery {
     /// In order of `(tau_commit, journal)`.
     pub transactions: Vec<DeliveredTransaction>,
-    /// Nothing at or before this will follow.
+    /// No later delivery has a commit at or below this timestamp.
     pub watermark: Timestamp,
-    /// For each journal the last entry all of whose transactions are part of this or an earlier delivery.
+    /// For each journal, the last entry whose transactions are all in this or an earlier delivery.
     pub positions: Vec<(JournalId, Position)>,
 }
 
-/// Why a subscriber did not take a delivery.
+/// Why a subscriber did not apply a delivery.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// Not all of it was applied; the same delivery is to be offered again (a full disk, for example).
+    /// A transient failure, such as a full disk. The crossbar offers the same delivery again.
     #[error("cannot apply now: {reason}")]
     Retry { reason: String },
-    /// The subscriber has failed for good; the process must not go on.
+    /// The subscriber has failed permanently, and the process must stop.
     #[error("cannot apply: {reason}")]
     Fatal { reason: String },
 }
 
-/// Takes deliveries.
+/// A subscriber of the crossbar.
 ///
-/// Contract: deliveries come one at a time and in order; all of one is visible to readers when `apply` returns `Ok`.
-/// What the sink has applied already it skips, so offering a delivery twice is harmless. `apply` may block.
+/// Contract: deliveries come one at a time and in order. A whole delivery is visible to readers
+/// when `apply` returns `Ok`. The sink skips what it has already applied, so a repeated delivery is
+/// harmless. `apply` may block.
 pub trait DeliverySink: Send + Sync {
     fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError>;
 }
 
-/// Why the watermark will not reach a timestamp.
+/// Why a wait for the watermark failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReachError {
-    /// Too many are waiting already: try again.
+pub enum WatermarkError {
+    /// Too many readers are waiting. The caller may retry.
     #[error("too many readers are waiting for the watermark")]
     Overloaded,
-    /// Delivery has stopped for good.
+    /// Delivery has stopped permanently.
     #[error("delivery has stopped: {reason}")]
     Stopped { reason: String },
 }
 
-/// Moves the watermark.
-pub trait Reach: Send + Sync {
-    /// Resolves when every subscriber has applied everything at or before `tau`. Dropping the future withdraws the wish.
-    fn reach(&self, tau: Timestamp) -> BoxFuture<Result<(), ReachError>>;
+/// Advances the watermark on demand.
+pub trait WatermarkWait: Send + Sync {
+    /// Resolves when every subscriber has applied all commits up to `tau`. Dropping the future
+    /// cancels the wait.
+    fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), WatermarkError>>;
 }

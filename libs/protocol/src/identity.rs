@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A transaction's identity: chosen by the query processor, unique for ever, the key of deduplication and of outcome
-/// look-ups.
+/// The globally unique id of a transaction, chosen by the query processor. Deduplication and
+/// outcome lookups use it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionId(pub Uuid);
 
@@ -37,11 +37,12 @@ macro_rules! numbered {
 }
 
 numbered!(
-    /// One adjudicator's range of keys.
+    /// The keys that one adjudicator is responsible for.
     ShardId
 );
 numbered!(
-    /// One journal. The adjudicator of shard `n` leads journal `n`; journal 0 also records which journals exist.
+    /// One shard's Raft log. The adjudicator of shard `n` leads journal `n`; journal 0 also records
+    /// which journals exist.
     JournalId
 );
 numbered!(
@@ -49,6 +50,6 @@ numbered!(
     TableId
 );
 numbered!(
-    /// A node of the cluster; stable over restarts and changes of address.
+    /// A node of the cluster; stable across restarts and address changes.
     NodeId
 );

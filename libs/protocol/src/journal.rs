@@ -1,4 +1,4 @@
-//! The journal's contract.
+//! The interface of a journal: one shard's replicated log of committed transactions.
 
 use std::sync::Arc;
 
@@ -8,18 +8,19 @@ use crate::identity::JournalId;
 use crate::time::Timestamp;
 use crate::transaction::DecidedTransaction;
 
-/// A place in one journal; grows by one per entry.
+/// The index of an entry in its journal.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct Position(pub u64);
 
-/// One entry. Everything in a journal is decided; nothing in it is ever undone.
+/// A journal entry. It holds only final decisions, and is never undone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JournalEntry {
-    /// Transactions in ascending `tau_commit`, all above every earlier one of this journal.
+    /// Transactions in ascending `tau_commit`, all above the journal's earlier commits.
     Transactions(Vec<DecidedTransaction>),
-    /// From now on promises up to this timestamp may be made (`docs/internals/commit-protocol.md`).
+    /// Allows votes and closed timestamps up to this timestamp
+    /// (`docs/internals/commit-protocol.md`).
     Ceiling(Timestamp),
 }
 
@@ -28,13 +29,13 @@ pub enum JournalEntry {
 pub enum JournalError {
     /// This node does not lead the journal: nothing was appended.
     NotLeader { leader: Option<u64> },
-    /// The log has no room: nothing was appended (53100).
+    /// The disk is full: nothing was appended (53100).
     Full,
-    /// The queue is at its maximum: nothing was appended.
+    /// The append queue is full: nothing was appended.
     Overloaded,
     /// The append may or may not survive.
     Unknown { reason: String },
-    /// The journal has stopped for good.
+    /// The journal has stopped permanently.
     Closed { reason: String },
 }
 
@@ -43,26 +44,29 @@ pub type BoxFuture<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// One replicated journal.
 ///
-/// Contract: entries appended by one caller, one call after the other, are in the journal in the order of the calls
-/// (appends may be in flight at the same time). They are taken only in the term that `lead` answered last, if it was
-/// called: a leader that was deposed and elected again cannot append by mistake. A resolved `Ok` means durable on a quorum, for ever. Every entry is
-/// delivered to the [`JournalSink`] in order of position, exactly once per process, after it is durable; after a
-/// restart delivery starts again behind the position that the sink asked for. Dropping the future does not cancel the append.
+/// Contract:
+///
+/// - One caller's appends enter the journal in call order, even if several are in flight.
+/// - After a call to `lead`, appends are accepted only in the term that it last returned. So a
+///   leader that was deposed and reelected cannot append with stale state.
+/// - `Ok` means durable on a quorum. Dropping the future does not cancel the append.
+/// - Each durable entry is delivered to the [`JournalSink`] in position order, exactly once per
+///   process. After a restart, delivery resumes after the position that the sink asked for.
 pub trait Journal: Send + Sync {
     fn id(&self) -> JournalId;
 
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
-    /// The highest ceiling in the journal at the time this node became its leader, after all entries before that are
-    /// delivered or held back by the sink; waits until this node leads. The adjudicator's floor.
+    /// Waits until this node is the leader and all earlier entries are delivered, or held back by
+    /// the sink. The result determines the adjudicator's floor.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
 
-/// What a new leader starts from.
+/// The journal's state at the start of a leader's term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
     pub term: u64,
-    /// No promise was ever made above this.
+    /// No timestamp above this was ever closed.
     pub ceiling: Timestamp,
     /// No transaction was ever committed above this.
     pub last_commit: Timestamp,
@@ -70,7 +74,8 @@ pub struct Leadership {
     pub position: Position,
 }
 
-/// Receives what becomes durable. Called from the journal's own task: it must be quick and must not block.
+/// Receives durable entries. It is called from the journal's task, so it must be quick and must not
+/// block.
 pub trait JournalSink: Send + Sync {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>);
 
@@ -81,7 +86,8 @@ pub trait JournalSink: Send + Sync {
         None
     }
 
-    /// The entries behind `from` up to `to` will never be delivered here: all nodes that had them have trimmed them.
+    /// Reports that the entries after `from` up to `to` will never be delivered to this node,
+    /// because all nodes have trimmed them.
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         let _ = (journal, from, to);
     }

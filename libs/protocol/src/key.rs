@@ -1,62 +1,36 @@
 //! The key space: which table and which shard a key belongs to.
 //!
-//! A key is `table (4 bytes, big endian) ‖ index (2 bytes, big endian) ‖ encoded columns`. Index 1 is always the primary
-//! one, whose values are rows; others are secondary indexes. Order of bytes is the order of everything.
+//! A key is `table (4 bytes, big endian) ‖ index (2 bytes, big endian) ‖ encoded columns`. Index 1
+//! is the primary index, whose values are rows; the others are secondary indexes. Keys are ordered
+//! bytewise.
 
+mod system_tables;
+
+pub use self::system_tables::*;
 use crate::identity::{ShardId, TableId};
 
 /// Length of the table and index prefix.
 pub const PREFIX_BYTES: usize = 6;
 /// The longest key that a transaction may store, with its prefix.
 pub const MAXIMUM_ENCODED_KEY_BYTES: usize = 65_534;
-/// The index number of the rows themselves.
+/// The number of the index that holds the rows.
 pub const PRIMARY_INDEX: u16 = 1;
-/// Tables below this number hold the system's own rows (catalog descriptors, outcomes, sequences).
+/// Ids below this are system tables, such as [`DESCRIPTOR_TABLE`].
 pub const FIRST_USER_TABLE: u32 = 1_000;
-/// Tables from this number on are temporary: rows of one session each, which no definition in storage names. The upper
-/// half of the number says whose start of a node gave it out, so that rows of sessions that died with it can be found.
+/// Ids from this on are temporary tables, which belong to one session and have no stored
+/// descriptor. The upper half of the id identifies the node incarnation that allocated it, so that
+/// the rows can be found after that node crashes.
 pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
-/// Tables from this number on have a home: all their keys belong to the one shard of that home. The home is in the
-/// [`HOME_BITS`] above the lower 24, so a table gets another home by being written anew under another number.
+/// Ids from this on are tables with a home region, whose one shard owns all their keys. The home is
+/// in the [`HOME_BITS`] above the lower 24 bits, so changing the home rewrites the table under a
+/// new id.
 pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
-/// Tables from this number up to [`FIRST_HOMED_TABLE`] are placed by their whole keys; see [`ShardMap`].
+/// Ids from this up to [`FIRST_HOMED_TABLE`] are tables that are sharded by their whole keys; see
+/// [`ShardMap`].
 pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 const NUMBER_BITS: u32 = 24;
-/// 64 homes at most.
+/// Allows 64 home regions.
 pub const HOME_BITS: u32 = 6;
-/// Descriptors of schemas, relations and roles: one row each.
-pub const DESCRIPTOR_TABLE: TableId = TableId(1);
-/// Names: (parent, kind, name) → descriptor.
-pub const NAME_TABLE: TableId = TableId(2);
-/// Transaction id → commit timestamp, kept for [`crate::transaction::OUTCOME_RETENTION_NANOS`].
-pub const OUTCOME_TABLE: TableId = TableId(3);
-/// Sequences: the next block to hand out.
-pub const SEQUENCE_TABLE: TableId = TableId(4);
-/// Statistics of relations and columns.
-pub const STATISTICS_TABLE: TableId = TableId(5);
-/// The cluster's nodes and where they are.
-pub const NODE_TABLE: TableId = TableId(6);
-/// Notifications of transactions that committed a short while ago.
-pub const NOTIFICATION_TABLE: TableId = TableId(7);
-/// Work on rows that goes on beside the sessions.
-pub const JOB_TABLE: TableId = TableId(8);
-/// Advisory locks of a cluster, and the leases of the nodes whose sessions have them.
-pub const LOCK_TABLE: TableId = TableId(9);
-/// The cluster's backup settings. `cluster/archive/src/source.rs` lists the system tables that a backup leaves out.
-pub const BACKUP_TABLE: TableId = TableId(10);
-/// The cluster's role in a global database, and a standby's checkpoint.
-pub const REPLICATION_TABLE: TableId = TableId(11);
-/// The event log of DDL and roles, which goes with the data to archives and standbys. Since cluster version 3.
-pub const DEFINITION_EVENT_TABLE: TableId = TableId(12);
-/// The event log of the cluster's own nodes and journals. Since cluster version 3.
-pub const CLUSTER_EVENT_TABLE: TableId = TableId(13);
-/// The writes of large transactions, from when they are staged until they have reached their own tables.
-pub const STAGED_TABLE: TableId = TableId(20);
-/// Range tombstones: see [`range_deletion_key`]. It never has rows.
-pub const RANGE_DELETION_TABLE: TableId = TableId(21);
-/// The index of [`LOCK_TABLE`] that logs the locks of recent commits. A commit writes to the bare prefix; storage appends
-/// the commit timestamp and the transaction id to the key, and removes the row with the versions of that time.
-pub const LOCK_LOG_INDEX: u16 = 101;
 
 /// The prefix that starts every key of `index` of `table`.
 pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
@@ -72,7 +46,7 @@ pub fn range_deletion_key(rows: &[u8]) -> Vec<u8> {
     [&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX)[..], rows].concat()
 }
 
-/// The prefix that a [`range_deletion_key`] was made of.
+/// The prefix that a [`range_deletion_key`] deletes; `None` for any other key.
 pub fn deleted_range(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX))
 }
@@ -83,19 +57,19 @@ pub fn table_of(key: &[u8]) -> Option<TableId> {
     Some(TableId(u32::from_be_bytes(bytes)))
 }
 
-/// Whether the key is of a temporary table.
+/// Whether the key belongs to a temporary table.
 pub fn is_temporary(key: &[u8]) -> bool {
     table_of(key).is_some_and(|table| table.0 >= FIRST_TEMPORARY_TABLE)
 }
 
-/// The number under which the rows of a table with a home are; `None` if there is no such home, or none of the lower numbers
-/// is left.
+/// The id of a table in a home region; `None` if `home` or `number` is out of range.
 pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     let fits = home < 1 << HOME_BITS && number < 1 << NUMBER_BITS;
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// The id of a table that is placed by its whole keys. Numbers too large for that stay as they are.
+/// The id of a table that is sharded by its whole keys. A number that is too large for that range
+/// is used unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -104,13 +78,13 @@ fn is_spread(table: TableId) -> bool {
     (FIRST_SPREAD_TABLE..FIRST_HOMED_TABLE).contains(&table.0)
 }
 
-/// The home of a table, if it has one.
+/// The home region of a table, if it has one.
 pub fn home_of(table: TableId) -> Option<u32> {
     let has_home = (FIRST_HOMED_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0);
     has_home.then_some(table.0 >> NUMBER_BITS & ((1 << HOME_BITS) - 1))
 }
 
-/// An id with the same home and placement as `table`: for rows that are rewritten.
+/// An id with the same home region and sharding as `table`, for a table rewrite.
 pub fn renumbered(table: TableId, number: u32) -> Option<TableId> {
     match home_of(table) {
         Some(home) => homed_table(home, number),
@@ -132,26 +106,27 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// Which shard adjudicates which keys: the key space is cut into stripes of neighbouring keys, and the stripes are
-/// dealt out to the shards.
+/// Maps keys to shards. The key space is cut into stripes of adjacent keys, and each stripe is
+/// hashed to a shard.
 ///
 /// A stripe is all keys of one index that differ only in their last 12 bits, such as 4,096 consecutive integers. In tables
 /// below [`FIRST_SPREAD_TABLE`] it is all keys that share the first [`STRIPE_BITS`] bits after the prefix, which puts
 /// composite keys and strings with a common prefix into one stripe.
 ///
-/// Behind these shards there may be one for each home. It has the keys of the tables that have this home, and no others.
+/// Each home region has one more shard, numbered after these. It owns exactly the keys of that
+/// region's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardMap {
-    /// Without those of homes.
+    /// The number of shards, without those of home regions.
     shards: u32,
     homes: u32,
 }
 
-/// Leading bits of the encoded columns that name a stripe. An encoded integer is one tag byte and eight bytes, so the
-/// stripe ends 12 bits before the end of an 8-byte integer.
+/// The leading bits of the encoded columns that identify a stripe. An encoded integer is one tag
+/// byte and eight bytes, so the stripe ends 12 bits before the end of an 8-byte integer.
 pub const STRIPE_BITS: u32 = 60;
 
-/// The same for all keys of a stripe. Where rows are stored follows from it, so it never changes.
+/// Equal for all keys of a stripe. Stored data is placed by it, so it must never change.
 pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
     if is_spread(table) {
         return whole_key_hash(key);
@@ -191,7 +166,7 @@ impl ShardMap {
         ShardMap { shards, homes: 0 }
     }
 
-    /// With a shard for each of so many homes.
+    /// Adds one shard for each of `homes` home regions.
     pub fn with_homes(self, homes: u32) -> ShardMap {
         ShardMap { homes, ..self }
     }
@@ -204,7 +179,7 @@ impl ShardMap {
         (0..self.shard_count()).map(ShardId)
     }
 
-    /// The home that a shard is for.
+    /// The home region that `shard` serves, if any.
     pub fn home_of_shard(&self, shard: ShardId) -> Option<u32> {
         shard.0.checked_sub(self.shards)
     }
@@ -223,8 +198,9 @@ impl ShardMap {
         ShardId(((stripe_hash(table, key) >> 32) as u32) % self.shards)
     }
 
-    /// The shards that may own a key in `start..end`. Stripes of one range are dealt to all shards, so a range that is
-    /// not inside one stripe is everybody's; that of a table with a home is its home's.
+    /// The shards that may own a key in `start..end`. A range within one stripe, or within a table
+    /// with a home region, has one shard. Any other range involves all shards that its stripes can
+    /// hash to.
     pub fn shards_of_range(&self, start: &[u8], end: &[u8]) -> Vec<ShardId> {
         let table = table_of(start).filter(|table| table_of(end) == Some(*table));
         if self.homes > 0
@@ -275,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_names_every_shard_that_owns_a_key_in_it() {
+    fn shards_of_range_covers_every_key_in_the_range() {
         let map = ShardMap::new(16);
         let (start, end) = (integer_key(7, -20_000), integer_key(7, 20_000));
         let named = map.shards_of_range(&start, &end);
@@ -287,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_with_a_home_belongs_to_its_shard_alone_and_the_others_stay_where_they_were() {
+    fn homed_tables_use_their_home_shard_and_move_no_other_keys() {
         let (plain, map) = (ShardMap::new(4), ShardMap::new(4).with_homes(3));
         assert_eq!((map.shard_count(), map.home_of_shard(ShardId(3))), (7, None));
         for home in 0..3 {
@@ -336,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_prefix_follows_all_its_keys() {
+    fn prefix_end_is_above_all_keys_with_the_prefix() {
         assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));
         assert_eq!(prefix_end(&[1, 255]), Some(vec![2]));
         assert_eq!(prefix_end(&[255, 255]), None);

@@ -1,8 +1,9 @@
-//! What the roles say to each other.
+//! The types and traits that the roles share.
 //!
-//! Roles never import one another; they meet here. This crate holds plain data (timestamps, identifiers, transactions,
-//! journal entries) and the contracts of the services a role offers to others ([`journal::Journal`],
-//! [`storage::ReadStorage`]). It performs no I/O and reads no clock.
+//! Roles never import one another. They communicate through this crate's data (timestamps, ids,
+//! transactions, journal entries) and traits, such as [`journal::Journal`] and
+//! [`storage::ReadStorage`]. It also has the registries of RPC services ([`ServiceId`]) and of
+//! system tables and indexes ([`key::SystemIndex`]). It performs no I/O and reads no clock.
 
 pub mod adjudication;
 pub mod delivery;
@@ -11,13 +12,16 @@ pub mod journal;
 pub mod key;
 pub mod node_id;
 pub mod paging;
-pub mod share;
+mod refusal;
+mod services;
 pub mod storage;
+pub mod storage_shard;
 pub mod threshold;
 pub mod time;
 pub mod transaction;
 pub mod version;
 
 pub use identity::{JournalId, NodeId, ShardId, TableId, TransactionId};
+pub use services::ServiceId;
 pub use time::{ClockReading, Timestamp};
 pub use version::{ActiveVersion, ClusterVersion};

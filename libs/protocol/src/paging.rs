@@ -1,8 +1,8 @@
-//! Scans of rows that lie in another process or on another node.
+//! Scans of rows that are stored in another process or on another node.
 //!
-//! Rows come in pages. Whoever has them keeps nothing between two pages, and a read as of a timestamp is the same everywhere, so
-//! the next page may come from somebody else. Filters and limits are applied where the pages arrive; a source may
-//! leave out rows that fail the filter.
+//! Rows arrive in pages. The server keeps no state between pages, and a read at a timestamp is the
+//! same on every replica, so each page may come from a different node. The client applies filters
+//! and limits; a server may also omit rows that fail the filter.
 
 use std::collections::VecDeque;
 
@@ -16,19 +16,20 @@ use crate::storage::{
 use crate::threshold::Threshold;
 use crate::time::Timestamp;
 
-/// A page ends when it has this many bytes; one row may go beyond.
+/// A page ends when it has this many bytes. Its last row may exceed the limit.
 pub const PAGE_BYTES: Threshold = Threshold::new(256 << 10, 32..=2_048);
-/// Rows read before the first look at how many bytes they are.
+/// Rows read before their average size is first estimated.
 const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
-/// Rows asked for at first; each further time four times as many. A page ends earlier if its rows are large.
+/// Rows requested for the first page. Each later request asks for four times as many. Large rows
+/// end a page earlier.
 const FIRST_ROWS: Threshold = Threshold::new(64, 1..=4);
 const MAXIMUM_ROWS: Threshold = Threshold::new(16_384, 4..=64);
-/// A visit comes back after so many rows, wanted or not.
+/// A visit returns after examining this many rows, whether or not they pass the filter.
 const LOOKED_AT_MAX: Threshold = Threshold::new(10_000, 1..=16);
 
-/// A [`ReadError`] as it travels.
+/// The serializable form of a [`ReadError`].
 #[derive(Debug, Serialize, Deserialize)]
-pub enum FarReadError {
+pub enum RemoteReadError {
     TooOld { oldest: Timestamp },
     NotYet { watermark: Timestamp },
     Corrupt(String),
@@ -36,33 +37,33 @@ pub enum FarReadError {
     Unreachable(String),
 }
 
-impl From<ReadError> for FarReadError {
-    fn from(error: ReadError) -> FarReadError {
+impl From<ReadError> for RemoteReadError {
+    fn from(error: ReadError) -> RemoteReadError {
         match error {
-            ReadError::TooOld { oldest } => FarReadError::TooOld { oldest },
-            ReadError::NotYet { watermark } => FarReadError::NotYet { watermark },
-            ReadError::Corrupt(what) => FarReadError::Corrupt(what),
-            ReadError::Unreachable(why) => FarReadError::Unreachable(why),
-            ReadError::Engine(what) => FarReadError::Engine(what),
-            // Filters stay with whoever asks.
-            ReadError::Filter(error) => FarReadError::Engine(error.to_string()),
+            ReadError::TooOld { oldest } => RemoteReadError::TooOld { oldest },
+            ReadError::NotYet { watermark } => RemoteReadError::NotYet { watermark },
+            ReadError::Corrupt(what) => RemoteReadError::Corrupt(what),
+            ReadError::Unreachable(why) => RemoteReadError::Unreachable(why),
+            ReadError::Engine(what) => RemoteReadError::Engine(what),
+            // Filters run on the client, so a server does not expect this error.
+            ReadError::Filter(error) => RemoteReadError::Engine(error.to_string()),
         }
     }
 }
 
-impl From<FarReadError> for ReadError {
-    fn from(error: FarReadError) -> ReadError {
+impl From<RemoteReadError> for ReadError {
+    fn from(error: RemoteReadError) -> ReadError {
         match error {
-            FarReadError::TooOld { oldest } => ReadError::TooOld { oldest },
-            FarReadError::NotYet { watermark } => ReadError::NotYet { watermark },
-            FarReadError::Corrupt(what) => ReadError::Corrupt(what),
-            FarReadError::Engine(what) => ReadError::Engine(what),
-            FarReadError::Unreachable(why) => ReadError::Unreachable(why),
+            RemoteReadError::TooOld { oldest } => ReadError::TooOld { oldest },
+            RemoteReadError::NotYet { watermark } => ReadError::NotYet { watermark },
+            RemoteReadError::Corrupt(what) => ReadError::Corrupt(what),
+            RemoteReadError::Engine(what) => ReadError::Engine(what),
+            RemoteReadError::Unreachable(why) => ReadError::Unreachable(why),
         }
     }
 }
 
-/// Rows as they travel, one behind the other: the lengths of key and value (4 bytes each), key, value.
+/// Encoded rows. Each is the key length and the value length (4 bytes each), the key and the value.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Page {
     /// The range is not exhausted.
@@ -104,14 +105,14 @@ impl Page {
                 Ok(())
             })?;
             more = visited.more || is_cut;
-            // As many as fit if they are like those before.
+            // The number of further rows that fit, at the average size so far.
             let average = bytes.len() / taken.max(1) + 1;
             step = (PAGE_BYTES.get().saturating_sub(bytes.len()) / average).max(1);
         }
         Ok(Page { more, rows: bytes.freeze() })
     }
 
-    /// The rows share the page's memory.
+    /// Decodes the rows, which share the page's buffer.
     pub fn unpack(self) -> Result<Rows, ReadError> {
         let damaged = || ReadError::Engine("a page of rows is damaged".to_owned());
         let (mut bytes, mut rows) = (self.rows, VecDeque::new());
@@ -130,27 +131,28 @@ impl Page {
     }
 }
 
-/// Where the pages of one scan come from.
+/// Fetches the pages of one scan.
 pub trait PageSource: Send + Sized + 'static {
-    /// About `rows` rows from the front of `rest`, which is what earlier pages have left of the range.
+    /// About `rows` rows from the start of `rest`, the unread part of the range.
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError>;
 
-    /// Ascending keys at which the range can be cut into up to `parts`; none if it is to stay whole.
+    /// Ascending keys that split the range into at most `parts` parts; empty if it should not be
+    /// split.
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError>;
 
-    /// A source for another scan.
-    fn another(&self) -> Self;
+    /// A source for a parallel scan of another part.
+    fn duplicate(&self) -> Self;
 }
 
-/// A scan over pages.
+/// A scan cursor over pages.
 pub struct PagedCursor<S> {
     source: S,
     /// The range that is not read yet.
     request: ScanRequest,
-    /// Rows that are still wanted.
-    left: Option<u64>,
+    /// The rows that the limit still allows.
+    remaining: Option<u64>,
     next_rows: u32,
-    /// What has come and was not shown.
+    /// Rows that are fetched but not yet returned.
     page: Rows,
 }
 
@@ -159,7 +161,7 @@ impl<S: PageSource> PagedCursor<S> {
         let page = Rows { more: request.start < request.end, rows: VecDeque::new() };
         PagedCursor {
             source,
-            left: request.limit,
+            remaining: request.limit,
             request,
             next_rows: FIRST_ROWS.get() as u32,
             page,
@@ -168,8 +170,8 @@ impl<S: PageSource> PagedCursor<S> {
 
     fn fetch(&mut self) -> Result<(), ReadError> {
         let mut rows = self.next_rows;
-        if let (None, Some(left)) = (&self.request.filter, self.left) {
-            rows = rows.min(u32::try_from(left).unwrap_or(u32::MAX));
+        if let (None, Some(remaining)) = (&self.request.filter, self.remaining) {
+            rows = rows.min(u32::try_from(remaining).unwrap_or(u32::MAX));
         }
         self.next_rows = (self.next_rows * 4).min(MAXIMUM_ROWS.get() as u32);
         self.page = self.source.next(&self.request, rows)?;
@@ -182,7 +184,7 @@ impl<S: PageSource> PagedCursor<S> {
         Ok(())
     }
 
-    /// The next row as it lies in the page.
+    /// The next row, before filtering. It shares the page's buffer.
     fn next_row(&mut self) -> Result<Option<StoredRow>, ReadError> {
         if self.is_exhausted() {
             return Ok(None);
@@ -194,10 +196,10 @@ impl<S: PageSource> PagedCursor<S> {
     }
 
     fn is_exhausted(&self) -> bool {
-        self.left == Some(0) || (!self.page.more && self.page.rows.is_empty())
+        self.remaining == Some(0) || (!self.page.more && self.page.rows.is_empty())
     }
 
-    /// The row's value as the filter wants it; `None` drops the row.
+    /// Applies the filter, and returns the projected value; `None` drops the row.
     fn apply(
         filter: Option<&dyn RowFilter>,
         key: &Bytes,
@@ -211,9 +213,9 @@ impl<S: PageSource> PagedCursor<S> {
         })
     }
 
-    fn took_one(&mut self) {
-        if let Some(left) = &mut self.left {
-            *left -= 1;
+    fn count_row(&mut self) {
+        if let Some(remaining) = &mut self.remaining {
+            *remaining -= 1;
         }
     }
 }
@@ -225,11 +227,11 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         while taken < limit {
             let Some(StoredRow { key, value }) = self.next_row()? else { return Ok(false) };
             if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
-                // A row that is kept must not keep the whole page.
+                // Copy the row, so that it does not keep the whole page alive.
                 let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
                 rows.push(StoredRow { key, value });
                 taken += 1;
-                self.took_one();
+                self.count_row();
             }
         }
         Ok(!self.is_exhausted())
@@ -246,14 +248,14 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
             if let Some(value) = Self::apply(filter.as_deref(), &key, value)? {
                 visitor(&key, &value).map_err(ReadError::Filter)?;
                 taken += 1;
-                self.took_one();
+                self.count_row();
             }
         }
         Ok(Visited { more: !self.is_exhausted(), looked_at })
     }
 
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError> {
-        if !self.page.more || self.left.is_some() || parts < 2 {
+        if !self.page.more || self.remaining.is_some() || parts < 2 {
             return Ok(vec![self]);
         }
         let mut bounds = vec![self.request.start.clone()];
@@ -262,7 +264,7 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         let part = |pair: &[Bytes]| {
             let (start, end) = (pair[0].clone(), pair[1].clone());
             PagedCursor::new(
-                self.source.another(),
+                self.source.duplicate(),
                 ScanRequest { start, end, ..self.request.clone() },
             )
         };
@@ -270,7 +272,7 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         if self.request.direction == Direction::Descending {
             scans.reverse();
         }
-        // Rows that are here already come before all others.
+        // Rows that are already fetched precede all others.
         scans[0].page.rows = self.page.rows;
         let boxed = |scan| -> Box<dyn ScanCursor> { Box::new(scan) };
         Ok(scans.into_iter().map(boxed).collect())

@@ -1,4 +1,4 @@
-//! Reading storage as of a timestamp: the contract between query processors and storage replicas.
+//! Snapshot reads: the interface between query processors and storage replicas.
 
 use std::cmp::Ordering;
 use std::error::Error;
@@ -14,19 +14,18 @@ use crate::time::Timestamp;
 /// Why a read did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Versions that this timestamp needs are collected already (54000: the transaction is too old).
+    /// The versions at this timestamp have been garbage collected (54000).
     #[error("versions before {oldest} have been garbage collected")]
     TooOld { oldest: Timestamp },
-    /// The replica has not got that far.
+    /// The replica's watermark has not reached the timestamp.
     #[error("replica is complete up to {watermark} only")]
     NotYet { watermark: Timestamp },
-    /// The pushed-down filter failed on a row; the error is the filter's own.
+    /// The pushed-down filter failed on a row with this error.
     #[error("{0}")]
     Filter(Box<dyn Error + Send + Sync>),
-    /// Stored bytes make no sense. The process must not go on.
+    /// Stored data is corrupt. The process must stop.
     #[error("storage is corrupt: {0}")]
     Corrupt(String),
-    /// The engine failed.
     #[error("storage engine: {0}")]
     Engine(String),
     /// The rows are on other nodes, none of which answers (57P03).
@@ -41,18 +40,19 @@ pub struct StoredRow {
     pub value: Bytes,
 }
 
-/// Filter and projection evaluated where the rows are.
+/// A filter and projection that is pushed down to storage.
 pub trait RowFilter: Send + Sync {
-    /// `None` drops the row; `Some` replaces its value (the projection), or keeps it as it is.
+    /// Decides whether to drop the row, keep it, or replace its value with a projection.
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>>;
 
-    /// Tests that every row which the filter keeps passes. Unlike the filter, they can be sent to another node.
+    /// Necessary conditions for a row to pass the filter. Unlike the filter, they can be sent to
+    /// another node.
     fn column_tests(&self) -> Vec<ColumnTest> {
         Vec::new()
     }
 }
 
-/// A comparison of a stored column with constants, which holds if it does for one of them. NULL fails it.
+/// Compares a stored column with constants, and holds if any comparison does. NULL fails it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnTest {
     /// Position in the stored row.
@@ -70,7 +70,7 @@ impl ColumnTest {
     }
 }
 
-/// A filter's verdict.
+/// The result of a [`RowFilter`] for one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filtered {
     Drop,
@@ -88,36 +88,38 @@ pub struct ScanRequest {
     pub tau: Timestamp,
     pub direction: Direction,
     pub filter: Option<Arc<dyn RowFilter>>,
-    /// Rows wanted after filtering.
+    /// The most rows to return, after filtering.
     pub limit: Option<u64>,
 }
 
-/// Which end of the range comes first.
+/// The key order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Direction {
     Ascending,
     Descending,
 }
 
-/// What takes the rows of a scan, key and value, as they lie in storage.
+/// A callback that borrows the key and value of each scanned row.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Box<dyn Error + Send + Sync>>;
 
-/// How far a visit came.
+/// The progress of one [`ScanCursor::visit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Visited {
     /// The range is not exhausted.
     pub more: bool,
-    /// Rows read, wanted or not.
+    /// Rows examined, including those that the filter dropped.
     pub looked_at: usize,
 }
 
 /// An open scan. Holds a bounded number of rows at a time.
 pub trait ScanCursor: Send {
-    /// Appends up to `limit` rows to `rows`; `false` when the range is exhausted (rows may have been appended as well).
+    /// Appends up to `limit` rows to `rows`. Returns `false` when the range is exhausted, even if
+    /// it has appended rows.
     fn next_batch(&mut self, rows: &mut Vec<StoredRow>, limit: usize) -> Result<bool, ReadError>;
 
-    /// As [`ScanCursor::next_batch`], but the rows are only shown, without being copied, and it also comes back when it
-    /// has looked at many rows that the filter does not want. The visitor's errors are [`ReadError::Filter`].
+    /// As [`ScanCursor::next_batch`], but lends each row to `visitor` without copying it. It also
+    /// returns early after many rows that the filter drops. The visitor's errors become
+    /// [`ReadError::Filter`].
     fn visit(&mut self, limit: usize, visitor: Visitor<'_>) -> Result<Visited, ReadError> {
         let mut rows = Vec::new();
         let more = self.next_batch(&mut rows, limit)?;
@@ -127,23 +129,23 @@ pub trait ScanCursor: Send {
         Ok(Visited { more, looked_at: rows.len() })
     }
 
-    /// Cuts what is left into up to `parts` scans that can be read at the same time; one after the other they are the
-    /// rest of this one. A scan with a limit, or one that cannot be cut, comes back whole.
+    /// Splits the rest of the scan into at most `parts` consecutive scans that can run in parallel.
+    /// A scan that has a limit or cannot be split is returned whole.
     fn split(self: Box<Self>, parts: usize) -> Result<Vec<Box<dyn ScanCursor>>, ReadError>;
 }
 
 /// A key whose value changed in an interval, even if it changed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
-    /// Its position among the keys that were asked for.
+    /// The key's index in the request.
     pub position: usize,
-    /// It has no value at the later timestamp.
+    /// The key has no value at the later timestamp.
     pub is_deleted: bool,
-    /// It is known to have changed more than once.
+    /// The key is known to have changed more than once.
     pub is_repeated: bool,
 }
 
-/// Keys that are compared in one request, when the rows are elsewhere.
+/// Keys compared per request when the rows are remote.
 const COMPARED_KEYS: Threshold = Threshold::new(128, 1..=8);
 
 /// [`ReadStorage::changed_keys`] for storage that can only return values. It misses a change that was undone.
@@ -168,45 +170,47 @@ pub fn compare_values<S: ReadStorage + ?Sized>(
     Ok(changed)
 }
 
-/// Reads as of a timestamp. Properties I1 and I2 of `docs/internals/properties.md` rest on it.
+/// Reads at a timestamp. Properties I1 and I2 of `docs/internals/properties.md` depend on it.
 pub trait ReadStorage: Send + Sync {
-    /// Everything committed at or before this is here, and nothing will ever be committed at or before it again.
+    /// All commits up to this timestamp are applied, and no new commit will be at or below it.
     fn watermark(&self) -> Timestamp;
 
-    /// Resolves when the watermark has reached `tau`, asking the adjudicators for promises if nobody else moves it.
+    /// Resolves when the watermark has reached `tau`, requesting closed timestamps if necessary.
     fn wait_for(&self, tau: Timestamp) -> BoxFuture<Result<(), ReadError>>;
 
-    /// The version of `key` committed last at or before `tau`. The caller has waited for `tau`.
+    /// The latest version of `key` at or before `tau`. The caller must have waited for `tau`.
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError>;
 
-    /// As [`ReadStorage::get`] for several keys; answers in the order of the keys.
+    /// As [`ReadStorage::get`] for several keys. The results are in the order of the keys.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         keys.iter().map(|key| self.get(key, tau)).collect()
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError>;
 
-    /// The commit timestamp of the last change to the catalog (descriptors and names) that is applied.
+    /// The commit timestamp of the last applied change to the catalog (descriptors and names).
     fn catalog_changed_at(&self) -> Timestamp;
 
-    /// At or after the commit timestamp of the last transaction that is applied; at most the watermark.
+    /// An upper bound on the last applied commit timestamp; at most the watermark.
     fn changed_at(&self) -> Timestamp {
         self.watermark()
     }
 
-    /// At or after the last applied change to the state of a large transaction (the primary index of
-    /// [`crate::key::STAGED_TABLE`]). It rises before the watermark does.
+    /// An upper bound on the last applied change to the state of a large transaction (the primary
+    /// index of [`crate::key::STAGED_TABLE`]). It rises before the watermark does.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
     }
 
-    /// At or after the last applied write to the lock log ([`crate::key::LOCK_LOG_INDEX`]). It rises before the watermark does.
+    /// An upper bound on the last applied write to the lock log
+    /// ([`crate::key::SystemIndex::LockLog`]). It rises before the watermark does.
     fn locks_logged_at(&self) -> Timestamp {
         Timestamp::MAX
     }
 
-    /// Those of `keys` that have a version after `before` and up to `after` whose value is not that at `before`, in order.
-    /// If the rows are on other nodes, only the values at the two timestamps are compared.
+    /// The keys that have a version after `before` and up to `after` that differs from their value
+    /// at `before`, in request order. For remote rows, only the values at the two timestamps are
+    /// compared.
     fn changed_keys(
         &self,
         keys: &[Bytes],
@@ -221,42 +225,45 @@ pub trait ReadStorage: Send + Sync {
         false
     }
 
-    /// The oldest snapshot that is pinned on this node, or on another as far as this one has heard.
+    /// The oldest pinned snapshot on this node, or reported to it by another node.
     fn oldest_snapshot(&self) -> Option<Timestamp> {
         None
     }
 
-    /// Keeps versions that a read at `tau` needs from being collected until the guard is dropped.
-    fn hold(&self, tau: Timestamp) -> HoldGuard;
+    /// Protects the versions visible at `tau` from garbage collection until the pin is dropped.
+    fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin;
 
-    /// As [`ReadStorage::hold`], for a snapshot from before its session's current transaction began. It may cost more.
-    fn hold_past(&self, tau: Timestamp) -> HoldGuard {
-        self.hold(tau)
+    /// As [`ReadStorage::pin_snapshot`], for a snapshot older than its session's current
+    /// transaction. It may cost more.
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.pin_snapshot(tau)
     }
 
-    /// Notes from now on which keys from `start` to before `end` change. Only where the rows are: `None` elsewhere.
+    /// Starts recording which keys in `start..end` change. Returns `None` unless the rows are
+    /// local.
     fn watch(&self, _start: Bytes, _end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         None
     }
 }
 
-/// The keys of a range that change; dropping it ends the watch.
+/// Records the changed keys of a range until it is dropped.
 pub trait ChangeWatch: Send + Sync {
-    /// In order: all keys that were changed up to `up_to`, which storage has reached, since the watch began or was asked
-    /// last; and perhaps some that changed later, which are told again. `None` if there were too many to remember.
+    /// The keys that changed since the previous call and up to `up_to`, in key order. Storage must
+    /// have reached `up_to`. The result may include keys that changed later, which the next call
+    /// returns again. `None` if too many keys changed.
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>>;
 }
 
-/// Keeps garbage collection away from a snapshot; dropping it lets go.
-pub struct HoldGuard(Option<Box<dyn FnOnce() + Send + Sync>>);
+/// Protects a snapshot from garbage collection until it is dropped.
+pub struct SnapshotPin(Option<Box<dyn FnOnce() + Send + Sync>>);
 
-impl HoldGuard {
-    pub fn new(release: impl FnOnce() + Send + Sync + 'static) -> HoldGuard {
-        HoldGuard(Some(Box::new(release)))
+impl SnapshotPin {
+    pub fn new(release: impl FnOnce() + Send + Sync + 'static) -> SnapshotPin {
+        SnapshotPin(Some(Box::new(release)))
     }
 }
 
-impl Drop for HoldGuard {
+impl Drop for SnapshotPin {
     fn drop(&mut self) {
         if let Some(release) = self.0.take() {
             release();

@@ -1,8 +1,9 @@
-//! Sizes and times at which the server changes its method, and the test mode that makes them tiny.
+//! Sizes and times at which the server switches strategy, and the test mode that makes them tiny.
 //!
-//! A [`Threshold`] says when to spill, to commit ahead, to end a batch or to evict. No answer may depend on its value, so a
-//! limit that causes an error is not one. After [`make_tiny`] each threshold has a small value that the seed determines, and
-//! ordinary tests with a few rows take the paths of large data.
+//! A [`Threshold`] says when to spill, to commit ahead, to end a batch or to evict. No query result
+//! may depend on its value, so a limit that causes an error is not a threshold. After
+//! [`make_tiny`], each threshold has a small value that the seed determines, and ordinary tests
+//! with a few rows take the code paths of large data.
 
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -35,12 +36,12 @@ pub struct Threshold {
     normal: usize,
     least: usize,
     most: usize,
-    /// Makes the draws of different thresholds independent.
+    /// Makes the random values of different thresholds independent.
     salt: u64,
 }
 
 impl Threshold {
-    /// `tiny` holds the values that tests draw from.
+    /// `tiny` is the range of values in test mode.
     #[track_caller]
     pub const fn new(normal: usize, tiny: RangeInclusive<usize>) -> Threshold {
         let (least, most) = (*tiny.start(), *tiny.end());
@@ -74,7 +75,7 @@ impl Threshold {
         }
     }
 
-    /// `configured`, or the tiny value if that is less.
+    /// The lower of `configured` and this threshold.
     pub fn cap(&self, configured: u64) -> u64 {
         configured.min(self.get() as u64)
     }
@@ -111,7 +112,7 @@ mod tests {
     const ROWS: Threshold = Threshold::new(1_000, 2..=9);
 
     #[test]
-    fn a_threshold_has_its_normal_value_without_a_seed() {
+    fn threshold_is_normal_without_a_seed() {
         assert_eq!((ROWS.get(), ROWS.after(1 << 30)), (1_000, 1_000));
         assert_eq!(Threshold::unlimited(1..=4).cap(77), 77);
         assert_eq!(grown(77, 1 << 30), 77);
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tiny_value_grows_up_to_the_normal_one() {
+    fn tiny_threshold_grows_up_to_the_normal_value() {
         assert_eq!((ROWS.draw(1, 800), ROWS.draw(1, 1 << 30)), (100, 1_000));
     }
 }

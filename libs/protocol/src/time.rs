@@ -1,4 +1,4 @@
-//! Time as the protocol uses it.
+//! Timestamps, and clock readings with an error bound.
 
 use std::fmt;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// What a clock knows: true time lies within `earliest..=latest`.
+/// A clock reading with its error bound: the true time lies within `earliest..=latest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
     pub earliest: Timestamp,
@@ -57,12 +57,12 @@ pub struct ClockReading {
 }
 
 impl ClockReading {
-    /// A clock without error, as one process alone may assume of its own clock.
+    /// A reading without error, which a single node may assume of its own clock.
     pub fn exact(now: Timestamp) -> ClockReading {
         ClockReading { earliest: now, latest: now }
     }
 
-    /// How long it is until `tau` is certainly past; zero if it is.
+    /// The time until `tau` is certainly in the past; zero if it already is.
     pub fn until_past(self, tau: Timestamp) -> Duration {
         if self.earliest > tau {
             return Duration::ZERO;

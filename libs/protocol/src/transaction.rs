@@ -1,22 +1,26 @@
-//! Transactions as they travel: from the query processor to the adjudicators, and from there into a journal.
+//! A transaction's forms on the commit path: the commit request, the decided transaction in a
+//! journal, and the outcome.
+//!
+//! The order of fields and variants is part of the stored and wire formats.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{TableId, TransactionId};
+pub use crate::refusal::{Refusal, Unavailability};
 use crate::time::Timestamp;
 
-/// Outcomes can be asked for at least this long: 24 hours.
+/// Outcomes can be looked up for at least 24 hours.
 pub const OUTCOME_RETENTION_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 
-/// What a transaction did to a key, as far as conflicts go (`docs/internals/commit-protocol.md`).
+/// How a transaction uses a key, for conflict detection (`docs/internals/commit-protocol.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ConflictClass {
     /// Insert, delete, update of a key column, `FOR UPDATE`.
     Exclusive,
-    /// Update of columns that are no key.
+    /// Update of non-key columns.
     NonKeyUpdate,
-    /// An [`Addition`].
+    /// A [`RowDelta`], `FOR SHARE`.
     Delta,
     /// A foreign key's parent, `FOR KEY SHARE`.
     KeyShare,
@@ -24,27 +28,29 @@ pub enum ConflictClass {
     Read,
 }
 
-/// A row or index entry as it shall be after the commit.
+/// The new value of a row or index entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Write {
     pub key: Bytes,
     /// `None` deletes.
     pub value: Option<Bytes>,
-    /// `None`: not checked, as for entries of non-unique indexes, which their row's key covers.
+    /// `None` skips the conflict check, as for an entry of a non-unique index, which its row's key
+    /// covers.
     pub class: Option<ConflictClass>,
 }
 
-/// What a row's counters shall grow by, whatever they are by then: additions to one row do not conflict with each other,
-/// and storage folds them in order of their commits. Its class is [`ConflictClass::Delta`]; as that conflicts with every
-/// other write, the row at the commit is the one at `tau_start` but for other additions.
+/// Commutative increments of one row's counter columns. Storage applies them in commit order.
+///
+/// The class is [`ConflictClass::Delta`], which conflicts with every write except other deltas. So
+/// only other deltas can have changed the row between `tau_start` and the commit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Addition {
+pub struct RowDelta {
     pub key: Bytes,
-    /// At most one for a column.
+    /// At most one per column.
     pub deltas: Vec<Delta>,
 }
 
-/// An amount for one `bigint` column, which the row has and which is not null there.
+/// An increment of one `bigint` column. The column must be present in the stored row and not null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Delta {
     /// Position in the stored row.
@@ -52,7 +58,8 @@ pub struct Delta {
     pub amount: i64,
 }
 
-/// A key that must not have changed, without being written.
+/// A key that the transaction does not write, but that must have no conflicting commit since
+/// `tau_start`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Check {
     pub key: Bytes,
@@ -71,19 +78,22 @@ pub struct RangeCheck {
 pub struct Gap {
     /// No conflicting entry is below this.
     pub floor: Bytes,
-    /// It starts at `floor`, or at the *neighbour*: the indexed values of an entry that rules out conflicts below itself.
+    /// Starts at `floor`, or at the *neighbour*: the indexed values of an entry that rules out
+    /// conflicts below itself.
     pub range: RangeCheck,
 }
 
 /// How a transaction depends on a table's definition (`docs/internals/commit-protocol.md`). Every shard checks its own copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SchemaUse {
-    /// Rows of the table were written: conflicts with every change of the definition since `tau_start`.
+    /// The transaction writes rows of the table. Conflicts with any change of the definition since
+    /// `tau_start`.
     Rows(TableId),
-    /// The definition changes: conflicts with other changes of it since `tau_start`.
+    /// The transaction changes the definition. Conflicts with other changes of it since
+    /// `tau_start`.
     Definition(TableId),
-    /// The definition changes and the change depends on the rows present (a new index, a new constraint): conflicts
-    /// also with rows written since `tau_start`.
+    /// The transaction changes the definition in a way that depends on the rows, such as a new
+    /// index or constraint. Also conflicts with rows written since `tau_start`.
     DefinitionAndRows(TableId),
 }
 
@@ -102,38 +112,38 @@ impl SchemaUse {
     }
 }
 
-/// All that a commit needs to be decided.
+/// The write set and checks that a query processor sends at COMMIT.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CommitRequest {
     pub id: TransactionId,
     pub tau_start: Timestamp,
-    /// At most one write or addition per key.
+    /// At most one write or row delta per key.
     pub writes: Vec<Write>,
-    pub additions: Vec<Addition>,
+    pub row_deltas: Vec<RowDelta>,
     pub checks: Vec<Check>,
     pub ranges: Vec<RangeCheck>,
     pub schema: Vec<SchemaUse>,
 }
 
-/// A transaction that has committed: what a journal holds.
+/// A committed transaction, as stored in a journal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DecidedTransaction {
     pub id: TransactionId,
     pub tau_start: Timestamp,
     pub tau_commit: Timestamp,
     pub writes: Vec<DecidedWrite>,
-    pub additions: Vec<Addition>,
+    pub row_deltas: Vec<RowDelta>,
 }
 
 impl DecidedTransaction {
     /// Bytes of keys and values.
     pub fn size_bytes(&self) -> usize {
-        size_of_writes(&self.writes) + size_of_additions(&self.additions)
+        size_of_writes(&self.writes) + size_of_row_deltas(&self.row_deltas)
     }
 
-    /// Number of keys that it changes.
+    /// The number of keys that the transaction changes.
     pub fn keys(&self) -> usize {
-        self.writes.len() + self.additions.len()
+        self.writes.len() + self.row_deltas.len()
     }
 }
 
@@ -143,8 +153,8 @@ pub fn size_of_writes(writes: &[DecidedWrite]) -> usize {
 }
 
 /// Bytes of keys and amounts.
-pub fn size_of_additions(additions: &[Addition]) -> usize {
-    additions.iter().map(|one| one.key.len() + one.deltas.len() * size_of::<Delta>()).sum()
+pub fn size_of_row_deltas(row_deltas: &[RowDelta]) -> usize {
+    row_deltas.iter().map(|one| one.key.len() + one.deltas.len() * size_of::<Delta>()).sum()
 }
 
 /// One write of a decided transaction.
@@ -154,68 +164,20 @@ pub struct DecidedWrite {
     pub value: Option<Bytes>,
 }
 
-/// Why a transaction was refused.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub enum Refusal {
-    /// A key changed since `tau_start`: 40001 (OC000).
-    Data { table: TableId, key: Bytes, winner: Option<TransactionId> },
-    /// A table's definition changed since `tau_start`: 40001 (OC001).
-    Schema { table: TableId },
-    /// `tau_start` is older than what the adjudicator remembers: 40001 (OC000).
-    TooOld { floor: Timestamp },
-    /// Another undecided transaction holds the key and is older: 40001 (OC000).
-    Fenced { table: TableId, key: Bytes, holder: TransactionId },
-    /// The votes ran out before the decision: 40001 (OC000).
-    Expired,
-    /// The adjudicator does not lead its journal now, or is overloaded: nothing happened, try again.
-    Unavailable { reason: String },
-    /// A key is too long for storage: 54000. Raised by the submitting node, and never sent to another.
-    KeyTooLong { key_bytes: u64 },
-    /// The disk has no room for the commit: 53100.
-    DiskFull,
-    /// The cluster is not the primary: 25006. Raised by the submitting node, and never sent to another.
-    ReadOnly,
-}
-
-/// Cluster version 1 has no [`Refusal::DiskFull`]. It travels as `Unavailable` with this code in the reason.
-const DISK_FULL_CODE: &str = "(53100)";
-
-impl Serialize for Refusal {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Refusal::DiskFull => {
-                let reason = format!("the disk is full {DISK_FULL_CODE}");
-                Refusal::serialize(&Refusal::Unavailable { reason }, serializer)
-            }
-            other => Refusal::serialize(other, serializer),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Refusal {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Refusal, D::Error> {
-        Ok(match Refusal::deserialize(deserializer)? {
-            Refusal::Unavailable { reason } if reason.contains(DISK_FULL_CODE) => Refusal::DiskFull,
-            other => other,
-        })
-    }
-}
-
-/// How a commit ended.
+/// The result of a commit request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Outcome {
     Committed {
         tau_commit: Timestamp,
     },
     Refused(Refusal),
-    /// The append may or may not survive: 08007, never reported as failure.
+    /// The append may or may not survive. Reported as 08007, never as an abort.
     Unknown {
         reason: String,
     },
 }
 
-/// What is known about a transaction's end (`docs/internals/commit-protocol.md`).
+/// The result of looking up a transaction's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TransactionStatus {
     Committed {
@@ -223,6 +185,6 @@ pub enum TransactionStatus {
     },
     NotCommitted,
     InProgress,
-    /// Too long ago.
+    /// The outcome is too old to be known.
     Forgotten,
 }

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A stranger, that is a node which does not know its cluster yet, says `cluster` 0 and `to` 0; it is heard by
-//! [`STRANGERS`](crate::STRANGERS) and by no other service. A node of another cluster says `cluster` all ones and `to` 0,
-//! and is heard by [`OTHER_CLUSTERS`](crate::OTHER_CLUSTERS).
+//! `ServiceId::Join` and by no other service. A node of another cluster says `cluster` all ones and `to` 0,
+//! and is heard by `ServiceId::OtherClusters`.
 //!
 //! The layout never changes; what a later version appends is skipped by an earlier one. The acceptor chooses the newest
 //! version that both know, so neighbouring versions talk to each other.

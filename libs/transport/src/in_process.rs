@@ -64,7 +64,9 @@ impl InProcessNode {
         }
         let services = world.nodes.get(&route.node);
         let services = services.ok_or(Refusal::UnknownPeer { node: route.node })?;
-        services.get(route.service).ok_or(Refusal::NoService { service: route.service })
+        services
+            .get(route.service.number())
+            .ok_or(Refusal::NoService { service: route.service.number() })
     }
 }
 

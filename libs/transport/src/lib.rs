@@ -53,6 +53,6 @@ pub use error::{CallError, OpenError, Refusal};
 pub use in_process::{InProcess, InProcessNode};
 pub use network::{Network, Unheard, is_foreign, knock, knock_over};
 pub use remote::RemoteLink;
-pub use service::{Caller, OTHER_CLUSTERS, Route, STRANGERS, Service, Services, Transport};
+pub use service::{Caller, Route, Service, Services, Transport};
 pub use sockets::{Io, Sockets};
 pub use stream::{Stream, StreamEnded, StreamReceiver, StreamSender};

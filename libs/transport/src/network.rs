@@ -13,12 +13,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
+use protocol::ServiceId;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::call_back::CallBackError;
 use self::peer::{Path, Peer};
-use self::relay::{RELAY_SERVICE, RelayService};
+use self::relay::RelayService;
 use crate::config::{
     CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX, Class, HANDSHAKES_MAX, Security, TransportConfig,
 };
@@ -26,7 +27,7 @@ use crate::error::{CallError, OpenError, Refusal};
 use crate::handshake::{self, Accepted, Failure, Introduced};
 use crate::hello::TurnedAway;
 use crate::link::{Link, Pace};
-use crate::service::{Caller, OTHER_CLUSTERS, Route, STRANGERS, Services, Transport};
+use crate::service::{Caller, Route, Services, Transport};
 use crate::sockets::Sockets;
 use crate::stream::Stream;
 
@@ -104,7 +105,8 @@ pub async fn knock_over(
     let link = Link::new(introduced.class, true, caller, Services::default(), pace);
     runtime::spawn(link.clone().run(introduced.io, BytesMut::new()));
     let asked = async {
-        let waiting = link.begin(STRANGERS, body, timeout).map_err(CallError::from)?;
+        let waiting =
+            link.begin(ServiceId::Join.number(), body, timeout).map_err(CallError::from)?;
         waiting.answer().await
     };
     let answer = match tokio::time::timeout(timeout, asked).await {
@@ -178,7 +180,7 @@ impl Network {
             closing: watch::Sender::new(false),
             may_relay: OnceLock::new(),
         });
-        inner.services.register(RELAY_SERVICE, Arc::new(RelayService(Arc::downgrade(&inner))));
+        inner.services.register(ServiceId::Relay, Arc::new(RelayService(Arc::downgrade(&inner))));
         runtime::spawn(inner.clone().accept_all(listener));
         Network { inner, address }
     }
@@ -317,8 +319,13 @@ impl Inner {
         let Introduced { io, node, class, version, is_stranger, is_remote, .. } = introduced;
         let caller = Caller { node, version };
         if is_remote {
-            let link =
-                Link::new(class, false, caller, self.services.only(OTHER_CLUSTERS), self.pace());
+            let link = Link::new(
+                class,
+                false,
+                caller,
+                self.services.only(ServiceId::OtherClusters),
+                self.pace(),
+            );
             let mut closing = self.closing.subscribe();
             tokio::select! {
                 () = link.clone().run(io, BytesMut::new()) => {}
@@ -327,7 +334,7 @@ impl Inner {
             return;
         }
         if is_stranger {
-            let services = self.services.only(STRANGERS);
+            let services = self.services.only(ServiceId::Join);
             let link = Link::new(class, false, caller, services, self.pace());
             let served = tokio::time::timeout(STRANGER_LIMIT, link.run(io, BytesMut::new()));
             let _ = served.await;
@@ -397,15 +404,18 @@ impl Transport for Network {
         }
         let peer = self.inner.peer(route.node, route.class);
         // Sent at the moment of the call where that is possible, so that the order is that of the calls.
-        let begun = peer.try_send(|link, _| link.begin(route.service, body.clone(), timeout));
+        let begun =
+            peer.try_send(|link, _| link.begin(route.service.number(), body.clone(), timeout));
         Box::pin(async move {
             let sent = std::sync::atomic::AtomicBool::new(false);
             let all = async {
                 let waiting = match begun {
                     Some(waiting) => waiting?,
                     None => {
-                        peer.send(|link, _| link.begin(route.service, body.clone(), timeout))
-                            .await?
+                        peer.send(|link, _| {
+                            link.begin(route.service.number(), body.clone(), timeout)
+                        })
+                        .await?
                     }
                 };
                 sent.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -424,7 +434,7 @@ impl Transport for Network {
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError> {
         self.inner.check(route.node)?;
         let peer = self.inner.peer(route.node, route.class);
-        match peer.try_send(|link, _| link.notify(route.service, body)) {
+        match peer.try_send(|link, _| link.notify(route.service.number(), body)) {
             Some(sent) => Ok(sent?),
             None => Err(Refusal::NotConnected { reason: "connecting".to_owned() }.into()),
         }
@@ -441,7 +451,7 @@ impl Transport for Network {
         }
         let peer = self.inner.peer(route.node, route.class);
         Box::pin(async move {
-            let opening = peer.send(|link, _| link.open(route.service, body.clone()));
+            let opening = peer.send(|link, _| link.open(route.service.number(), body.clone()));
             Ok(tokio::time::timeout(timeout, opening).await.map_err(|_| Refusal::Deadline)??)
         })
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use protocol::ServiceId;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,7 +25,8 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(5);
 const CLUSTER: [u8; 16] = [5; 16];
-const ECHO: u16 = 1;
+/// Any id serves, because the transport only dispatches by it.
+const ECHO: ServiceId = ServiceId::Journal;
 
 #[derive(Default)]
 struct Echo {
@@ -156,10 +158,10 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
     );
     let hang = transport.request(control, Bytes::from_static(b"hang"), Duration::from_millis(50));
     assert!(matches!(hang.await, Err(CallError::Unknown { .. })));
-    let nobody = Route { service: 99, ..control };
+    let nobody = Route { service: ServiceId::Shard, ..control };
     assert_eq!(
         ask(transport, nobody, b"x").await,
-        Err(CallError::Refused(Refusal::NoService { service: 99 }))
+        Err(CallError::Refused(Refusal::NoService { service: 2 }))
     );
     assert_eq!(
         ask(transport, to(77, Class::Control), b"x").await,
@@ -283,7 +285,8 @@ async fn hostile_peers_lose_their_connection_and_disturb_nobody() {
     }
     // After a proper hello: an oversized frame, an unknown kind, data far beyond a window, half-open silence.
     let mut beyond = bytes::BytesMut::new();
-    Frame::Open { id: 1, service: ECHO, body: Bytes::from_static(b"deaf") }.encode(&mut beyond);
+    Frame::Open { id: 1, service: ECHO.number(), body: Bytes::from_static(b"deaf") }
+        .encode(&mut beyond);
     for _ in 0..40 {
         Frame::Data { id: 1, body: vec![0; 64 << 10].into() }.encode(&mut beyond);
     }
@@ -466,7 +469,7 @@ async fn a_stranger_is_heard_by_one_service_if_the_authority_knows_it() {
     let who = Bytes::from_static(b"who");
     let nobody = crate::knock(&known, &address, who.clone(), SECOND).await;
     assert!(nobody.expect_err("no service hears strangers").reason.contains("no service 0"));
-    services.register(crate::STRANGERS, Arc::new(Echo::default()));
+    services.register(ServiceId::Join, Arc::new(Echo::default()));
     let heard = crate::knock(&known, &address, who.clone(), SECOND).await;
     assert_eq!(heard, Ok((4, Bytes::from_static(b"7"))));
     // Another authority's certificate, and one that is of another node than it says.

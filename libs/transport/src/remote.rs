@@ -1,9 +1,10 @@
-//! Connections to nodes of other clusters that share this one's CA. They reach only the service [`OTHER_CLUSTERS`].
+//! Connections to nodes of other clusters that share this one's CA. They reach only the service `ServiceId::OtherClusters`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use protocol::ServiceId;
 
 use crate::config::{Class, TransportConfig};
 use crate::error::CallError;
@@ -11,7 +12,7 @@ use crate::handshake::{self, Failure};
 use crate::hello::{OTHER_CLUSTER, TurnedAway};
 use crate::link::{Link, Pace};
 use crate::network::Unheard;
-use crate::service::{Caller, OTHER_CLUSTERS, Services};
+use crate::service::{Caller, Services};
 use crate::stream::Stream;
 
 /// One connection, which is not dialed again when it breaks. It closes with its last clone.
@@ -56,12 +57,12 @@ impl RemoteLink {
     }
 
     pub async fn request(&self, body: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let waiting = self.0.0.begin(OTHER_CLUSTERS, body, timeout)?;
+        let waiting = self.0.0.begin(ServiceId::OtherClusters.number(), body, timeout)?;
         let timed_out = |_| CallError::Unknown { reason: "the request timed out".to_owned() };
         tokio::time::timeout(timeout, waiting.answer()).await.map_err(timed_out)?
     }
 
     pub fn open(&self, body: Bytes) -> Result<Stream, CallError> {
-        Ok(self.0.0.open(OTHER_CLUSTERS, body)?)
+        Ok(self.0.0.open(ServiceId::OtherClusters.number(), body)?)
     }
 }

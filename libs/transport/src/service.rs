@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use protocol::ServiceId;
 
 use crate::config::Class;
 use crate::error::CallError;
@@ -25,13 +26,8 @@ pub struct Caller {
 pub struct Route {
     pub node: u64,
     pub class: Class,
-    pub service: u16,
+    pub service: ServiceId,
 }
-
-/// The service that hears nodes which do not know their cluster yet; they reach no other.
-pub const STRANGERS: u16 = 0;
-/// The service that hears nodes of other clusters; they reach no other.
-pub const OTHER_CLUSTERS: u16 = u16::MAX - 1;
 
 /// Carries messages to other nodes. Messages of one caller on one route arrive in the order of the calls; requests are
 /// carried out concurrently all the same. Nothing is repeated: a message arrives once or not at all.
@@ -91,19 +87,19 @@ pub struct Services {
 
 impl Services {
     /// From now on the service is called; it replaces one of the same number.
-    pub fn register(&self, number: u16, service: Arc<dyn Service>) {
-        self.by_number.write().insert(number, service);
+    pub fn register(&self, id: ServiceId, service: Arc<dyn Service>) {
+        self.by_number.write().insert(id.number(), service);
     }
 
-    pub fn remove(&self, number: u16) {
-        self.by_number.write().remove(&number);
+    pub fn remove(&self, id: ServiceId) {
+        self.by_number.write().remove(&id.number());
     }
 
     /// These services without all others but one.
-    pub(crate) fn only(&self, number: u16) -> Services {
+    pub(crate) fn only(&self, id: ServiceId) -> Services {
         let only = Services::default();
-        if let Some(service) = self.get(number) {
-            only.register(number, service);
+        if let Some(service) = self.get(id.number()) {
+            only.register(id, service);
         }
         only
     }

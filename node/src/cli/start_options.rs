@@ -87,7 +87,7 @@ pub struct StartOptions {
     pub role: Option<Role>,
     /// Storage shard of a new storage node: part K of N, where N is 2, 4, 8, ... 256 [default: all rows].
     #[arg(long, env = "QUORATE_SHARE", value_name = "K/N", help_heading = "Cluster")]
-    pub share: Option<protocol::share::Share>,
+    pub share: Option<protocol::storage_shard::StorageShard>,
     /// Host name advertised to other nodes and clients [default: the listen address].
     #[arg(long, env = "QUORATE_ADVERTISE_HOST", value_name = "HOST", help_heading = "Cluster")]
     pub advertise_host: Option<String>,

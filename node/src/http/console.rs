@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use membership::wire;
 use parking_lot::Mutex;
-use protocol::ClusterVersion;
+use protocol::{ClusterVersion, ServiceId};
 use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
 use web_console::{Demo, Host, Report, Security, Stream, Tls};
@@ -29,7 +29,6 @@ use super::token::authorize;
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
 
-const REPORT_SERVICE: u16 = 41;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct NodeHost {
@@ -51,7 +50,7 @@ pub fn serve(
     let recorder = Mutex::new(Recorder::new(cluster_time(&status)));
     let host_names = host_names(options);
     let host = Arc::new(NodeHost { status, host_names, command_token, recorder });
-    rpc.register(REPORT_SERVICE, host.clone());
+    rpc.register(ServiceId::Console, host.clone());
     runtime::spawn(host.clone().record());
     let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
     runtime::spawn(web_console::serve(listener, routes.merge(report), host));
@@ -104,7 +103,7 @@ impl NodeHost {
     }
 
     async fn ask(&self, node: u32, known_slot: u64) -> Option<(u32, Report)> {
-        let route = Route { node: node.into(), class: Class::Reads, service: REPORT_SERVICE };
+        let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Console };
         let membership = self.status.member.membership();
         let json: String = membership.call(route, &known_slot, REPORT_TIMEOUT).await.ok()?;
         Some((node, serde_json::from_str(&json).ok()?))

@@ -13,6 +13,7 @@ use exit::Exit;
 use exit::files::{read_json, write_json};
 use membership::trimming::retention;
 use membership::{Member, NodeState, Role};
+use protocol::ServiceId;
 use protocol::journal::BoxFuture;
 use protocol::transaction::Write;
 use transport::{Caller, Class, Route, Service, Transport};
@@ -20,7 +21,6 @@ use transport::{Caller, Class, Route, Service, Transport};
 use super::Server;
 use crate::cli::StartOptions;
 
-const BACKUP_SERVICE: u16 = 22;
 /// The `--archive` options of the last start.
 const LAST_OPTIONS: &str = "archive-options.json";
 
@@ -47,7 +47,7 @@ impl Cluster for MemberCluster {
     fn broadcast(&self, report: Bytes) {
         for node in self.member.membership().peers() {
             // The next report replaces a lost one. Binaries without the service ignore them.
-            let route = Route { node, class: Class::Control, service: BACKUP_SERVICE };
+            let route = Route { node, class: Class::Control, service: ServiceId::Backup };
             let _ = self.member.network().notify(route, report.clone());
         }
     }
@@ -128,7 +128,7 @@ pub fn start(
         key_file: options.backup.change()?.key_file,
         is_witness: identity.role == Role::Witness,
     });
-    rpc.register(BACKUP_SERVICE, Arc::new(Reports(service.clone())));
+    rpc.register(ServiceId::Backup, Arc::new(Reports(service.clone())));
     Ok(service)
 }
 

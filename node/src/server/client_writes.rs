@@ -50,7 +50,7 @@ impl Commit for Guarded {
             return self.commits.commit_for(session, request);
         }
         let reason = "this node is restarting to join its cluster".to_owned();
-        Box::pin(std::future::ready(Outcome::Refused(Refusal::Unavailable { reason })))
+        Box::pin(std::future::ready(Outcome::Refused(Refusal::unavailable(reason))))
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {

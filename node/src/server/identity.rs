@@ -12,7 +12,7 @@ use exit::{Code, Exit};
 use membership::identity::{ClusterConfig, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::{Identity, Role};
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use tokio::net::TcpListener;
 use transport::discovery::answer_while_waiting;
 use transport::{CertificateFiles, CertificateStore, Security};
@@ -22,7 +22,7 @@ use crate::cli::{StartOptions, validate_home_regions};
 use crate::sql::bootstrap;
 
 /// The role and storage shard: from the data directory, or from the options for a new node.
-pub fn role(options: &StartOptions) -> Result<(Role, Share), Exit> {
+pub fn role(options: &StartOptions) -> Result<(Role, StorageShard), Exit> {
     let (role, share) = stored_or_requested_role(options)?;
     let problem = if options.ephemeral && role.votes() {
         "--ephemeral requires --role reader or --role gateway"
@@ -34,7 +34,7 @@ pub fn role(options: &StartOptions) -> Result<(Role, Share), Exit> {
     Err(Exit::new(Code::Usage, problem))
 }
 
-fn stored_or_requested_role(options: &StartOptions) -> Result<(Role, Share), Exit> {
+fn stored_or_requested_role(options: &StartOptions) -> Result<(Role, StorageShard), Exit> {
     let usage = |message: String| Err(Exit::new(Code::Usage, message));
     if let Some((role, share)) = data_directory::role(&options.data_dir) {
         if options.role.unwrap_or(role) == role && options.share.unwrap_or(share) == share {

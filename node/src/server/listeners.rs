@@ -6,7 +6,7 @@ use exit::{Code, Exit};
 use membership::Role;
 use membership::identity::FORMAT;
 use membership::join::JoinRequest;
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use tokio::net::TcpListener;
 
 use super::serving::{SqlAddress, bind};
@@ -93,7 +93,7 @@ impl Listeners {
         &self,
         options: &StartOptions,
         role: Role,
-        share: Share,
+        share: StorageShard,
     ) -> Result<JoinRequest, Exit> {
         let sql_addr =
             self.sql.first().map(|(_, listener)| advertised(options, &options.sql_addr, listener));

@@ -65,7 +65,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         journals: member.journals().clone(),
         home_regions: directory.identity.home_regions.clone(),
         shards: member.shards(),
-        ahead: member.ahead().clone(),
+        pusher: member.pusher().clone(),
         backup: status.backup.clone(),
         replication: status.replication.clone(),
         access: status.access.clone(),

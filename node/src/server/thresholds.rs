@@ -51,7 +51,7 @@ impl Hooks for ThresholdHooks {
         adjudicator::Config {
             max_keys: CONFLICT_KEYS.get().min(normal.max_keys),
             max_tables: CONFLICT_TABLES.get().min(normal.max_tables),
-            memory_age_nanos: CONFLICT_NANOS.cap(normal.memory_age_nanos),
+            history_age_nanos: CONFLICT_NANOS.cap(normal.history_age_nanos),
             max_outcomes: OUTCOMES.get().min(normal.max_outcomes),
             max_batch_transactions: BATCH_TRANSACTIONS.get().min(normal.max_batch_transactions),
             ..normal

@@ -22,11 +22,10 @@ use protocol::adjudication::Commit;
 use protocol::storage::ReadStorage;
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, Outcome, TransactionStatus};
-use protocol::{Timestamp, TransactionId};
+use protocol::{ServiceId, Timestamp, TransactionId};
 use storage::Storage;
 use transport::{Caller, Class, Route, Service};
 
-const APPLIED_SERVICE: u16 = 32;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
@@ -54,7 +53,7 @@ impl FlowControl {
         rpc: &transport::Services,
     ) -> FlowControl {
         let storage = member.storage().clone();
-        rpc.register(APPLIED_SERVICE, Arc::new(Server(storage.clone())));
+        rpc.register(ServiceId::FlowControl, Arc::new(Server(storage.clone())));
         let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
         FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
     }
@@ -89,8 +88,11 @@ impl FlowControl {
         let (membership, tau) = (self.membership.clone(), self.storage.watermark());
         let asking = runtime::spawn(async move {
             let ask = |node: u32| {
-                let route =
-                    Route { node: node.into(), class: Class::Reads, service: APPLIED_SERVICE };
+                let route = Route {
+                    node: node.into(),
+                    class: Class::Reads,
+                    service: ServiceId::FlowControl,
+                };
                 membership.call::<bool>(route, &tau, WAIT_MAX + PROBE_INTERVAL)
             };
             join_all(nodes.iter().map(|one| ask(one.node))).await.contains(&Ok(true))

@@ -15,10 +15,9 @@ use membership::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ClusterVersion, JournalId, ShardId};
+use protocol::{ClusterVersion, JournalId, ServiceId, ShardId};
 use transport::{Caller, Class, Route, Service};
 
-const LOCK_SERVICE: u16 = 31;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Every node has a lock table, because any voter may lead a journal.
@@ -35,7 +34,7 @@ pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc
     let membership = member.membership().clone();
     let service = Arc::new(LockService { router: router.clone(), membership });
     member.journals().add_leader_state(Arc::<LockService>::downgrade(&service));
-    rpc.register(LOCK_SERVICE, service);
+    rpc.register(ServiceId::Lock, service);
     router
 }
 
@@ -99,7 +98,7 @@ impl Network for Cluster {
         }
         let (membership, failed) = (self.membership.clone(), self.failed.clone());
         Box::pin(async move {
-            let route = Route { node: node.into(), class: Class::Reads, service: LOCK_SERVICE };
+            let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Lock };
             let response = membership.call(route, &request, REQUEST_TIMEOUT).await.ok();
             match response {
                 Some(_) => failed.lock().remove(&node),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use adjudicator::ahead::Ahead;
+use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
 use membership::cluster_version::Versions;
@@ -31,7 +31,7 @@ pub struct View {
     pub journals: Arc<journal::Node>,
     pub home_regions: Vec<String>,
     pub shards: ShardMap,
-    pub ahead: Arc<Ahead>,
+    pub pusher: Arc<ClosedTimestampPusher>,
     pub backup: Arc<BackupService>,
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
@@ -234,8 +234,8 @@ impl NodeView for View {
     }
 
     fn reader_begins(&self) -> Timestamp {
-        self.ahead.renew_if_expiring(self.storage.watermark());
-        self.ahead.reader_begins()
+        self.pusher.renew_if_expiring(self.storage.watermark());
+        self.pusher.reader_begins()
     }
 
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {

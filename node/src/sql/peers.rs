@@ -13,12 +13,11 @@ use membership::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ClusterVersion, JournalId};
+use protocol::{ClusterVersion, JournalId, ServiceId};
 use query_processor::Services;
 use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use transport::{Caller, Class, Route, Service};
 
-const SQL_PEER_SERVICE: u16 = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// For a node that failed the last request and the last heartbeat, so that it does not slow down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -29,7 +28,7 @@ pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Servic
     let (journals, shards) = (member.journals().clone(), member.shards());
     let client = Client { membership, heartbeats, journals, shards, failed: Mutex::default() };
     services.peers.connect(Arc::new(client));
-    rpc.register(SQL_PEER_SERVICE, Arc::new(Server(services.clone())));
+    rpc.register(ServiceId::SqlPeer, Arc::new(Server(services.clone())));
 }
 
 /// Forwards a CancelRequest to the node that has the session.
@@ -91,7 +90,8 @@ impl PeerNetwork for Client {
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
         Box::pin(async move {
             let timeout = if self.is_suspect(node) { SUSPECT_TIMEOUT } else { REQUEST_TIMEOUT };
-            let route = Route { node: node.into(), class: Class::Reads, service: SQL_PEER_SERVICE };
+            let route =
+                Route { node: node.into(), class: Class::Reads, service: ServiceId::SqlPeer };
             let response = self.membership.call::<Option<Response>>(route, &request, timeout).await;
             match &response {
                 Ok(_) => self.failed.lock().remove(&node),

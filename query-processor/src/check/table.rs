@@ -18,7 +18,7 @@ use executor::{Environment, RowCodec};
 use planner::plan::Target;
 use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, prefix_end};
-use protocol::storage::{Direction, HoldGuard, StoredRow};
+use protocol::storage::{Direction, SnapshotPin, StoredRow};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::check::domains::DomainCheck;
@@ -122,14 +122,14 @@ struct Snapshot {
     tau: Timestamp,
     catalog: Arc<Catalog>,
     taken: Instant,
-    _pin: HoldGuard,
+    _pin: SnapshotPin,
 }
 
 impl Snapshot {
     fn take(system: &SystemSession) -> SqlResult<Snapshot> {
         let services = &system.services;
         let tau = services.block_on(services.fresh_snapshot(Timestamp::ZERO))?;
-        let pin = services.storage.hold(tau);
+        let pin = services.storage.pin_snapshot(tau);
         Ok(Snapshot { tau, catalog: system.catalog_at(tau)?, taken: Instant::now(), _pin: pin })
     }
 }

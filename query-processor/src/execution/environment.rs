@@ -22,7 +22,7 @@ use planner::plan::Target;
 use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::storage::ScanCursor;
-use protocol::transaction::{Addition, Check, CommitRequest, Gap, SchemaUse, Write};
+use protocol::transaction::{Check, CommitRequest, Gap, RowDelta, SchemaUse, Write};
 use session::SessionHandle;
 use types::charset::Charset;
 use types::{Datum, Oid, Row, SqlError, SqlResult};
@@ -538,11 +538,11 @@ impl Environment for StatementEnvironment {
         self.transaction.spill_if_large(self.spill_directory())
     }
 
-    fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
-        if self.read_only && !is_temporary(&addition.key) {
+    fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
+        if self.read_only && !is_temporary(&row_delta.key) {
             return Err(transaction::read_only_error("a write"));
         }
-        self.transaction.add(addition, value)?;
+        self.transaction.add(row_delta, value)?;
         self.transaction.spill_if_large(self.spill_directory())
     }
 

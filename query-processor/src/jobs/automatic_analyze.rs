@@ -162,7 +162,7 @@ async fn analyze_slowly(
 ) -> SqlResult<()> {
     let changes = services.shared.monitor.changed_rows(relation.table_id);
     let tau = services.storage.watermark();
-    let _hold = services.storage.hold(tau);
+    let _hold = services.storage.pin_snapshot(tau);
     let cursor =
         services.storage.scan(whole(relation.table_id, tau, None)).map_err(errors::from_read)?;
     let mut reading = Reading { cursor, sample: Sample::new(RowCodec::new(relation)?) };

@@ -329,8 +329,8 @@ impl Commits {
             self.describe_unmoved(id, tau, out)?;
         }
         self.describe_writes(&commit.writes, tau, out)?;
-        for addition in &commit.additions {
-            self.describe_row(&addition.key, RowChange::Add(&addition.deltas), tau, out)?;
+        for row_delta in &commit.row_deltas {
+            self.describe_row(&row_delta.key, RowChange::Add(&row_delta.deltas), tau, out)?;
         }
         if let Some((printer, text)) = last {
             out.replay.statements(&printer, &text)?;
@@ -387,7 +387,7 @@ impl Commits {
     ) -> SqlResult<()> {
         let storage = self.services.storage.clone();
         let tau = storage.watermark();
-        let _pin = storage.hold(tau);
+        let _pin = storage.pin_snapshot(tau);
         let Some(state) = State::read(&*storage, id, tau).map_err(errors::from_read)? else {
             return Ok(());
         };

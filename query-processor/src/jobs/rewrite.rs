@@ -20,7 +20,7 @@ use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
-use protocol::storage::{ChangeWatch, HoldGuard};
+use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
@@ -104,7 +104,7 @@ struct Rewrite<'a> {
     watch: Arc<dyn ChangeWatch>,
     /// The new rows are those of the table as of then.
     reached: Timestamp,
-    _hold: HoldGuard,
+    _hold: SnapshotPin,
 }
 
 impl<'a> Rewrite<'a> {
@@ -137,7 +137,7 @@ impl<'a> Rewrite<'a> {
         })?;
         // The watch misses what storage has already applied, which may be ahead of this node's clock.
         let reached = services.fresh_snapshot(services.storage.watermark()).await?;
-        let hold = services.storage.hold(reached);
+        let hold = services.storage.pin_snapshot(reached);
         let forms =
             Arc::new(Forms { old: Arc::new(old), new: Arc::new(new), columns: form.columns });
         Ok(Rewrite { system, job, forms, first_catalog, watch, reached, _hold: hold })
@@ -182,7 +182,7 @@ impl<'a> Rewrite<'a> {
     async fn catch_up(&mut self) -> Result<usize, Stop> {
         let services = Arc::clone(&self.system.services);
         let now = services.fresh_snapshot(self.reached).await?;
-        let hold = services.storage.hold(now);
+        let hold = services.storage.pin_snapshot(now);
         let keys = self.watch.take(now).ok_or_else(|| {
             SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,

@@ -122,7 +122,7 @@ pub struct Child {
     /// By the session's process id. An entry is removed when the session is idle.
     pub attempts: DashMap<i32, Attempt>,
     /// Pins of historical snapshots, by numbers that the child chooses.
-    pub pins: DashMap<u64, protocol::storage::HoldGuard>,
+    pub pins: DashMap<u64, protocol::storage::SnapshotPin>,
     pub draining: watch::Sender<bool>,
     pub ended: watch::Sender<bool>,
     /// Set when the process has exited and all of its requests have been served.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use catalog::{AdvisoryKey, Sequence, SessionActivity};
 use protocol::transaction::{
-    Addition, Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, SchemaUse,
+    Check, CommitRequest, ConflictClass, Delta, Outcome, RangeCheck, Refusal, RowDelta, SchemaUse,
     Write,
 };
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
@@ -57,7 +57,7 @@ pub fn protocol() -> String {
         id: TransactionId(uuid::Uuid::nil()),
         tau_start: Timestamp(1),
         writes: vec![Write { key: key.clone(), value: Some(key.clone()), class: Some(class) }],
-        additions: vec![Addition { key: key.clone(), deltas: vec![delta] }],
+        row_deltas: vec![RowDelta { key: key.clone(), deltas: vec![delta] }],
         checks: vec![Check { key: key.clone(), class }],
         ranges: vec![RangeCheck { start: key.clone(), end: key.clone() }],
         schema: vec![SchemaUse::DefinitionAndRows(table)],
@@ -217,15 +217,15 @@ pub struct WireLockRow {
 /// A blocking RPC to the node. The comment of each variant begins with the type of its response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// `Result<Option<Bytes>, FarReadError>`
+    /// `Result<Option<Bytes>, RemoteReadError>`
     Get { key: Bytes, tau: Timestamp },
-    /// `Result<Vec<Option<Bytes>>, FarReadError>`
+    /// `Result<Vec<Option<Bytes>>, RemoteReadError>`
     MultiGet { keys: Vec<Bytes>, tau: Timestamp },
-    /// `Result<Vec<Changed>, FarReadError>`
+    /// `Result<Vec<Changed>, RemoteReadError>`
     ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
-    /// `Result<Page, FarReadError>`: up to `rows` rows from the beginning of the range.
+    /// `Result<Page, RemoteReadError>`: up to `rows` rows from the beginning of the range.
     Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
-    /// `Result<Vec<Bytes>, FarReadError>`: keys that cut the range into parts of about the same size, ascending.
+    /// `Result<Vec<Bytes>, RemoteReadError>`: keys that cut the range into parts of about the same size, ascending.
     Split { start: Bytes, end: Bytes, tau: Timestamp, parts: u32 },
     /// `()`: pins a snapshot until it is unpinned or the process ends.
     Pin { number: u64, tau: Timestamp },
@@ -325,7 +325,7 @@ pub enum AsyncRequest {
     Commit { session: Option<i32>, number: u64, request: CommitRequest },
     /// [`protocol::transaction::TransactionStatus`]
     Status { id: TransactionId },
-    /// `Result<(), FarReadError>`
+    /// `Result<(), RemoteReadError>`
     Reach { tau: Timestamp },
     /// `()`
     Metrics { entries: Vec<crate::process::metrics_buffer::Entry> },

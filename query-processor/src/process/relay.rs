@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use protocol::storage::HoldGuard;
+use protocol::storage::SnapshotPin;
 use session::connection::{Exchanged, FLUSH_BYTES, is_message};
 use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -108,7 +108,7 @@ struct Relay {
     /// were sent.
     has_been_idle: bool,
     /// Pins the versions that the session's statements may read. `None` while it is idle.
-    snapshot_pin: Option<HoldGuard>,
+    snapshot_pin: Option<SnapshotPin>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
     /// The last stop reason that was sent to the process.
@@ -304,7 +304,7 @@ impl Relay {
             // Pinned before the progress is read, so that no snapshot of the statement is older
             // than the pin.
             let storage = &self.child.services.storage;
-            self.snapshot_pin = Some(storage.hold(storage.watermark()));
+            self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
         put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
         // The socket nearly always has room, so the process can start without another turn of the

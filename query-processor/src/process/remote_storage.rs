@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use protocol::paging::{FarReadError, Page, PageSource, PagedCursor, Rows};
+use protocol::paging::{Page, PageSource, PagedCursor, RemoteReadError, Rows};
 use protocol::storage::{
-    Changed, Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
 
 use crate::process::messages::{AsyncRequest, Request};
@@ -29,7 +29,7 @@ impl ReadStorage for RemoteStorage {
         }
         let rpc = Arc::clone(&self.rpc);
         Box::pin(async move {
-            let reached: Result<(), FarReadError> =
+            let reached: Result<(), RemoteReadError> =
                 rpc.call_async(&AsyncRequest::Reach { tau }).await?;
             Ok(reached?)
         })
@@ -37,7 +37,7 @@ impl ReadStorage for RemoteStorage {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         let request = Request::Get { key: Bytes::copy_from_slice(key), tau };
-        let answer: Result<Option<Bytes>, FarReadError> = self.rpc.call(&request)?;
+        let answer: Result<Option<Bytes>, RemoteReadError> = self.rpc.call(&request)?;
         Ok(answer?)
     }
 
@@ -46,7 +46,7 @@ impl ReadStorage for RemoteStorage {
             return Ok(Vec::new());
         }
         let request = Request::MultiGet { keys: keys.to_vec(), tau };
-        let answer: Result<Vec<Option<Bytes>>, FarReadError> = self.rpc.call(&request)?;
+        let answer: Result<Vec<Option<Bytes>>, RemoteReadError> = self.rpc.call(&request)?;
         Ok(answer?)
     }
 
@@ -72,7 +72,7 @@ impl ReadStorage for RemoteStorage {
             return Ok(Vec::new());
         }
         let request = Request::ChangedKeys { keys: keys.to_vec(), before, after };
-        let answer: Result<Vec<Changed>, FarReadError> = self.rpc.call(&request)?;
+        let answer: Result<Vec<Changed>, RemoteReadError> = self.rpc.call(&request)?;
         Ok(answer?)
     }
 
@@ -82,16 +82,16 @@ impl ReadStorage for RemoteStorage {
 
     /// Does nothing: the relay in the node pins a snapshot for each session, from before its first
     /// statement until it is idle.
-    fn hold(&self, _tau: Timestamp) -> HoldGuard {
-        HoldGuard::new(|| {})
+    fn pin_snapshot(&self, _tau: Timestamp) -> SnapshotPin {
+        SnapshotPin::new(|| {})
     }
 
     /// Errors are ignored: if the node is unreachable, this process is about to exit.
-    fn hold_past(&self, tau: Timestamp) -> HoldGuard {
+    fn pin_past_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let (rpc, number) = (Arc::clone(&self.rpc), NEXT.fetch_add(1, Ordering::Relaxed));
         let _ = rpc.call::<()>(&Request::Pin { number, tau });
-        HoldGuard::new(move || drop(rpc.call::<()>(&Request::Unpin { number })))
+        SnapshotPin::new(move || drop(rpc.call::<()>(&Request::Unpin { number })))
     }
 }
 
@@ -105,18 +105,18 @@ impl PageSource for RemoteStorage {
             is_descending: rest.direction == Direction::Descending,
             rows,
         };
-        let page: Result<Page, FarReadError> = self.rpc.call(&request)?;
+        let page: Result<Page, RemoteReadError> = self.rpc.call(&request)?;
         page?.unpack()
     }
 
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
         let ScanRequest { start, end, tau, .. } = rest.clone();
         let request = Request::Split { start, end, tau, parts };
-        let cuts: Result<Vec<Bytes>, FarReadError> = self.rpc.call(&request)?;
+        let cuts: Result<Vec<Bytes>, RemoteReadError> = self.rpc.call(&request)?;
         Ok(cuts?)
     }
 
-    fn another(&self) -> RemoteStorage {
+    fn duplicate(&self) -> RemoteStorage {
         RemoteStorage { rpc: Arc::clone(&self.rpc) }
     }
 }

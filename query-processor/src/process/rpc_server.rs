@@ -9,7 +9,7 @@ use encoding::write_datum;
 use limits::ThreadKind;
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
-use protocol::paging::{FarReadError, Page};
+use protocol::paging::{Page, RemoteReadError};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome};
 use types::SqlResult;
@@ -56,8 +56,8 @@ fn respond(services: &Services, answer: &impl serde::Serialize) -> io::Result<Ve
     encode(&NodeProgress::now(services).to_bytes(), answer)
 }
 
-fn to_wire<T>(result: Result<T, ReadError>) -> Result<T, FarReadError> {
-    result.map_err(FarReadError::from)
+fn to_wire<T>(result: Result<T, ReadError>) -> Result<T, RemoteReadError> {
+    result.map_err(RemoteReadError::from)
 }
 
 fn sql_to_wire<T>(result: SqlResult<T>) -> Result<T, WireError> {
@@ -85,7 +85,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &to_wire(split_points(&**storage, (start, end), tau, parts as usize)))
         }
         Request::Pin { number, tau } => {
-            respond(services, &drop(child.pins.insert(number, storage.hold(tau))))
+            respond(services, &drop(child.pins.insert(number, storage.pin_snapshot(tau))))
         }
         Request::Unpin { number } => respond(services, &drop(child.pins.remove(&number))),
         Request::StoredBytes { table, index } => {

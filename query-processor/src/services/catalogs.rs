@@ -71,7 +71,7 @@ impl Services {
         if loaded.is_ok() || self.check_snapshot_retained(tau).is_ok() {
             return loaded;
         }
-        let _pin = self.storage.hold(tau);
+        let _pin = self.storage.pin_snapshot(tau);
         self.catalog_of(database, self.storage.watermark())
     }
 

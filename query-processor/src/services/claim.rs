@@ -51,9 +51,9 @@ impl Claim {
     pub fn all_of(request: &CommitRequest) -> Vec<Claim> {
         let written = |key: &Bytes, class| Claim { key: key.clone(), class, write: Some(None) };
         let writes = request.writes.iter().map(|write| written(&write.key, write.class));
-        let additions = request.additions.iter().map(|added| written(&added.key, Some(Delta)));
+        let row_deltas = request.row_deltas.iter().map(|added| written(&added.key, Some(Delta)));
         let locks = request.checks.iter().map(|check| Claim::lock(check.key.clone(), check.class));
-        let mut claims: Vec<Claim> = writes.chain(additions).chain(locks).collect();
+        let mut claims: Vec<Claim> = writes.chain(row_deltas).chain(locks).collect();
         claims.sort_by(|left, right| left.key.cmp(&right.key));
         claims
     }

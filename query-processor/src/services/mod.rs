@@ -31,7 +31,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use protocol::adjudication::Commit;
-use protocol::key::{LOCK_TABLE, prefix, prefix_end};
+use protocol::key::{SystemIndex, prefix_end};
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::{ClusterVersion, Timestamp};
 use runtime::Clock;
@@ -58,9 +58,6 @@ use crate::statistics::usage::Usage;
 
 /// Microseconds between 1970-01-01 and 2000-01-01.
 const EPOCH_DIFFERENCE: i64 = 946_684_800_000_000;
-
-/// The index of [`LOCK_TABLE`] for [`reclaim_key`].
-const RECLAIM_INDEX: u16 = 102;
 
 /// The services that all sessions of a process share. Each one keeps its own state private.
 pub struct Services {
@@ -220,7 +217,7 @@ impl Services {
 /// The key that is locked while the rows under a prefix are deleted as garbage, and by the transaction that has
 /// committed them ahead.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
-    [&prefix(LOCK_TABLE, RECLAIM_INDEX)[..], rows].concat().into()
+    [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }
 
 /// Microseconds since 2000-01-01 UTC, as SQL counts.

@@ -89,7 +89,7 @@ impl Monitor for LocalMonitor {
             process_id,
             database: services.registry.database_of(process_id).unwrap_or_default(),
             began_at: micros_of(request.tau_start),
-            writes: request.writes.len() + request.additions.len(),
+            writes: request.writes.len() + request.row_deltas.len(),
             reads: request.checks.len() + request.ranges.len(),
         })
     }

@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut, Bytes};
 use dashmap::DashMap;
 use planner::Statistics;
 use protocol::Timestamp;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STATISTICS_TABLE, prefix};
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STATISTICS_TABLE, SystemIndex, prefix};
 use protocol::storage::StoredRow;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlResult};
@@ -27,8 +27,6 @@ use crate::statistics::growth::TableGrowth;
 
 /// Statistics that another node has gathered are used here after at most this time.
 pub const AGE: Duration = Duration::from_secs(10);
-
-const STAMPS: u16 = 2;
 
 /// This process's cache of planner statistics.
 #[derive(Default)]
@@ -98,7 +96,8 @@ impl StatisticsCache {
                     value: Some(value.into()),
                     class: Some(ConflictClass::Exclusive),
                 };
-                let stamps = write(STAMPS, stamp.to_be_bytes().to_vec());
+                let stamps =
+                    write(SystemIndex::StatisticsStamps.number(), stamp.to_be_bytes().to_vec());
                 Ok((vec![write(PRIMARY_INDEX, encode(&analyzed)), stamps], analyzed))
             })
             .await?;
@@ -112,7 +111,9 @@ impl StatisticsCache {
     /// statistics.
     pub fn compare(&self, services: &Services) -> SqlResult<Vec<Oid>> {
         let mut stored = std::collections::HashMap::new();
-        for row in rows(services, STAMPS, services.storage.watermark())? {
+        for row in
+            rows(services, SystemIndex::StatisticsStamps.number(), services.storage.watermark())?
+        {
             let (mut relation, mut stamp) = (&row.key[PREFIX_BYTES..], &row.value[..]);
             if relation.len() == 4 && stamp.len() == 8 {
                 stored.insert(relation.get_u32(), stamp.get_u64());
@@ -138,8 +139,12 @@ impl StatisticsCache {
             |index, relation| Write { key: key(index, relation), value: None, class: None };
         services
             .run_internal_transaction(|_| {
-                let of =
-                    |relation: &Oid| [remove(PRIMARY_INDEX, *relation), remove(STAMPS, *relation)];
+                let of = |relation: &Oid| {
+                    [
+                        remove(PRIMARY_INDEX, *relation),
+                        remove(SystemIndex::StatisticsStamps.number(), *relation),
+                    ]
+                };
                 Ok((relations.iter().flat_map(of).collect(), ()))
             })
             .await?;

@@ -250,7 +250,7 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
         id: TransactionId(Uuid::now_v7()),
         tau_start,
         writes: Vec::new(),
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),
         schema: ids.iter().copied().map(SchemaUse::Definition).collect(),

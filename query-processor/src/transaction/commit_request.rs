@@ -1,7 +1,7 @@
 //! Builds a transaction's commit request.
 
 use protocol::TransactionId;
-use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, SchemaUse, Write};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, RowDelta, SchemaUse, Write};
 
 use crate::services::commit::submit::request_at;
 use crate::transaction::Transaction;
@@ -33,7 +33,7 @@ impl Transaction {
             if write.deltas.is_empty() {
                 request.writes.push(Write { key, value: write.value, class: write.class });
             } else {
-                request.additions.push(Addition { key, deltas: write.deltas });
+                request.row_deltas.push(RowDelta { key, deltas: write.deltas });
             }
         }
         for (key, lock) in inner.checks.take_all() {

@@ -41,9 +41,9 @@ use bytes::Bytes;
 use executor::environment::{DeferredCheck, ReadRequest};
 use parking_lot::Mutex;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX};
-use protocol::storage::{HoldGuard, ReadStorage, ScanCursor, ScanRequest};
+use protocol::storage::{ReadStorage, ScanCursor, ScanRequest, SnapshotPin};
 use protocol::threshold::{self, Threshold};
-use protocol::transaction::{Addition, Check, ConflictClass, RangeCheck, SchemaUse, Write};
+use protocol::transaction::{Check, ConflictClass, RangeCheck, RowDelta, SchemaUse, Write};
 use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -207,7 +207,7 @@ pub struct Transaction {
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
     inner: Mutex<Inner>,
-    snapshot_pin: Mutex<HoldGuard>,
+    snapshot_pin: Mutex<SnapshotPin>,
 }
 
 impl Transaction {
@@ -221,7 +221,7 @@ impl Transaction {
         storage: Arc<dyn ReadStorage>,
         limits: TransactionLimits,
     ) -> Transaction {
-        let snapshot_pin = storage.hold(tau_start);
+        let snapshot_pin = storage.pin_snapshot(tau_start);
         Transaction {
             id: id.map(OnceLock::from).unwrap_or_default(),
             tau_start: AtomicU64::new(tau_start.0),
@@ -573,8 +573,8 @@ impl Transaction {
 
     /// Buffers a delta of the running statement; `value` is the row with the delta applied. Deltas
     /// bypass hot-key queues.
-    pub fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
-        let Addition { key, deltas } = addition;
+    pub fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
+        let RowDelta { key, deltas } = row_delta;
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         if self.serializable || is_fresh(inner, &key) {

@@ -25,7 +25,7 @@ impl Transaction {
         if !inner.fresh.is_empty() || self.storage.catalog_changed_at() > before {
             return Ok(Comparison::Unknown);
         }
-        let snapshot_pin = self.storage.hold(after);
+        let snapshot_pin = self.storage.pin_snapshot(after);
         let result =
             inner.reads.compare(&*self.storage, before, after).map_err(errors::from_read)?;
         if result == Comparison::Same {
@@ -61,7 +61,7 @@ impl Transaction {
 
     /// Pins a snapshot that is older than the transaction.
     pub(crate) fn pin_past(&self) {
-        *self.snapshot_pin.lock() = self.storage.hold_past(self.tau_start());
+        *self.snapshot_pin.lock() = self.storage.pin_past_snapshot(self.tau_start());
     }
 
     /// The snapshot is shared with other transactions, and never moves from now on.

@@ -9,7 +9,7 @@ use functions::EvalContext;
 use planner::plan::Target;
 use protocol::key::prefix;
 use protocol::storage::{Direction, RowFilter, ScanCursor};
-use protocol::transaction::{Addition, Check, Gap, Write};
+use protocol::transaction::{Check, Gap, RowDelta, Write};
 use types::{Datum, Row, SqlResult};
 
 use crate::context::internal;
@@ -80,7 +80,7 @@ pub trait Environment: EvalContext {
 
     /// Buffers a delta: a write that only increments counter columns. `value` is the row as this
     /// transaction reads it afterwards.
-    fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()>;
+    fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()>;
 
     /// Registers a conflict check on a key that is not written, such as a row under `FOR UPDATE` or
     /// the parent of a foreign key.

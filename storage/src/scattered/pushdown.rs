@@ -6,8 +6,8 @@ use std::mem::discriminant;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use encoding::{RowView, read_datum};
-use protocol::share::Share;
 use protocol::storage::{ColumnTest, Filtered, ReadError, RowFilter};
+use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
@@ -17,13 +17,13 @@ const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// Keeps the rows of one storage shard that may pass all tests.
 pub struct ReplicaFilter {
-    share: Share,
+    share: StorageShard,
     tests: Vec<(ColumnTest, Vec<Datum>)>,
     tested: AtomicUsize,
 }
 
 impl ReplicaFilter {
-    pub fn new(share: Share, tests: Vec<ColumnTest>) -> Result<ReplicaFilter, ReadError> {
+    pub fn new(share: StorageShard, tests: Vec<ColumnTest>) -> Result<ReplicaFilter, ReadError> {
         let decode = |test: ColumnTest| {
             let values = test.values.iter().map(|value| read_datum(&mut &value[..]));
             let values = values.collect::<Result<_, _>>();
@@ -48,7 +48,7 @@ impl ReplicaFilter {
 
 impl RowFilter for ReplicaFilter {
     fn apply(&self, key: &[u8], value: &[u8]) -> Result<Filtered, Box<dyn Error + Send + Sync>> {
-        let is_kept = (self.share.start..self.share.end).contains(&Share::of(key).start)
+        let is_kept = (self.share.start..self.share.end).contains(&StorageShard::of(key).start)
             && (self.tests.is_empty()
                 || self.tested.fetch_add(1, Ordering::Relaxed) >= ROWS_PER_REQUEST.get()
                 || self.may_pass(value));

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use protocol::delivery::{ApplyError, DeliverySink};
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanRequest};
-use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite, Delta};
+use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{JournalId, TableId, Timestamp};
 use storage::engine::{KvView, Space, WriteBatch};
 use storage::{
@@ -144,8 +144,8 @@ fn row(counter: i64) -> Bytes {
 
 fn adding(tau: u64, key: &'static [u8], amount: i64) -> DecidedTransaction {
     let key = Bytes::from_static(key);
-    let additions = vec![Addition { key, deltas: vec![Delta { column: 0, amount }] }];
-    DecidedTransaction { additions, ..transaction(tau, Vec::new()) }
+    let row_deltas = vec![RowDelta { key, deltas: vec![Delta { column: 0, amount }] }];
+    DecidedTransaction { row_deltas, ..transaction(tau, Vec::new()) }
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn a_scan_is_one_instant_while_transactions_are_applied_and_collected() {
             let mut scans = 0;
             while !stop.load(Ordering::Acquire) || scans == 0 {
                 let tau = ReadStorage::watermark(&*storage).0;
-                let _hold = storage.hold(Timestamp(tau));
+                let _hold = storage.pin_snapshot(Timestamp(tau));
                 let direction =
                     if scans % 2 == 0 { Direction::Ascending } else { Direction::Descending };
                 match scan(&*storage, b"", b"\xff", tau, direction, 7) {
@@ -318,7 +318,7 @@ fn collection_leaves_what_a_hold_needs_and_removes_the_rest() {
             put(&storage, tau, vec![write(b"k", Some(&tau.to_be_bytes()))]);
         }
         put(&storage, 1_050, vec![write(b"k", None), write(b"other", Some(b"o"))]);
-        let hold = storage.hold(Timestamp(450));
+        let hold = storage.pin_snapshot(Timestamp(450));
         put(&storage, 3_000, vec![]);
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 3, "the versions of 100 to 300");
         assert_eq!(value(&storage, b"k", 450).as_deref(), Some(400u64.to_be_bytes().as_slice()));

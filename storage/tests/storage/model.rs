@@ -9,7 +9,7 @@ use crate::support::*;
 use bytes::Bytes;
 use protocol::delivery::DeliverySink;
 use protocol::key::range_deletion_key;
-use protocol::storage::{Direction, HoldGuard, ReadError, ReadStorage, ScanRequest};
+use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 use rand::rngs::StdRng;
@@ -38,7 +38,7 @@ struct World {
     /// The transaction at index `n` has position `n + 1`.
     journal: Vec<DecidedTransaction>,
     tau: u64,
-    holds: Vec<(u64, HoldGuard)>,
+    holds: Vec<(u64, SnapshotPin)>,
     /// Reads below this may be refused.
     may_refuse_below: u64,
     /// Until then, nothing is written to the range of the last range tombstone.
@@ -210,7 +210,7 @@ impl World {
             200..210 => self.collect(),
             210..220 => {
                 let tau = random.random_range(self.tau.saturating_sub(RETENTION)..=self.tau);
-                self.holds.push((tau, self.storage.hold(Timestamp(tau))));
+                self.holds.push((tau, self.storage.pin_snapshot(Timestamp(tau))));
             }
             220..230 if !self.holds.is_empty() => {
                 self.holds.swap_remove(random.random_range(0..self.holds.len()));

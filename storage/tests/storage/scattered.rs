@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::prefix;
-use protocol::share::Share;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
+use protocol::storage_shard::StorageShard;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
@@ -31,7 +31,7 @@ struct Unreliable {
 }
 
 impl Replicas for Unreliable {
-    fn holders(&self) -> Vec<(u32, Share)> {
+    fn holders(&self) -> Vec<(u32, StorageShard)> {
         let (random, failing) = &mut *self.state.lock();
         let mut holders: Vec<_> =
             (0..).zip(self.replicas.iter().map(|one| one.options().share)).collect();
@@ -71,13 +71,13 @@ fn commit(random: &mut StdRng, tau: u64) -> Delivery {
         tau_start: Timestamp(tau - 1),
         tau_commit: Timestamp(tau),
         writes: (0..300).map(write).collect(),
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
     }]));
     let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();
     Delivery { transactions, watermark: Timestamp(tau), positions: Vec::new() }
 }
 
-fn copy(of: &Storage, share: Share) -> Arc<Storage> {
+fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
     let (engine, mut copy) = (Arc::new(MemoryEngine::default()), of.copy_out_share(share));
     while let Some(chunk) = copy.next_chunk(1 << 16).expect("readable") {
         copy_in(engine.as_ref(), &chunk).expect("taken");
@@ -92,7 +92,7 @@ fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
     (1..=COMMITS / 2).for_each(|tau| whole.apply(&commit(random, tau)).expect("applied"));
     let replicas: Vec<_> =
         shares.iter().map(|share| copy(&whole, share.parse().expect("a share"))).collect();
-    let here = copy(&whole, Share::NONE);
+    let here = copy(&whole, StorageShard::NONE);
     for tau in COMMITS / 2 + 1..=COMMITS {
         let delivery = commit(random, tau);
         replicas
@@ -163,7 +163,7 @@ fn a_share_that_nobody_answers_for_is_an_error_and_no_fewer_rows() {
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {
-    fn holders(&self) -> Vec<(u32, Share)> {
+    fn holders(&self) -> Vec<(u32, StorageShard)> {
         (0..).zip(["1/1", "1/2", "2/2"].map(|share| share.parse().expect("a share"))).collect()
     }
 

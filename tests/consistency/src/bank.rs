@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use checkers::durability::{self, Told};
+use checkers::durability::{self, Reported};
 use checkers::invariants;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -27,7 +27,7 @@ pub const SCHEMA: &str = "drop table if exists ledger; drop table if exists acco
 /// The workload and what its clients were told.
 #[derive(Default)]
 pub struct Bank {
-    told: RefCell<BTreeMap<u64, Told>>,
+    told: RefCell<BTreeMap<u64, Reported>>,
     findings: RefCell<Vec<String>>,
     reads: RefCell<u64>,
 }
@@ -44,7 +44,7 @@ impl Bank {
         let id = {
             let mut told = self.told.borrow_mut();
             let id = told.len() as u64;
-            told.insert(id, Told::Unknown);
+            told.insert(id, Reported::Unknown);
             id
         };
         let body = async |client: &Client| {
@@ -70,9 +70,9 @@ impl Bank {
         let (outcome, _) = session.transact(Isolation::Snapshot.begin(), body).await;
         let told = match outcome {
             // The ledger has no times: all are the same one.
-            Outcome::Committed => Told::Committed { tau_commit: 0 },
-            Outcome::Failed(_) => Told::Refused,
-            Outcome::Unknown => Told::Unknown,
+            Outcome::Committed => Reported::Committed { tau_commit: 0 },
+            Outcome::Failed(_) => Reported::Refused,
+            Outcome::Unknown => Reported::Unknown,
         };
         self.told.borrow_mut().insert(id, told);
     }
@@ -131,7 +131,7 @@ impl Bank {
 
     fn committed(&self) -> u64 {
         let told = self.told.borrow();
-        told.values().filter(|one| matches!(one, Told::Committed { .. })).count() as u64
+        told.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
     }
 
     pub fn has_enough(&self, seconds: u64) -> bool {

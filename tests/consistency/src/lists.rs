@@ -6,7 +6,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use checkers::{Counters, Floors, History, Level, Operation, Recorder, Report, Status, check};
+use checkers::{
+    Counters, History, Level, MinimumCoverage, Operation, Recorder, Report, Status, check,
+};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
@@ -207,8 +209,8 @@ impl Lists {
 }
 
 /// What a run must have shown, so that its silence means something.
-fn floors(seconds: u64, isolation: Isolation) -> Floors {
-    Floors {
+fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
+    MinimumCoverage {
         committed: seconds * 10,
         reads_with_content: seconds * 5,
         write_write: seconds * 2,
@@ -221,8 +223,10 @@ fn floors(seconds: u64, isolation: Isolation) -> Floors {
 }
 
 /// Whether an unfinished history will be above the floors at its end. Counts only grow, but the share of conflicts needs a margin.
-pub(crate) fn will_reach(report: &Report, floors: Floors) -> bool {
-    report.vacuity(&Floors { failed_per_mille: 2 * floors.failed_per_mille, ..floors }).is_empty()
+pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
+    report
+        .vacuity(&MinimumCoverage { failed_per_mille: 2 * floors.failed_per_mille, ..floors })
+        .is_empty()
 }
 
 /// Adds the counters of registers and lists alike to a line of the report.

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use checkers::{Floors, History, Level, Operation, Recorder, Report, Status, check};
+use checkers::{History, Level, MinimumCoverage, Operation, Recorder, Report, Status, check};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
@@ -161,15 +161,15 @@ impl Registers {
     }
 }
 
-fn floors(seconds: u64) -> Floors {
-    Floors {
+fn floors(seconds: u64) -> MinimumCoverage {
+    MinimumCoverage {
         committed: seconds * 10,
         reads_with_content: seconds * 5,
         write_write: seconds * 2,
         write_read: seconds * 2,
         read_write: seconds * 2,
         failed_per_mille: 5,
-        ..Floors::default()
+        ..MinimumCoverage::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::durability::{self, Told};
+use checkers::durability::{self, Reported};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
@@ -20,7 +20,7 @@ pub const SCHEMA: &str = "drop table if exists people;
 /// The workload and what its clients were told.
 #[derive(Default)]
 pub struct Unique {
-    told: RefCell<BTreeMap<u64, Told>>,
+    told: RefCell<BTreeMap<u64, Reported>>,
     /// Names that somebody was told to be taken.
     taken: RefCell<BTreeSet<u64>>,
     findings: RefCell<Vec<String>>,
@@ -32,7 +32,7 @@ impl Unique {
         let id = {
             let mut told = self.told.borrow_mut();
             let id = told.len() as u64;
-            told.insert(id, Told::Unknown);
+            told.insert(id, Reported::Unknown);
             id
         };
         // Two names at a time, in either order, so that attempts cross.
@@ -59,15 +59,15 @@ impl Unique {
             self.findings.borrow_mut().push(format!("T{id} wrote name {name} and saw {seen:?}"));
         }
         let told = match outcome {
-            Outcome::Committed => Told::Committed { tau_commit: 0 },
+            Outcome::Committed => Reported::Committed { tau_commit: 0 },
             Outcome::Failed(code) => {
                 *self.refused.borrow_mut() += 1;
                 if code.as_deref() == Some("23505") {
                     self.taken.borrow_mut().insert(name);
                 }
-                Told::Refused
+                Reported::Refused
             }
-            Outcome::Unknown => Told::Unknown,
+            Outcome::Unknown => Reported::Unknown,
         };
         self.told.borrow_mut().insert(id, told);
     }
@@ -108,7 +108,7 @@ impl Unique {
 
     fn committed(&self) -> u64 {
         let told = self.told.borrow();
-        told.values().filter(|one| matches!(one, Told::Committed { .. })).count() as u64
+        told.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
     }
 
     pub fn has_enough(&self, seconds: u64) -> bool {

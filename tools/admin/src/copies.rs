@@ -13,7 +13,7 @@ use exit::files::read_json;
 use exit::{Code, Exit};
 use membership::identity::JoinProgress;
 use membership::{Identity, NodeState, Role};
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use serde::Deserialize;
 use storage::{Storage, StorageOptions};
 
@@ -78,7 +78,7 @@ impl DetachOptions {
         let (path, shown) = (&self.data_dir, self.data_dir.display());
         let (_lock, identity) = lock(path)?;
         let peers = peers(path, &identity)?;
-        if identity.role.rows(identity.share) != Share::ALL {
+        if identity.role.rows(identity.share) != StorageShard::ALL {
             return Err(Exit::failure(format!(
                 "{shown} does not hold all rows of its cluster; copy a full node, or use quorate restore or quorate clone"
             )));

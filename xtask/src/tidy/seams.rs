@@ -24,8 +24,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // How long the thread has rested.
             "crossbar/src/driver.rs",
             // How long appends and notices take; the state machine beside them is given the time.
-            "adjudicator/src/service.rs",
-            "adjudicator/src/ahead.rs",
+            "adjudicator/src/task.rs",
+            "adjudicator/src/push.rs",
             "libs/transport/",
             // tokio's clock, which the simulator controls.
             "cluster/membership/",
@@ -97,7 +97,7 @@ mod tests {
     fn a_clock_in_a_state_machine_is_found() {
         let text =
             "//! X.\nlet a = SystemTime::now();\nlet b = Instant::now(); // Instant::now()\n";
-        assert_eq!(found("adjudicator/src/shards.rs", text), [2, 3]);
+        assert_eq!(found("adjudicator/src/machine/multi_shard.rs", text), [2, 3]);
         assert!(found("libs/runtime/src/clock.rs", text).is_empty());
     }
 

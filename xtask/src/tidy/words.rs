@@ -33,7 +33,7 @@ const BANNED_CODE: &[(&str, &str)] =
 
 /// Rust identifiers that must be written with the glossary's term.
 const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
-    ("Addition", "Delta"),
+    ("Addition", "RowDelta"),
     ("Bump", "CloseTimestamp"),
     ("Elsewhere", "RemoteShards"),
     ("HoldGuard", "SnapshotPin"),

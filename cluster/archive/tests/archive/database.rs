@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::{JournalEntry, Position};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
-use protocol::transaction::{Addition, DecidedTransaction, DecidedWrite, Delta};
+use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -186,7 +186,7 @@ impl Database {
     }
 
     /// Commits at `now` without updating the model.
-    pub fn commit(&mut self, journal: usize, writes: Vec<DecidedWrite>, additions: Vec<Addition>) {
+    pub fn commit(&mut self, journal: usize, writes: Vec<DecidedWrite>, row_deltas: Vec<RowDelta>) {
         let (id, tau_start, tau_commit) =
             (TransactionId(Uuid::new_v4()), self.now.previous(), self.now);
         self.pending[journal].push(DecidedTransaction {
@@ -194,7 +194,7 @@ impl Database {
             tau_start,
             tau_commit,
             writes,
-            additions,
+            row_deltas,
         });
     }
 
@@ -227,7 +227,7 @@ impl Database {
         self.commit(
             journal,
             Vec::new(),
-            vec![Addition { key: key(number), deltas: vec![Delta { column, amount }] }],
+            vec![RowDelta { key: key(number), deltas: vec![Delta { column, amount }] }],
         );
         self.model().get_mut(&number).expect("the row exists")[usize::from(column)] += amount;
     }

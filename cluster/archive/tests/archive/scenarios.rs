@@ -373,7 +373,7 @@ fn clone_retries_a_commit_during_an_outage_of_its_base() {
         tau_start: at,
         tau_commit: at.next(),
         writes: vec![DecidedWrite { key: key(KEYS / 2), value: None }],
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
     }]));
     let transactions =
         DeliveredTransaction::new(protocol::JournalId(0), entry, 0).into_iter().collect();

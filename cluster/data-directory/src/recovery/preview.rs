@@ -11,14 +11,12 @@ use journal::Remainder;
 use membership::Member;
 use membership::recovery::plan::{Plan, Replica, Survey};
 use protocol::journal::Position;
-use protocol::share::{SLOTS, Share};
-use protocol::{JournalId, Timestamp};
+use protocol::storage_shard::{SLOTS, StorageShard};
+use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Service};
 
 use super::{call, to_json};
-
-const PREVIEW_SERVICE: u16 = 52;
 
 /// The plan as the operator sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,7 +54,7 @@ struct PreviewRequest {
 #[derive(Serialize, Deserialize)]
 struct SurvivorState {
     survey: Survey,
-    rows: Share,
+    rows: StorageShard,
     /// This and `has_majority` are indexed by journal.
     positions: Vec<Position>,
     has_majority: Vec<bool>,
@@ -115,7 +113,7 @@ impl Service for PreviewService {
 }
 
 pub fn register(member: &Arc<Member>, rpc: &transport::Services) {
-    rpc.register(PREVIEW_SERVICE, Arc::new(PreviewService(member.clone())));
+    rpc.register(ServiceId::RecoveryPreview, Arc::new(PreviewService(member.clone())));
 }
 
 async fn ask_all(
@@ -127,7 +125,11 @@ async fn ask_all(
     let others: Vec<u32> = survivors.iter().copied().filter(|node| *node != own).collect();
     let mut asked = Vec::new();
     for node in &others {
-        asked.push(call::<SurvivorState>(member.network(), (*node, PREVIEW_SERVICE), &request));
+        asked.push(call::<SurvivorState>(
+            member.network(),
+            (*node, ServiceId::RecoveryPreview),
+            &request,
+        ));
     }
     let mut all = BTreeMap::new();
     for (node, answer) in others.iter().zip(join_all(asked).await) {

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use exit::{Code, Exit};
 use futures::future::join_all;
-use membership::recovery::RECOVERY_SERVICE;
-use membership::replacement::{Claim, RELEASE_SERVICE};
+use membership::replacement::Claim;
 use membership::{Identity, Member};
+use protocol::ServiceId;
 use transport::TransportConfig;
 
 use super::{CHECK_INTERVAL, Candidate, RejoinOptions, begin, obstacle};
@@ -53,8 +53,8 @@ impl Monitor<'_> {
             return exit;
         }
         // Another corrupt node must not rely on this node's log.
-        self.rpc.remove(RECOVERY_SERVICE);
-        self.rpc.remove(RELEASE_SERVICE);
+        self.rpc.remove(ServiceId::QuorumRecovery);
+        self.rpc.remove(ServiceId::Replacement);
         // The others must elect new leaders before they can answer.
         let has_stopped =
             tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();

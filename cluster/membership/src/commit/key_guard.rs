@@ -14,8 +14,8 @@ pub fn check(
     is_stored: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
     let writes = request.writes.iter().map(|write| (&write.key, write.value.is_some()));
-    let additions = request.additions.iter().map(|addition| (&addition.key, true));
-    for (key, has_value) in writes.chain(additions).filter(|(key, _)| needs_overflow(key)) {
+    let row_deltas = request.row_deltas.iter().map(|row_delta| (&row_delta.key, true));
+    for (key, has_value) in writes.chain(row_deltas).filter(|(key, _)| needs_overflow(key)) {
         let is_refused = match key.len() > MAXIMUM_ENCODED_KEY_BYTES {
             true => has_value || (has_old_nodes() && !is_stored(key)),
             false => has_old_nodes(),
@@ -53,7 +53,7 @@ mod tests {
                 id: TransactionId(uuid::Uuid::nil()),
                 tau_start: Timestamp::ZERO,
                 writes: vec![Write { key: key.into(), value: value.clone(), class: None }],
-                additions: Vec::new(),
+                row_deltas: Vec::new(),
                 checks: Vec::new(),
                 ranges: Vec::new(),
                 schema: Vec::new(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::cluster::Unsettled;
+use adjudicator::InDoubtCommit;
 use futures::future::join_all;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
@@ -57,14 +57,18 @@ pub async fn resolve(
         found = applied(storage, &attempts)?;
     }
     if let Some(tau_commit) = found {
-        adjudicators.until_past(tau_commit).await;
+        adjudicators.wait_until_past(tau_commit).await;
         return Some(TransactionStatus::Committed { tau_commit });
     }
     if !is_retained(id, cutoff, storage.loaded_at()) {
         return Some(TransactionStatus::Forgotten);
     }
     let questions = attempts.into_iter().flat_map(|id| {
-        shards.shards().map(move |leader| Unsettled { id, tau_start: cutoff, leader })
+        shards.shards().map(move |deciding_shard| InDoubtCommit {
+            id,
+            tau_start: cutoff,
+            deciding_shard,
+        })
     });
     let questions: Vec<_> = questions.map(|one| settle(adjudicators, storage, one)).collect();
     for outcome in join_all(questions).await {

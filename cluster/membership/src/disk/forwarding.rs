@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use protocol::ServiceId;
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Route, Service};
 
@@ -15,7 +16,6 @@ use crate::changes::MembershipChanges;
 use crate::member::Context;
 use crate::{ChangeError, Command, wire};
 
-pub const DRAIN_SERVICE: u16 = 19;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
@@ -47,7 +47,8 @@ pub(crate) async fn forward(
         if heartbeats.disk_health(peer.node).is_none_or(DiskHealth::is_sick) {
             continue;
         }
-        let route = Route { node: peer.node.into(), class: Class::Control, service: DRAIN_SERVICE };
+        let route =
+            Route { node: peer.node.into(), class: Class::Control, service: ServiceId::Drain };
         // The commands are idempotent, so the next peer may repeat one whose answer was lost.
         if let Ok(response) = membership.call::<Response>(route, &request, TIMEOUT).await {
             return Some(response.map_err(ChangeError::Refused));

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use protocol::ClusterVersion;
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -28,7 +28,7 @@ pub struct JoinRequest {
     #[serde(skip)]
     pub tags: Vec<String>,
     #[serde(skip)]
-    pub share: Share,
+    pub share: StorageShard,
     /// The newest cluster version that its binary supports.
     #[serde(skip)]
     pub supported: ClusterVersion,

@@ -191,7 +191,7 @@ fn assign_id(
 
 #[cfg(test)]
 mod tests {
-    use protocol::share::Share;
+    use protocol::storage_shard::StorageShard;
 
     use super::*;
     use crate::Locality;
@@ -210,7 +210,7 @@ mod tests {
             locality: Locality::default(),
             role: Role::Witness,
             tags: vec!["batch".to_owned()],
-            share: Share::ALL,
+            share: StorageShard::ALL,
             supported: ClusterVersion::V2,
         }
     }

@@ -3,10 +3,10 @@
 use std::sync::{Arc, OnceLock};
 
 use adjudicator::Cluster;
-use adjudicator::elsewhere::Owner;
-use adjudicator::wire::Owners;
+use adjudicator::remote::ShardLeader;
+use adjudicator::rpc::LeaderLookup;
 use journal::Node as Journals;
-use protocol::adjudication::{BumpError, Promise, Promises};
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, ShardId, Timestamp};
@@ -17,15 +17,15 @@ use crate::Membership;
 #[derive(Default)]
 pub struct DeferredAdjudicators(pub OnceLock<Cluster>);
 
-impl Promises for DeferredAdjudicators {
-    fn bump(
+impl TimestampCloser for DeferredAdjudicators {
+    fn close_timestamp(
         &self,
         journal: JournalId,
         at_least: Timestamp,
-    ) -> BoxFuture<Result<Promise, BumpError>> {
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>> {
         match self.0.get() {
-            Some(cluster) => cluster.bump(journal, at_least),
-            None => Box::pin(std::future::ready(Err(BumpError::Unavailable {
+            Some(cluster) => cluster.close_timestamp(journal, at_least),
+            None => Box::pin(std::future::ready(Err(CloseTimestampError::Unavailable {
                 reason: "the adjudicators are starting".to_owned(),
             }))),
         }
@@ -47,19 +47,19 @@ pub struct ShardLeaders {
     pub journals: Arc<Journals>,
 }
 
-impl Owners for ShardLeaders {
-    fn several(&self) -> bool {
+impl LeaderLookup for ShardLeaders {
+    fn has_peers(&self) -> bool {
         self.membership.is_multi_node()
     }
 
-    fn owner(&self, shard: ShardId) -> Owner {
+    fn leader(&self, shard: ShardId) -> ShardLeader {
         if !self.membership.is_multi_node() {
-            return Owner::Here;
+            return ShardLeader::Local;
         }
         match self.journals.leader(JournalId(shard.0)) {
-            Some(node) if node == u64::from(self.membership.node_id()) => Owner::Here,
-            Some(node) => Owner::Node(node),
-            None => Owner::Nobody,
+            Some(node) if node == u64::from(self.membership.node_id()) => ShardLeader::Local,
+            Some(node) => ShardLeader::Remote(node),
+            None => ShardLeader::Unknown,
         }
     }
 }

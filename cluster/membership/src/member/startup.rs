@@ -9,17 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adjudicator::Cluster;
-use adjudicator::ahead::{AHEAD_SERVICE, Ahead};
-use adjudicator::wire::{SHARD_SERVICE, ShardService, WireElsewhere};
+use adjudicator::push::ClosedTimestampPusher;
+use adjudicator::rpc::{RpcRemoteShards, ShardService};
 use bytes::Bytes;
 use crossbar::Crossbar;
 use journal::{
-    Candidacy, JOURNAL_SERVICE, JournalConfig, JournalService, Node as Journals, OpenError,
-    WireTransport,
+    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, WireTransport,
 };
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
-use protocol::{ClusterVersion, JournalId};
+use protocol::{ClusterVersion, JournalId, ServiceId};
 use runtime::Clock;
 use storage::{Storage, StorageOptions};
 use tokio::sync::watch;
@@ -29,27 +28,25 @@ use transport::{CallError, Class, Network, Refusal, Route, Transport};
 use super::routing::{DeferredAdjudicators, ShardLeaders};
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::changes::MembershipChanges;
-use crate::clocks::{CLOCK_SERVICE, ClockSync};
-use crate::cluster_version::{VERSION_SERVICE, VersionService, Versions};
+use crate::clocks::ClockSync;
+use crate::cluster_version::{VersionService, Versions};
 use crate::commit::CommitService;
-use crate::disk::forwarding::{DRAIN_SERVICE, DrainService};
+use crate::disk::forwarding::DrainService;
 use crate::disk::monitor::DiskMonitor;
-use crate::handover::{HANDOVER_SERVICE, HandoverService};
-use crate::heartbeat::{HEARTBEAT_SERVICE, Heartbeats};
+use crate::handover::HandoverService;
+use crate::heartbeat::Heartbeats;
 use crate::join::JoinService;
 use crate::placement::reconciler::Reconciler;
 use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
-use crate::recovery::{RECOVERY_SERVICE, RecoveryService};
-use crate::remote_reads::{READ_SERVICE, ReadService};
-use crate::replacement::{RELEASE_SERVICE, ReleaseService};
+use crate::recovery::RecoveryService;
+use crate::remote_reads::ReadService;
+use crate::replacement::ReleaseService;
 use crate::resync::{self, Resync};
-use crate::snapshot::{
-    RESUMABLE_SNAPSHOT_SERVICE, ResumableSnapshotService, SNAPSHOT_SERVICE, SnapshotService,
-};
-use crate::stale_data_check::{self, STALE_DATA_SERVICE, StaleDataService};
-use crate::trimming::{GapGuard, StorageEvents, TRIM_SERVICE, TrimService, Trimmer};
-use crate::view::{self, ADDRESS_SERVICE, AddressService};
+use crate::snapshot::{ResumableSnapshotService, SnapshotService};
+use crate::stale_data_check::{self, StaleDataService};
+use crate::trimming::{GapGuard, StorageEvents, TrimService, Trimmer};
+use crate::view::{self, AddressService};
 use crate::witness::WitnessSink;
 use crate::{FailureSignal, Identity, Membership, NodeError, Role};
 
@@ -106,7 +103,7 @@ impl Startup {
                     &config.node_addr,
                     applied.watermark,
                 );
-                services.register(CLOCK_SERVICE, sync.clone());
+                services.register(ServiceId::Clock, sync.clone());
                 (sync.clock() as Arc<dyn Clock>, Some(sync))
             }
         };
@@ -118,7 +115,7 @@ impl Startup {
             clock_sync.clone(),
             storage.clone(),
         );
-        services.register(HEARTBEAT_SERVICE, heartbeats.clone());
+        services.register(ServiceId::Heartbeat, heartbeats.clone());
         Ok(Startup {
             config,
             storage,
@@ -211,8 +208,8 @@ impl Startup {
     fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
         let MemberConfig { identity, platform, network, services, .. } = self.config;
         // The node does not vote, so peers must not count it towards their quorum or wait for its clock.
-        services.remove(HEARTBEAT_SERVICE);
-        services.remove(CLOCK_SERVICE);
+        services.remove(ServiceId::Heartbeat);
+        services.remove(ServiceId::Clock);
         let mut required = self.positions;
         required.insert(journal, trimmed);
         Resync { identity, membership: self.membership, network, platform, required }
@@ -233,11 +230,11 @@ impl Startup {
         let logs = context.journal_ids().map(|id| journals.journal(id).expect("opened")).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
         let leaders = Arc::new(ShardLeaders { membership: membership.clone(), journals });
-        let remote = Arc::new(WireElsewhere::new(transport.clone(), leaders));
+        let remote = Arc::new(RpcRemoteShards::new(transport.clone(), leaders));
         let limits = config.hooks.adjudicator_config();
         let adjudicators =
             Cluster::start_with(context.shards, logs, clock.clone(), limits, Some(remote));
-        let ahead = Ahead::start(
+        let pusher = ClosedTimestampPusher::start(
             adjudicators.clone(),
             transport,
             clock.clone(),
@@ -266,14 +263,14 @@ impl Startup {
             context,
             adjudicators,
             crossbar,
-            ahead,
+            pusher,
             commits,
             changes,
         }
     }
 
     fn register_services(&self, member: &Member, trimmer: &Arc<Trimmer>) {
-        let Member { context, adjudicators, ahead, changes, versions, .. } = member;
+        let Member { context, adjudicators, pusher, changes, versions, .. } = member;
         let join = JoinService {
             identity: self.config.identity.clone(),
             network: self.config.network.clone(),
@@ -284,7 +281,7 @@ impl Startup {
         let reads = ReadService {
             platform: context.platform.clone(),
             storage: context.storage.clone(),
-            ahead: ahead.clone(),
+            pusher: pusher.clone(),
         };
         let stale_data = StaleDataService {
             shards: context.shards,
@@ -292,29 +289,32 @@ impl Startup {
             trimmer: trimmer.clone(),
         };
         let rpc = &self.config.services;
-        rpc.register(JOURNAL_SERVICE, Arc::new(JournalService::new(context.journals.receiver())));
         rpc.register(
-            SHARD_SERVICE,
-            Arc::new(ShardService::new(adjudicators.clone(), ahead.clone())),
+            ServiceId::Journal,
+            Arc::new(JournalService::new(context.journals.receiver())),
         );
-        rpc.register(AHEAD_SERVICE, ahead.clone());
+        rpc.register(
+            ServiceId::Shard,
+            Arc::new(ShardService::new(adjudicators.clone(), pusher.clone())),
+        );
+        rpc.register(ServiceId::ClosedTimestampPush, pusher.clone());
         let handover =
             Arc::new(HandoverService::new(self.membership.clone(), adjudicators.clone()));
         context.journals.add_leader_state(Arc::<HandoverService>::downgrade(&handover));
-        rpc.register(HANDOVER_SERVICE, handover);
-        rpc.register(DRAIN_SERVICE, Arc::new(DrainService(changes.clone())));
-        rpc.register(TRIM_SERVICE, Arc::new(TrimService(trimmer.clone())));
-        rpc.register(VERSION_SERVICE, Arc::new(VersionService(versions.clone())));
-        rpc.register(transport::STRANGERS, Arc::new(join));
-        rpc.register(SNAPSHOT_SERVICE, Arc::new(SnapshotService(context.clone())));
+        rpc.register(ServiceId::Handover, handover);
+        rpc.register(ServiceId::Drain, Arc::new(DrainService(changes.clone())));
+        rpc.register(ServiceId::Trim, Arc::new(TrimService(trimmer.clone())));
+        rpc.register(ServiceId::ClusterVersion, Arc::new(VersionService(versions.clone())));
+        rpc.register(ServiceId::Join, Arc::new(join));
+        rpc.register(ServiceId::Snapshot, Arc::new(SnapshotService(context.clone())));
         let resumable = ResumableSnapshotService::new(context.clone());
-        rpc.register(RESUMABLE_SNAPSHOT_SERVICE, Arc::new(resumable));
-        rpc.register(ADDRESS_SERVICE, Arc::new(AddressService(self.membership.clone())));
-        rpc.register(RECOVERY_SERVICE, Arc::new(RecoveryService(context.clone())));
+        rpc.register(ServiceId::ResumableSnapshot, Arc::new(resumable));
+        rpc.register(ServiceId::Address, Arc::new(AddressService(self.membership.clone())));
+        rpc.register(ServiceId::QuorumRecovery, Arc::new(RecoveryService(context.clone())));
         let release = ReleaseService { context: context.clone(), changes: changes.clone() };
-        rpc.register(RELEASE_SERVICE, Arc::new(release));
-        rpc.register(READ_SERVICE, Arc::new(reads));
-        rpc.register(STALE_DATA_SERVICE, Arc::new(stale_data));
+        rpc.register(ServiceId::Replacement, Arc::new(release));
+        rpc.register(ServiceId::RemoteRead, Arc::new(reads));
+        rpc.register(ServiceId::StaleDataCheck, Arc::new(stale_data));
     }
 
     fn spawn_tasks(&self, member: &Member) {
@@ -375,7 +375,7 @@ fn journal_config(
 
 /// The minimum of several round trips, which filters out scheduling delays.
 async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
-    let route = Route { node, class: Class::Control, service: ADDRESS_SERVICE };
+    let route = Route { node, class: Class::Control, service: ServiceId::Address };
     let mut shortest = None;
     // The first also connects.
     for _ in 0..=ROUND_TRIPS {

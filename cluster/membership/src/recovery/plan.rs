@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::recovery::{LogSummary, Takeover};
 use protocol::Timestamp;
 use protocol::journal::Position;
-use protocol::share::{SLOTS, Share};
+use protocol::storage_shard::{SLOTS, StorageShard};
 use serde::{Deserialize, Serialize};
 
 use crate::Role;
@@ -31,7 +31,7 @@ pub struct Survey {
 
 /// The rows of one survivor.
 pub struct Replica {
-    pub rows: Share,
+    pub rows: StorageShard,
     /// What its storage has applied, by journal.
     pub positions: Vec<Position>,
 }
@@ -93,7 +93,7 @@ impl Plan {
         };
         let usable: Vec<&Replica> = replicas.iter().filter(can_catch_up).collect();
         let is_missing = |start: &u16| {
-            let slot = Share { start: *start, end: start + 1 };
+            let slot = StorageShard { start: *start, end: start + 1 };
             !usable.iter().any(|replica| replica.rows.includes(slot))
         };
         (0..SLOTS).filter(is_missing).count()
@@ -142,7 +142,7 @@ mod tests {
         only.logs[0].trimmed = Position(30);
         let surveys = BTreeMap::from([(1, only)]);
         let half = |start: u16, at| Replica {
-            rows: Share { start, end: start + SLOTS / 2 },
+            rows: StorageShard { start, end: start + SLOTS / 2 },
             positions: vec![Position(at)],
         };
         let missing = |replicas: &[Replica]| Plan::new(&surveys).missing_slots(&surveys, replicas);

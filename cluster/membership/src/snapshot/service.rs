@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::key::NODE_TABLE;
-use protocol::share::Share;
 use protocol::storage::ReadStorage;
+use protocol::storage_shard::StorageShard;
 use storage::copy::{CopyOut, Label};
 use tokio::time::Instant;
 use transport::{Caller, Service, Stream};
@@ -126,8 +126,8 @@ fn logged(
 async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<CopyOut, String> {
     let Context { membership, storage, platform, clock, .. } = context;
     let (role, share) = match selection {
-        [] => (Role::Full, Share::ALL),
-        MEMBERSHIP_ONLY => (Role::Witness, Share::NONE),
+        [] => (Role::Full, StorageShard::ALL),
+        MEMBERSHIP_ONLY => (Role::Witness, StorageShard::NONE),
         share => (Role::Storage, wire::decode(share)?),
     };
     if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {

@@ -221,7 +221,7 @@ impl Cluster {
             tau_start: self.watermark,
             tau_commit: self.advance(),
             writes: own.chain(user).collect(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         };
         self.journal.push(Arc::new(JournalEntry::Transactions(vec![commit])));
     }

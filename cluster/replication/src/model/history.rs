@@ -83,7 +83,7 @@ impl Directory {
             tau_start: self.watermark,
             tau_commit: tau,
             writes: vec![DecidedWrite { key, value: None }],
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
         };
         self.journals[journal].push(Arc::new(JournalEntry::Transactions(vec![commit])));
         self.watermark = tau;

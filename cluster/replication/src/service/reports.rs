@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use membership::{NodeState, Role};
-use protocol::Timestamp;
 use protocol::storage::ReadStorage;
+use protocol::{ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use topology::{ClusterRole, Node};
 use transport::{Caller, Class, Route, Service, Transport};
@@ -20,7 +20,6 @@ use crate::store::Record;
 use crate::timeline::TimelineId;
 use crate::wire;
 
-pub const REPORT_SERVICE: u16 = 23;
 /// A node reports at least this often.
 const IDLE_INTERVAL: Duration = Duration::from_millis(900);
 /// A node without a report for this long counts as down, and another node coordinates.
@@ -141,9 +140,10 @@ impl Replication {
             let is_witness = known.is_some_and(|known| known.role == Role::Witness);
             let body = if is_witness { wire::to_json(&report) } else { body.clone() };
             // The next report replaces a lost one.
-            let _ = member
-                .network()
-                .notify(Route { node, class: Class::Control, service: REPORT_SERVICE }, body);
+            let _ = member.network().notify(
+                Route { node, class: Class::Control, service: ServiceId::ReplicationReport },
+                body,
+            );
         }
     }
 

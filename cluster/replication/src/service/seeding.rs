@@ -113,7 +113,7 @@ impl Replication {
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
         let tau = position.watermark;
-        let _pin = self.store.source.rows.hold(tau);
+        let _pin = self.store.source.rows.pin_snapshot(tau);
         let position = self.store.with_heads(position).await?;
         let record = store::read(&*self.store.source.storage, tau)?
             .filter(|record| record.state.is_writable());
@@ -162,7 +162,7 @@ impl Replication {
         };
         let run = self.begin_seeding(&reason).await?;
         let tau = self.store.source.storage.watermark();
-        let _pin = self.store.source.rows.hold(tau);
+        let _pin = self.store.source.rows.pin_snapshot(tau);
         let Subscribed { sender, inbox, .. } = &mut stream;
         tokio::try_join!(self.send_digests(sender, tau), self.apply_differences(inbox, run, tau))?;
         self.finish_seeding(run, &snapshot).await

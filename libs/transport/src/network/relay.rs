@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use protocol::ServiceId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -27,8 +28,6 @@ use crate::service::{Caller, Service};
 use crate::sockets::Io;
 use crate::stream::Stream;
 
-/// The service number, reserved by the transport.
-pub(super) const RELAY_SERVICE: u16 = u16::MAX;
 /// The most that is copied at once.
 const CHUNK_BYTES: usize = 64 << 10;
 /// How long a search for a relay may take, in probe intervals.
@@ -46,8 +45,8 @@ pub(super) async fn dial(
     let relay = find(network, target).await?;
     let connecting = async {
         let peer = network.peer(relay, class);
-        let stream =
-            peer.send(|link, path| direct(link, path)?.open(RELAY_SERVICE, encode(target)));
+        let stream = peer
+            .send(|link, path| direct(link, path)?.open(ServiceId::Relay.number(), encode(target)));
         let stream = stream.await.ok()?;
         let (near, far) = tokio::io::duplex(CHUNK_BYTES);
         runtime::spawn(splice(stream, Box::new(far)));
@@ -74,8 +73,9 @@ async fn probe(network: &Arc<Inner>, node: u64, body: Bytes) -> Option<()> {
     network.check(node).ok()?;
     let limit = network.config.probe_interval * SEARCH_PROBES;
     let peer = network.peer(node, Class::Control);
-    let sent =
-        peer.send(|link, path| direct(link, path)?.begin(RELAY_SERVICE, body.clone(), limit));
+    let sent = peer.send(|link, path| {
+        direct(link, path)?.begin(ServiceId::Relay.number(), body.clone(), limit)
+    });
     timeout(limit, async { sent.await.ok()?.answer().await.ok() }).await.ok()?.map(drop)
 }
 

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use catalog::Relation;
-use protocol::key::{SEQUENCE_TABLE, prefix, prefix_end};
+use protocol::key::{SystemIndex, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};
@@ -15,11 +15,8 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::{Services, interruptible};
 
-/// The index of [`SEQUENCE_TABLE`] that holds the counters. Older binaries never read it.
-const COUNTER_INDEX: u16 = 100;
-
 fn counter_key(table: TableId) -> Bytes {
-    [&prefix(SEQUENCE_TABLE, COUNTER_INDEX)[..], &table.0.to_be_bytes()].concat().into()
+    [&SystemIndex::IndexIdCounters.prefix()[..], &table.0.to_be_bytes()].concat().into()
 }
 
 /// Deletes the counter of a table whose rows are dropped.

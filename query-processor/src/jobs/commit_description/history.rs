@@ -72,7 +72,7 @@ impl History {
     /// Loads the catalogs of the fork: from storage if that `is_kept`, and otherwise by undoing the surveyed commits.
     pub fn rewind(&mut self, services: &Services, fork: Timestamp, is_kept: bool) -> SqlResult<()> {
         let tau = if is_kept { fork } else { services.storage.watermark() };
-        let _pin = services.storage.hold(tau);
+        let _pin = services.storage.pin_snapshot(tau);
         let rows =
             services.rows_with_prefix(prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec(), tau)?;
         self.rows = rows.into_iter().map(|row| (row.key, row.value)).collect();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::Timestamp;
 use protocol::key::PREFIX_BYTES;
-use protocol::storage::HoldGuard;
+use protocol::storage::SnapshotPin;
 use protocol::transaction::Delta;
 use types::SqlResult;
 
@@ -32,7 +32,7 @@ pub struct OldRows {
     services: Arc<Services>,
     fork: Timestamp,
     /// Set if storage still has all versions since the fork.
-    pin: Option<HoldGuard>,
+    pin: Option<SnapshotPin>,
     /// Otherwise, the rows without a primary key that lost commits wrote. A replay gives them other keys.
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
@@ -41,7 +41,7 @@ pub struct OldRows {
 
 impl OldRows {
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<OldRows> {
-        let pin = Some(services.storage.hold_past(fork));
+        let pin = Some(services.storage.pin_past_snapshot(fork));
         let pin = pin.filter(|_| services.check_snapshot_retained(fork).is_ok());
         let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
         Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool })

@@ -263,7 +263,7 @@ impl ClusterLocks {
         let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(false) };
         // The watermark is at or after the snapshot; the checks cover the time from the snapshot on.
         let leases = Leases::read(services, services.storage.watermark())
-            .map_err(|error| Refusal::Unavailable { reason: error.to_string() })?;
+            .map_err(|error| Refusal::unavailable(error.to_string()))?;
         if !leases.covers(owner) {
             let key = lease::session_fence(owner);
             return Err(Refusal::Data { table: LOCK_TABLE, key, winner: None });

@@ -4,42 +4,39 @@
 //! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is neither replicated nor archived.
 
 use protocol::Timestamp;
-use protocol::key::{REPLICATION_TABLE, prefix};
+use protocol::key::SystemIndex;
 use protocol::transaction::{DecidedTransaction, Write};
 use types::Oid;
 
-const TRUNCATED: u16 = 0x21;
-const LOADED_SINCE: u16 = 0x22;
-
-fn marker(index: u16, argument: &[u8]) -> Write {
-    let key = [&prefix(REPLICATION_TABLE, index)[..], argument].concat().into();
+fn marker(index: SystemIndex, argument: &[u8]) -> Write {
+    let key = [&index.prefix()[..], argument].concat().into();
     Write { key, value: None, class: None }
 }
 
-fn arguments(commit: &DecidedTransaction, index: u16) -> impl Iterator<Item = &[u8]> {
-    let start = prefix(REPLICATION_TABLE, index);
+fn arguments(commit: &DecidedTransaction, index: SystemIndex) -> impl Iterator<Item = &[u8]> {
+    let start = index.prefix();
     commit.writes.iter().filter_map(move |write| write.key.strip_prefix(&start[..]))
 }
 
 /// Marks a TRUNCATE. Descriptors cannot tell it from a rewrite, because both give the table new
 /// storage.
 pub fn truncated(table: Oid) -> Write {
-    marker(TRUNCATED, &table.to_be_bytes())
+    marker(SystemIndex::TruncatedMarkers, &table.to_be_bytes())
 }
 
 pub fn truncated_tables(commit: &DecidedTransaction) -> Vec<Oid> {
-    let tables = arguments(commit, TRUNCATED).filter_map(<[u8]>::first_chunk);
+    let tables = arguments(commit, SystemIndex::TruncatedMarkers).filter_map(<[u8]>::first_chunk);
     tables.map(|oid| Oid::from_be_bytes(*oid)).collect()
 }
 
 /// Marks that the transaction committed its first rows ahead at `tau`. Under READ COMMITTED its
 /// last snapshot is later than that.
 pub fn loaded_since(tau: Timestamp) -> Write {
-    marker(LOADED_SINCE, &tau.0.to_be_bytes())
+    marker(SystemIndex::LoadedSinceMarkers, &tau.0.to_be_bytes())
 }
 
 /// No rows of the transaction were committed before this time.
 pub fn began(commit: &DecidedTransaction) -> Timestamp {
-    let times = arguments(commit, LOADED_SINCE).filter_map(<[u8]>::first_chunk);
+    let times = arguments(commit, SystemIndex::LoadedSinceMarkers).filter_map(<[u8]>::first_chunk);
     times.map(|tau| Timestamp(u64::from_be_bytes(*tau))).fold(commit.tau_start, Timestamp::min)
 }

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use protocol::key::{
-    FIRST_USER_TABLE, LOCK_LOG_INDEX, LOCK_TABLE, OUTCOME_TABLE, PREFIX_BYTES, STAGED_TABLE,
-    is_temporary, prefix, table_of,
+    FIRST_USER_TABLE, OUTCOME_TABLE, PREFIX_BYTES, STAGED_TABLE, SystemIndex, is_temporary,
+    table_of,
 };
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, ConflictClass, Write};
@@ -50,7 +50,7 @@ pub fn append(request: &mut CommitRequest) {
         }
     }
     if !list.is_empty() {
-        let key = Bytes::copy_from_slice(&prefix(LOCK_TABLE, LOCK_LOG_INDEX));
+        let key = Bytes::copy_from_slice(&SystemIndex::LockLog.prefix());
         request.writes.push(Write { key, value: Some(list.into()), class: None });
     }
 }
@@ -66,7 +66,7 @@ pub fn visit<E: From<ReadError>>(
     }
     let corrupt = || ReadError::Corrupt("invalid row in the lock log".to_owned());
     let bound = |tau: Timestamp| -> Bytes {
-        [&prefix(LOCK_TABLE, LOCK_LOG_INDEX)[..], &tau.next().0.to_be_bytes()].concat().into()
+        [&SystemIndex::LockLog.prefix()[..], &tau.next().0.to_be_bytes()].concat().into()
     };
     let (start, end, direction) = (bound(before), bound(after), Direction::Ascending);
     let request =

@@ -151,7 +151,7 @@ impl Services {
                 id: submit::new_commit_id(self.clock.now().latest),
                 tau_start,
                 writes,
-                additions: Vec::new(),
+                row_deltas: Vec::new(),
                 checks: Vec::new(),
                 ranges: Vec::new(),
                 schema: Vec::<SchemaUse>::new(),

@@ -4,11 +4,12 @@
 //! Only the journal's copy is read. The one row is overwritten by each such commit, and is neither replicated nor archived.
 
 use bytes::Bytes;
-use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, prefix, table_of};
+use protocol::key::{
+    DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, SystemIndex, prefix, table_of,
+};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Write};
 
-const INDEX: u16 = 0x20;
 /// Definitions beyond this size are left out, and the export treats them as unknown.
 const MAXIMUM_BYTES: usize = 1 << 20;
 
@@ -24,7 +25,7 @@ pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
     if written.peek().is_none() {
         return;
     }
-    let (key, tau) = (prefix(REPLICATION_TABLE, INDEX), storage.watermark());
+    let (key, tau) = (SystemIndex::PreviousDefinitions.prefix(), storage.watermark());
     let state = [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"state"].concat();
     if !matches!(storage.get(&state, tau), Ok(Some(_)))
         || request.writes.iter().any(|write| write.key[..] == key)
@@ -44,7 +45,7 @@ pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
 }
 
 pub fn read(commit: &DecidedTransaction) -> Definitions {
-    let key = prefix(REPLICATION_TABLE, INDEX);
+    let key = SystemIndex::PreviousDefinitions.prefix();
     let write = commit.writes.iter().find(|write| write.key[..] == key);
     write.and_then(|write| postcard::from_bytes(write.value.as_deref()?).ok()).unwrap_or_default()
 }

@@ -54,7 +54,7 @@ impl Invalid {
         match self {
             Invalid::Refused(refusal) => refusal,
             Invalid::Read(ReadError::TooOld { oldest }) => Refusal::TooOld { floor: oldest },
-            Invalid::Read(error) => Refusal::Unavailable { reason: error.to_string() },
+            Invalid::Read(error) => Refusal::unavailable(error.to_string()),
         }
     }
 }

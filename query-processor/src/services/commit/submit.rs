@@ -45,8 +45,8 @@ pub fn new_commit_id(time: Timestamp) -> TransactionId {
 
 /// A request with nothing but writes.
 pub fn request_at(id: TransactionId, tau_start: Timestamp, writes: Vec<Write>) -> CommitRequest {
-    let (additions, checks, ranges, schema) = Default::default();
-    CommitRequest { id, tau_start, writes, additions, checks, ranges, schema }
+    let (row_deltas, checks, ranges, schema) = Default::default();
+    CommitRequest { id, tau_start, writes, row_deltas, checks, ranges, schema }
 }
 
 /// `id`, then all other ids under which the same commit may be attempted.
@@ -200,7 +200,7 @@ mod tests {
             id: TransactionId(Uuid::now_v7()),
             tau_start: Timestamp(1),
             writes: Vec::new(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             checks: Vec::new(),
             ranges: Vec::new(),
             schema: Vec::new(),
@@ -253,7 +253,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_refusals_of_a_deposed_leader_are_retried_until_the_leader_timeout() {
-        let refusal = || Refusal::Unavailable { reason: "leadership lost".to_owned() };
+        let refusal = || Refusal::unavailable("leadership lost");
         let committed = || Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =
             run_delayed(2, refusal(), committed(), Duration::from_secs(3)).await;
@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn missing_leader_is_retried_but_full_disk_is_not() {
-        let refusal = |reason: &str| Refusal::Unavailable { reason: reason.to_owned() };
+        let refusal = |reason: &str| Refusal::unavailable(reason);
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
         let (result, attempts) =
             run(LEADER_TRIES - 1, refusal("no leader"), committed.clone()).await;
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn disk_full_refusal_keeps_its_version_1_encoding() {
         let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
-        let old = Refusal::Unavailable { reason: "the disk is full (53100)".to_owned() };
+        let old = Refusal::unavailable("the disk is full (53100)");
         assert_eq!(encode(&Refusal::DiskFull), encode(&old));
         assert_eq!(postcard::from_bytes(&encode(&old)), Ok(Refusal::DiskFull));
     }

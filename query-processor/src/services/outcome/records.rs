@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::{OUTCOME_TABLE, prefix};
+use protocol::key::SystemIndex;
 use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
@@ -16,17 +16,15 @@ use crate::errors;
 use crate::services::Services;
 use crate::services::outcome::{Status, Xid};
 
-/// Index 1 of the table is storage's own list of commits.
-const INDEX: u16 = 2;
 /// Records deleted in one transaction.
 const EXPIRY_BATCH: usize = 1_000;
 
 pub fn key(xid: Xid) -> Bytes {
-    [&prefix(OUTCOME_TABLE, INDEX)[..], &[1], &xid.0.to_be_bytes()].concat().into()
+    [&SystemIndex::OutcomeRecords.prefix()[..], &[1], &xid.0.to_be_bytes()].concat().into()
 }
 
 fn horizon_key() -> Bytes {
-    [&prefix(OUTCOME_TABLE, INDEX)[..], &[0]].concat().into()
+    [&SystemIndex::OutcomeRecords.prefix()[..], &[0]].concat().into()
 }
 
 fn put(key: Bytes, value: &[u8]) -> Write {

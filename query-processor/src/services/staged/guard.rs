@@ -40,7 +40,7 @@ pub struct StagedGuard {
 /// The user tables of a request, and whether it has a checked key in each.
 fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
     let writes = request.writes.iter().map(|write| (&write.key, write.class.is_some()));
-    let checked = (request.additions.iter().map(|addition| &addition.key))
+    let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
         .chain(request.checks.iter().map(|check| &check.key))
         .chain(request.ranges.iter().map(|range| &range.start));
     let mut tables = SmallVec::<[(TableId, bool); 8]>::new();

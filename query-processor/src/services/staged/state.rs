@@ -9,15 +9,13 @@
 //! Placement ignores the high byte of an index number, so one adjudicator owns all three and most steps need no votes.
 
 use bytes::Bytes;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, prefix, prefix_end};
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STAGED_TABLE, SystemIndex, prefix, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{Check, ConflictClass, Write};
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-const BLOCK_INDEX: u16 = 0x0101;
-const DECISION_INDEX: u16 = 0x0201;
 /// Fences are lock ids in the adjudicators' schema memory. Tables share them, which bounds that memory.
 const FIRST_FENCE: u32 = 0xFFFF_F000;
 const FENCES: u32 = 4_096;
@@ -54,11 +52,11 @@ fn id_in(key: &[u8], index: u16) -> Option<TransactionId> {
 }
 
 pub fn block_key(id: TransactionId, last_key: &[u8]) -> Bytes {
-    key(BLOCK_INDEX, id, last_key)
+    key(SystemIndex::StagedBlocks.number(), id, last_key)
 }
 
 pub fn is_block(key: &[u8]) -> bool {
-    id_in(key, BLOCK_INDEX).is_some()
+    id_in(key, SystemIndex::StagedBlocks.number()).is_some()
 }
 
 /// The last key in the block that is stored under `block_key`.
@@ -68,12 +66,15 @@ pub fn last_key_of(block_key: &Bytes) -> Bytes {
 
 /// The lock that publishing and aborting take.
 pub fn decision(id: TransactionId) -> Check {
-    Check { key: key(DECISION_INDEX, id, &[]), class: ConflictClass::Exclusive }
+    Check {
+        key: key(SystemIndex::StagedDecisions.number(), id, &[]),
+        class: ConflictClass::Exclusive,
+    }
 }
 
 /// The transaction whose decision key this is.
 pub fn decided_by(key: &[u8]) -> Option<TransactionId> {
-    id_in(key, DECISION_INDEX)
+    id_in(key, SystemIndex::StagedDecisions.number())
 }
 
 pub fn fence_of(table: TableId) -> TableId {

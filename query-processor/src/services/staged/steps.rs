@@ -63,7 +63,7 @@ pub fn commit_step(
         let refusal = match interruptible::block_on(services, committing)? {
             Ok(tau) => return Ok(Some(tau)),
             Err(CommitFailure::Refused(refusal)) => refusal,
-            Err(CommitFailure::Unknown { reason, .. }) => Refusal::Unavailable { reason },
+            Err(CommitFailure::Unknown { reason, .. }) => Refusal::unavailable(reason),
         };
         let is_stale = matches!(
             refusal,

@@ -13,7 +13,7 @@ use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
 use protocol::storage::{
-    ChangeWatch, Changed, Direction, HoldGuard, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    ChangeWatch, Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
     compare_values,
 };
 use protocol::threshold::Threshold;
@@ -228,8 +228,8 @@ impl ReadStorage for StagedStorage {
         self.tables.oldest_snapshot()
     }
 
-    fn hold(&self, tau: Timestamp) -> HoldGuard {
-        self.tables.hold(tau)
+    fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
+        self.tables.pin_snapshot(tau)
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {

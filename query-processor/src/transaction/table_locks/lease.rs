@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::key::{LOCK_TABLE, prefix};
+use protocol::key::SystemIndex;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,6 @@ use crate::statistics::activity::LiveSession;
 /// An expiry this far in the future comes from a clock that was wrong. It is the same on all nodes, whatever their leases.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 20_000_000;
 const RENEWAL: Duration = Duration::from_secs(1);
-/// The index of [`LOCK_TABLE`] that holds the rows. Older binaries never read it.
-const LEASE_INDEX: u16 = 100;
 
 /// A database's row is a list of these.
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,7 +38,7 @@ struct StoredLease {
 pub struct Leases(locks::lease::Leases<Uuid, i64, BTreeSet<TableId>>);
 
 fn key(database: Oid) -> Bytes {
-    [&prefix(LOCK_TABLE, LEASE_INDEX)[..], &database.to_be_bytes()].concat().into()
+    [&SystemIndex::TableLockLeases.prefix()[..], &database.to_be_bytes()].concat().into()
 }
 
 impl Leases {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use planner::plan::{IncomingKey, OutgoingKey, Target, TargetIndex};
-use protocol::transaction::{Addition, ConflictClass, Delta};
+use protocol::transaction::{ConflictClass, Delta, RowDelta};
 use types::{Datum, Row, SqlResult};
 
 use self::identical::identical;
@@ -433,7 +433,7 @@ impl<'a> TableWriter<'a> {
         }
         let value = self.codec.stamped_value(new, self.stamp)?;
         self.count(Event::Update);
-        self.env.add(Addition { key: key.clone(), deltas }, value)?;
+        self.env.add(RowDelta { key: key.clone(), deltas }, value)?;
         Ok(true)
     }
 

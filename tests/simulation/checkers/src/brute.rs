@@ -1,17 +1,18 @@
-//! The same verdict by trying every order: for histories of a handful of transactions, to check the checker.
+//! A brute-force isolation checker that tries every order. It tests the real checker on tiny
+//! histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{History, Operation, Status, Transaction};
 use crate::isolation::Level;
 
-/// More would take for ever.
+/// The search is exponential in the number of transactions.
 pub const MAX_TRANSACTIONS: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     Waiting,
-    /// Has its snapshot.
+    /// Has taken its snapshot.
     Begun,
     Done,
 }
@@ -20,11 +21,11 @@ enum Stage {
 struct State {
     stages: Vec<Stage>,
     lists: BTreeMap<u64, Vec<u64>>,
-    /// Keys written since the transaction began.
+    /// For each transaction, the keys that others have written since it began.
     written: Vec<BTreeSet<u64>>,
 }
 
-/// Whether some order of beginnings and commits explains the history.
+/// Whether some order of begins and commits explains the history.
 ///
 /// # Panics
 /// If there are more than [`MAX_TRANSACTIONS`].
@@ -59,7 +60,7 @@ fn search(all: &[Transaction], level: Level, state: State, visited: &mut BTreeSe
                 }
                 let mut next = state.clone();
                 next.stages[index] = Stage::Begun;
-                if level.one_point() {
+                if level.is_serializable() {
                     commit(all, index, &mut next);
                 }
                 if search(all, level, next, visited) {
@@ -113,7 +114,7 @@ fn precedes(one: &Transaction, two: &Transaction, level: Level) -> bool {
     }
 }
 
-/// Whether the reads of a committed transaction are what the snapshot and its own appends show.
+/// Whether a committed transaction's reads match the snapshot `lists` plus its own appends.
 fn explains(one: &Transaction, lists: &BTreeMap<u64, Vec<u64>>) -> bool {
     if one.status != Status::Committed {
         return true;

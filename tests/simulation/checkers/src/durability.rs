@@ -1,31 +1,31 @@
-//! What clients were told against what the journals hold in the end.
+//! Compares the outcomes reported to clients with the final contents of the journals.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a client was told.
+/// The outcome that a client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Reported {
     Committed {
         tau_commit: u64,
     },
     Refused,
-    /// Unknown, or nothing at all.
+    /// The outcome was reported as unknown, or never reported.
     Unknown,
 }
 
-/// What is wrong.
+/// A durability violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Acknowledged and in no journal.
+    /// Acknowledged, but in no journal.
     Lost { transaction: u64, tau_commit: u64 },
-    /// Acknowledged at another time than it has.
+    /// Acknowledged with another timestamp than its journal has.
     Moved { transaction: u64, acknowledged: u64, held: u64 },
-    /// Refused and in a journal.
+    /// Refused, but in a journal.
     Refused { transaction: u64, tau_commit: u64 },
     /// In the journals more than once.
     Twice { transaction: u64 },
-    /// In a journal, and nobody sent it.
+    /// In a journal, although no client sent it.
     Unsent { transaction: u64 },
 }
 
@@ -33,7 +33,10 @@ impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fault::Lost { transaction, tau_commit } => {
-                write!(formatter, "T{transaction} was acknowledged at {tau_commit} and is nowhere")
+                write!(
+                    formatter,
+                    "T{transaction} was acknowledged at {tau_commit} but is in no journal"
+                )
             }
             Fault::Moved { transaction, acknowledged, held } => {
                 write!(
@@ -48,34 +51,35 @@ impl fmt::Display for Fault {
                 write!(formatter, "T{transaction} is in the journals more than once")
             }
             Fault::Unsent { transaction } => {
-                write!(formatter, "T{transaction} is in a journal and nobody sent it")
+                write!(formatter, "T{transaction} is in a journal but no client sent it")
             }
         }
     }
 }
 
-/// `held`: every transaction in every journal with its `tau_commit`. Read-only transactions are in none: leave them out.
-pub fn check(told: &BTreeMap<u64, Told>, held: &[(u64, u64)]) -> Vec<Fault> {
+/// `held` lists every transaction in the journals with its `tau_commit`. Leave read-only
+/// transactions out of `reported`, because they are in no journal.
+pub fn check(reported: &BTreeMap<u64, Reported>, held: &[(u64, u64)]) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut found: BTreeMap<u64, u64> = BTreeMap::new();
     for (transaction, tau_commit) in held.iter().copied() {
         if found.insert(transaction, tau_commit).is_some() {
             faults.push(Fault::Twice { transaction });
         }
-        if !told.contains_key(&transaction) {
+        if !reported.contains_key(&transaction) {
             faults.push(Fault::Unsent { transaction });
         }
     }
-    for (transaction, told) in told {
+    for (transaction, reported) in reported {
         let transaction = *transaction;
-        match (told, found.get(&transaction).copied()) {
-            (Told::Committed { tau_commit }, None) => {
+        match (reported, found.get(&transaction).copied()) {
+            (Reported::Committed { tau_commit }, None) => {
                 faults.push(Fault::Lost { transaction, tau_commit: *tau_commit });
             }
-            (Told::Committed { tau_commit }, Some(held)) if held != *tau_commit => {
+            (Reported::Committed { tau_commit }, Some(held)) if held != *tau_commit => {
                 faults.push(Fault::Moved { transaction, acknowledged: *tau_commit, held });
             }
-            (Told::Refused, Some(tau_commit)) => {
+            (Reported::Refused, Some(tau_commit)) => {
                 faults.push(Fault::Refused { transaction, tau_commit });
             }
             _ => {}
@@ -90,20 +94,20 @@ mod tests {
 
     /// Checks: D1, D2, A1
     #[test]
-    fn each_way_to_differ_is_a_fault_and_unknown_is_none() {
-        let told = BTreeMap::from([
-            (1, Told::Committed { tau_commit: 10 }),
-            (2, Told::Refused),
-            (3, Told::Unknown),
+    fn durability_check_reports_each_mismatch_and_accepts_unknown_outcomes() {
+        let reported = BTreeMap::from([
+            (1, Reported::Committed { tau_commit: 10 }),
+            (2, Reported::Refused),
+            (3, Reported::Unknown),
         ]);
-        assert_eq!(check(&told, &[(1, 10)]), []);
-        assert_eq!(check(&told, &[(1, 10), (3, 11)]), []);
-        assert_eq!(check(&told, &[]), [Fault::Lost { transaction: 1, tau_commit: 10 }]);
+        assert_eq!(check(&reported, &[(1, 10)]), []);
+        assert_eq!(check(&reported, &[(1, 10), (3, 11)]), []);
+        assert_eq!(check(&reported, &[]), [Fault::Lost { transaction: 1, tau_commit: 10 }]);
         let moved = Fault::Moved { transaction: 1, acknowledged: 10, held: 11 };
-        assert_eq!(check(&told, &[(1, 11)]), [moved]);
+        assert_eq!(check(&reported, &[(1, 11)]), [moved]);
         let refused = Fault::Refused { transaction: 2, tau_commit: 12 };
-        assert_eq!(check(&told, &[(1, 10), (2, 12)]), [refused]);
-        assert_eq!(check(&told, &[(1, 10), (1, 10)]), [Fault::Twice { transaction: 1 }]);
-        assert_eq!(check(&told, &[(1, 10), (4, 12)]), [Fault::Unsent { transaction: 4 }]);
+        assert_eq!(check(&reported, &[(1, 10), (2, 12)]), [refused]);
+        assert_eq!(check(&reported, &[(1, 10), (1, 10)]), [Fault::Twice { transaction: 1 }]);
+        assert_eq!(check(&reported, &[(1, 10), (4, 12)]), [Fault::Unsent { transaction: 4 }]);
     }
 }

@@ -1,10 +1,12 @@
-//! A directed graph with reasons on its edges, its strongly connected components, and short cycles inside them.
+//! The dependency graph: labelled edges, strongly connected components, and short cycles within
+//! them.
 
-/// Why something is earlier than something else.
+/// The kind of dependency that an edge stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reason {
-    /// A transaction begins before it commits; also the way out of a hub. Nothing to explain.
-    Own,
+    /// A structural edge, left out of witnesses: from a transaction's begin to its commit, or out
+    /// of a hub.
+    Structural,
     WriteWrite,
     WriteRead,
     ReadWrite,
@@ -13,14 +15,14 @@ pub(crate) enum Reason {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Raw {
+struct RawEdge {
     from: u32,
     to: u32,
     key: u32,
     reason: Reason,
 }
 
-/// An edge on its way out of a node.
+/// An outgoing edge.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Edge {
     pub to: u32,
@@ -31,13 +33,13 @@ pub(crate) struct Edge {
 /// Collects edges.
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
-    edges: Vec<Raw>,
+    edges: Vec<RawEdge>,
 }
 
 impl Builder {
     pub fn add(&mut self, from: u32, to: u32, reason: Reason, key: u32) {
         if from != to {
-            self.edges.push(Raw { from, to, key, reason });
+            self.edges.push(RawEdge { from, to, key, reason });
         }
     }
 
@@ -50,7 +52,7 @@ impl Builder {
         for node in 0..nodes {
             starts[node + 1] += starts[node];
         }
-        let nothing = Edge { to: 0, key: 0, reason: Reason::Own };
+        let nothing = Edge { to: 0, key: 0, reason: Reason::Structural };
         let mut edges = vec![nothing; self.edges.len()];
         let mut next = starts.clone();
         for edge in &self.edges {
@@ -62,7 +64,7 @@ impl Builder {
     }
 }
 
-/// Sorted edges.
+/// Adjacency lists in one array: the edges of node `n` start at `starts[n]`.
 #[derive(Debug)]
 pub(crate) struct Graph {
     starts: Vec<u32>,
@@ -86,7 +88,8 @@ impl Graph {
         self.starts.len() - 1
     }
 
-    /// Tarjan's algorithm with its own stack: the components of two nodes or more.
+    /// The strongly connected components with at least two nodes, by an iterative Tarjan's
+    /// algorithm.
     pub fn components(&self) -> Vec<Vec<u32>> {
         const UNSEEN: u32 = u32::MAX;
         let count = self.nodes();
@@ -144,9 +147,9 @@ impl Graph {
         found
     }
 
-    /// A shortest cycle through some of the component's nodes.
+    /// The shortest cycle through any of the component's first nodes.
     pub fn shortest_cycle(&self, component: &[u32]) -> Vec<Step> {
-        /// From so many nodes the search starts: more would only make the witness of a huge component shorter.
+        /// The number of start nodes. More would only shorten the witness of a huge component.
         const MAX_STARTS: usize = 64;
         let mut best: Vec<Step> = Vec::new();
         let mut members = component.to_vec();
@@ -197,10 +200,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn components_are_those_that_reach_each_other() {
+    fn graph_finds_components_and_their_shortest_cycles() {
         let mut builder = Builder::default();
         for (from, to) in [(0, 1), (1, 2), (2, 0), (2, 3), (3, 4), (4, 3), (5, 0)] {
-            builder.add(from, to, Reason::Own, 0);
+            builder.add(from, to, Reason::Structural, 0);
         }
         let graph = builder.freeze(6);
         let mut components = graph.components();

@@ -1,38 +1,40 @@
-//! What clients saw: transactions of list-append operations, in the order of one observer's log.
+//! A client-side history: transactions of list-append operations, in the order of one observer's
+//! log.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 
-/// How a transaction ended, as its client was told.
+/// A transaction's outcome, as reported to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
     /// Acknowledged.
     Committed,
-    /// Surely without effect.
+    /// Certainly aborted.
     Failed,
-    /// Either of the two; also what never completed.
+    /// Committed or aborted. A transaction that never completed is also unknown.
     Unknown,
 }
 
 /// One step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// Adds a value that nothing else ever adds to this key.
+    /// Appends a value that is unique for this key.
     Append { key: u64, value: u64 },
-    /// What the list was, own appends included. Only the reads of committed transactions are looked at.
+    /// Reads the whole list, including own appends. Only the reads of committed transactions are
+    /// checked.
     Read { key: u64, list: Box<[u64]> },
 }
 
 /// One transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Transaction {
-    /// Who ran it; a process runs one after the other.
+    /// The client that ran it. A process runs one transaction at a time.
     pub process: u32,
     pub status: Status,
-    /// Number of the event at which it was about to be sent.
+    /// The event number just before the transaction was sent.
     pub invoked: u32,
-    /// Number of the event at which its end was known.
+    /// The event number at which its outcome was reported.
     pub completed: Option<u32>,
     pub operations: Vec<Operation>,
 }
@@ -41,18 +43,19 @@ pub struct Transaction {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub transactions: Vec<Transaction>,
-    /// How many events there are; every `invoked` and `completed` is below.
+    /// The number of events. Every `invoked` and `completed` is below it.
     pub events: u32,
 }
 
-/// Writes a history down as it happens.
+/// Records a history as it happens.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
     history: History,
 }
 
 impl Recorder {
-    /// A transaction is about to be sent. Its appends are known now, in case its end never is.
+    /// Records a transaction before it is sent, so that its appends are known even if it never
+    /// completes.
     pub fn invoke(&mut self, process: u32, operations: Vec<Operation>) -> usize {
         let invoked = self.event();
         self.history.transactions.push(Transaction {
@@ -65,7 +68,8 @@ impl Recorder {
         self.history.transactions.len() - 1
     }
 
-    /// It has ended; for a committed one `operations` hold what it read.
+    /// Records the outcome. For a committed transaction, `operations` includes the results of its
+    /// reads.
     pub fn complete(&mut self, transaction: usize, status: Status, operations: Vec<Operation>) {
         let completed = self.event();
         let one = &mut self.history.transactions[transaction];
@@ -84,7 +88,7 @@ impl Recorder {
     }
 }
 
-/// Why a history cannot be read.
+/// A history that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the history cannot be read: {0}")]
 pub struct Malformed(pub String);

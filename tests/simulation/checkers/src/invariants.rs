@@ -1,12 +1,12 @@
-//! Invariants of one snapshot.
+//! Workload invariants that every snapshot must satisfy.
 
 use std::collections::BTreeMap;
 
-/// What is wrong with a snapshot, in English.
+/// The error describes the violation.
 pub type Verdict = Result<(), String>;
 
-/// Money moves between accounts and never appears, vanishes or falls below zero. Balances are two's complement, so that
-/// an overdraft is seen as one.
+/// The balances sum to `total`, and none is negative. Balances are two's complement, so that an
+/// overdraft is detected.
 pub fn bank(balances: &[(u64, u64)], accounts: u64, total: u64) -> Verdict {
     if balances.len() as u64 != accounts {
         return Err(format!("{} accounts are seen, there are {accounts}", balances.len()));
@@ -21,7 +21,7 @@ pub fn bank(balances: &[(u64, u64)], accounts: u64, total: u64) -> Verdict {
     Ok(())
 }
 
-/// Every element names its successor, and from any one all are reached.
+/// The successor links form one cycle through all elements.
 pub fn ring(successors: &[(u64, u64)], elements: u64) -> Verdict {
     if successors.len() as u64 != elements {
         return Err(format!("{} elements are seen, there are {elements}", successors.len()));
@@ -41,7 +41,8 @@ pub fn ring(successors: &[(u64, u64)], elements: u64) -> Verdict {
     if at == start { Ok(()) } else { Err(format!("the ring does not come back to {start}")) }
 }
 
-/// At least one of a pair stays on duty, which write skew would undo. For SERIALIZABLE only.
+/// At least one person of each pair is on duty. Write skew breaks this, so it holds only under
+/// SERIALIZABLE.
 pub fn on_duty(pairs: &[((u64, u64), (u64, u64))]) -> Verdict {
     match pairs.iter().find(|(one, two)| one.1 == 0 && two.1 == 0) {
         Some((one, two)) => Err(format!("neither {} nor {} is on duty", one.0, two.0)),
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn money_is_conserved_and_never_below_zero() {
+    fn bank_requires_the_total_and_no_overdraft() {
         assert!(bank(&[(0, 4), (1, 6)], 2, 10).is_ok());
         assert!(bank(&[(0, 4), (1, 5)], 2, 10).is_err());
         assert!(bank(&[(0, 10)], 2, 10).is_err());
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_is_one_circle_through_all() {
+    fn ring_requires_one_cycle_through_all_elements() {
         assert!(ring(&[(0, 2), (1, 0), (2, 1)], 3).is_ok());
         assert!(ring(&[(0, 1), (1, 0), (2, 2)], 3).is_err());
         assert!(ring(&[(0, 1), (1, 2), (2, 1)], 3).is_err());
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_of_each_pair_is_on_duty() {
+    fn on_duty_requires_one_person_of_each_pair() {
         assert!(on_duty(&[((0, 1), (1, 0)), ((2, 0), (3, 1))]).is_ok());
         assert!(on_duty(&[((0, 0), (1, 0))]).is_err());
     }

@@ -1,8 +1,9 @@
-//! Snapshot isolation and serializability from what clients saw, in linear time.
+//! Checks a client-side history for snapshot isolation or serializability, in linear time.
 //!
-//! The rules of edges are in the crate's chapter; here they are laid. Failed transactions lay none. Unknown ones may have
-//! happened: what they wrote has edges in, and out once it was read; what they read is not looked at, and nobody waited
-//! for them in real time.
+//! This module builds the dependency graph that the crate documentation describes. Failed
+//! transactions add no edges. Unknown transactions may have committed: their writes get incoming
+//! edges, and outgoing ones once they are read. Their reads are ignored, and they precede nothing
+//! in real time.
 
 use crate::graph::{Builder, Graph, Reason};
 use crate::history::{History, Status};
@@ -10,21 +11,21 @@ use crate::report::Report;
 use crate::versions::{KeyVersions, Versions, infer};
 use crate::witness;
 
-/// What a history is held against.
+/// The isolation level to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// Plain snapshot isolation: what remains when clocks are beyond their bound.
+    /// Plain snapshot isolation, which holds even if clocks exceed their error bound.
     Snapshot,
-    /// A process sees what it did before.
+    /// A process also sees its own earlier commits.
     SessionSnapshot,
-    /// What is acknowledged is seen by all that begin afterwards.
+    /// A transaction also sees every commit that was acknowledged before it began.
     StrongSnapshot,
     Serializable,
     StrictSerializable,
 }
 
 impl Level {
-    pub(crate) fn one_point(self) -> bool {
+    pub(crate) fn is_serializable(self) -> bool {
         matches!(self, Level::Serializable | Level::StrictSerializable)
     }
 
@@ -32,16 +33,17 @@ impl Level {
         matches!(self, Level::StrongSnapshot | Level::StrictSerializable)
     }
 
-    /// The level without real time.
+    /// The level without its session and real-time order.
     fn plain(self) -> Level {
-        if self.one_point() { Level::Serializable } else { Level::Snapshot }
+        if self.is_serializable() { Level::Serializable } else { Level::Snapshot }
     }
 }
 
-/// Where things are among the nodes of a graph.
+/// Numbers the graph's nodes: first the transactions, then the real-time events, then two hubs per
+/// key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
-    one_point: bool,
+    is_serializable: bool,
     transactions: u32,
     hubs: u32,
     end: u32,
@@ -50,17 +52,22 @@ pub(crate) struct Layout {
 impl Layout {
     fn new(history: &History, keys: usize, level: Level) -> Layout {
         let transactions = history.transactions.len() as u32;
-        let points = if level.one_point() { transactions } else { transactions * 2 };
+        let points = if level.is_serializable() { transactions } else { transactions * 2 };
         let hubs = points + if level.real_time() { history.events } else { 0 };
-        Layout { one_point: level.one_point(), transactions, hubs, end: hubs + keys as u32 * 2 }
+        Layout {
+            is_serializable: level.is_serializable(),
+            transactions,
+            hubs,
+            end: hubs + keys as u32 * 2,
+        }
     }
 
     fn start(&self, transaction: u32) -> u32 {
-        if self.one_point { transaction } else { transaction * 2 }
+        if self.is_serializable { transaction } else { transaction * 2 }
     }
 
     fn commit(&self, transaction: u32) -> u32 {
-        if self.one_point { transaction } else { transaction * 2 + 1 }
+        if self.is_serializable { transaction } else { transaction * 2 + 1 }
     }
 
     fn event(&self, event: u32) -> u32 {
@@ -69,32 +76,32 @@ impl Layout {
 
     /// The transaction that a node belongs to, unless it is an event or a hub.
     pub fn transaction(&self, node: u32) -> Option<u32> {
-        let transaction = if self.one_point { node } else { node / 2 };
+        let transaction = if self.is_serializable { node } else { node / 2 };
         (transaction < self.transactions).then_some(transaction)
     }
 }
 
-/// Judges a history.
+/// Checks a history at an isolation level.
 pub fn check(history: &History, level: Level) -> Report {
     let mut report = Report::default();
     let versions = infer(history, level.real_time(), &mut report);
     count(history, &versions, &mut report);
-    let (layout, graph) = lay(history, &versions, level.plain(), &mut report);
+    let (layout, graph) = build_graph(history, &versions, level.plain(), &mut report);
     let components = graph.components();
-    if level.one_point() {
+    if level.is_serializable() {
         report.counters.skews = components.len() as u64;
     } else {
         let mut ignored = Report::default();
-        let (_, serial) = lay(history, &versions, Level::Serializable, &mut ignored);
+        let (_, serial) = build_graph(history, &versions, Level::Serializable, &mut ignored);
         report.counters.skews = serial.components().len() as u64;
     }
     witness::explain(&graph, &layout, &components, &versions, level, &mut report);
     drop(graph);
     if level != level.plain() {
         let mut ignored = Report::default();
-        let (layout, graph) = lay(history, &versions, level, &mut ignored);
+        let (layout, graph) = build_graph(history, &versions, level, &mut ignored);
         let all = graph.components();
-        // What is a cycle without real time has its witness already.
+        // Report real-time cycles only if there is no plain cycle, which already has a witness.
         let more: Vec<Vec<u32>> = if components.is_empty() { all } else { Vec::new() };
         witness::explain(&graph, &layout, &more, &versions, level, &mut report);
     }
@@ -115,7 +122,7 @@ fn count(history: &History, versions: &Versions, report: &mut Report) {
     }
 }
 
-fn lay(
+fn build_graph(
     history: &History,
     versions: &Versions,
     level: Level,
@@ -124,26 +131,27 @@ fn lay(
     let layout = Layout::new(history, versions.keys.len(), level);
     let mut builder = Builder::default();
     for index in 0..layout.transactions {
-        builder.add(layout.start(index), layout.commit(index), Reason::Own, 0);
+        builder.add(layout.start(index), layout.commit(index), Reason::Structural, 0);
     }
     for (number, key) in versions.keys.iter().enumerate() {
-        lay_writes(history, key, number as u32, &layout, &mut builder, report);
+        add_write_edges(history, key, number as u32, &layout, &mut builder, report);
     }
-    lay_reads(history, versions, &layout, &mut builder, report);
+    add_read_edges(history, versions, &layout, &mut builder, report);
     if level.real_time() {
-        lay_real_time(history, &layout, &mut builder);
+        add_real_time_edges(history, &layout, &mut builder);
     }
     if level == Level::SessionSnapshot {
-        lay_sessions(history, &layout, &mut builder);
+        add_session_edges(history, &layout, &mut builder);
     }
     (layout, builder.freeze(layout.end as usize))
 }
 
-fn counts(history: &History, writer: u32) -> bool {
+fn may_have_committed(history: &History, writer: u32) -> bool {
     history.transactions[writer as usize].status != Status::Failed
 }
 
-/// The hub through which whoever comes before all unobserved appends of a key reaches them.
+/// The node that links a key's last observed writer to all its unobserved appends. Hubs keep the
+/// number of edges linear.
 fn hub_of_writes(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2
 }
@@ -152,7 +160,7 @@ fn hub_of_reads(layout: &Layout, key: u32) -> u32 {
     layout.hubs + key * 2 + 1
 }
 
-fn lay_writes(
+fn add_write_edges(
     history: &History,
     key: &KeyVersions,
     number: u32,
@@ -161,7 +169,7 @@ fn lay_writes(
     report: &mut Report,
 ) {
     let mut before: Option<u32> = None;
-    for version in key.order.iter().filter(|version| counts(history, version.writer)) {
+    for version in key.order.iter().filter(|version| may_have_committed(history, version.writer)) {
         if let Some(writer) = before.filter(|writer| *writer != version.writer) {
             let (from, to) = (layout.commit(writer), layout.start(version.writer));
             builder.add(from, to, Reason::WriteWrite, number);
@@ -175,12 +183,12 @@ fn lay_writes(
     }
     for version in &key.unobserved {
         let (start, commit) = (layout.start(version.writer), layout.commit(version.writer));
-        builder.add(hub_of_writes(layout, number), start, Reason::Own, number);
-        builder.add(hub_of_reads(layout, number), commit, Reason::Own, number);
+        builder.add(hub_of_writes(layout, number), start, Reason::Structural, number);
+        builder.add(hub_of_reads(layout, number), commit, Reason::Structural, number);
     }
 }
 
-fn lay_reads(
+fn add_read_edges(
     history: &History,
     versions: &Versions,
     layout: &Layout,
@@ -191,19 +199,19 @@ fn lay_reads(
         let key = &versions.keys[read.key as usize];
         let (seen, missed) = key.order.split_at(read.seen as usize);
         let start = layout.start(read.reader);
-        let last = seen.iter().rev().find(|version| counts(history, version.writer));
+        let last = seen.iter().rev().find(|version| may_have_committed(history, version.writer));
         if let Some(version) = last.filter(|version| version.writer != read.reader) {
             builder.add(layout.commit(version.writer), start, Reason::WriteRead, read.key);
             report.counters.write_read += 1;
         }
-        match missed.iter().find(|version| counts(history, version.writer)) {
+        match missed.iter().find(|version| may_have_committed(history, version.writer)) {
             Some(next) if next.writer != read.reader => {
                 builder.add(start, layout.commit(next.writer), Reason::ReadWrite, read.key);
                 report.counters.read_write += 1;
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // Through the hub it would come after itself.
+                // An edge to the hub would order the reader before itself.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);
@@ -221,7 +229,7 @@ fn lay_reads(
     }
 }
 
-fn lay_real_time(history: &History, layout: &Layout, builder: &mut Builder) {
+fn add_real_time_edges(history: &History, layout: &Layout, builder: &mut Builder) {
     for event in 1..history.events {
         builder.add(layout.event(event - 1), layout.event(event), Reason::RealTime, 0);
     }
@@ -236,7 +244,7 @@ fn lay_real_time(history: &History, layout: &Layout, builder: &mut Builder) {
     }
 }
 
-fn lay_sessions(history: &History, layout: &Layout, builder: &mut Builder) {
+fn add_session_edges(history: &History, layout: &Layout, builder: &mut Builder) {
     let mut last: std::collections::HashMap<u32, u32> = std::collections::HashMap::new();
     for (index, one) in history.transactions.iter().enumerate() {
         if one.status == Status::Failed {

@@ -1,16 +1,17 @@
-//! Judges of histories: pure functions, one property each, that know nothing of how a history came about.
+//! History checkers: pure functions that each check one property, wherever the history came from.
 //!
-//! | module | property | needs |
+//! | module | property | input |
 //! | --- | --- | --- |
-//! | [`isolation`] | snapshot isolation (with sessions, strong) and serializability (strict) | what clients saw: list-append or registers |
-//! | [`oracle`] | every read is what a plain model holds at its timestamp; first committer wins; acknowledged means visible | timestamps |
-//! | [`durability`] | what was acknowledged is there, once; what was refused is not | the journals' content |
-//! | [`invariants`] | money is conserved, a ring stays a ring | one snapshot |
-//! | [`brute`] | the first again, by trying all orders: small histories only, to check the checker | |
+//! | [`isolation`] | snapshot isolation (plain, session, strong) and serializability (plain, strict) | a client-side history of list appends or registers |
+//! | [`oracle`] | reads match a simple model; the first committer wins; acknowledged commits are visible | timestamps |
+//! | [`durability`] | acknowledged transactions are in a journal once, and refused ones are not | the journals' contents |
+//! | [`counts`] | no counter increment is lost or doubled | a client-side history |
+//! | [`invariants`] | money is conserved, and a ring stays a ring | one snapshot |
+//! | [`brute`] | as [`isolation`], by trying all orders, to test that checker | a tiny history |
 //!
-//! # Two nodes per transaction
+//! # The dependency graph
 //!
-//! A transaction begins at `s` and commits at `c`, points on one line. What clients saw says which point is earlier:
+//! Each transaction has two nodes: its start `s` and its commit `c`. The history orders them:
 //!
 //! ```text
 //!   T1 wrote the version before T2's         c1 ──▶ s2      (first committer wins: no overlap)
@@ -20,14 +21,14 @@
 //!   always                                   s1 ──▶ c1
 //! ```
 //!
-//! If there is a cycle, no such line exists: the history is none of snapshot isolation. Write skew is two transactions
-//! that miss each other's writes: `s1 → c2`, `s2 → c1`, no cycle. With `s` and `c` the same point the same edges
-//! ask for serializability.
+//! A cycle means that no timeline explains the history, which violates snapshot isolation. Write
+//! skew gives `s1 → c2` and `s2 → c1`, which is no cycle. Merging `s` and `c` into one node makes
+//! the same edges check serializability.
 //!
-//! # What is not said
+//! # Limits
 //!
-//! Appends that nobody ever read have no order among each other, so a conflict between two of them goes unseen. End a
-//! run with reads of all keys.
+//! Appends that were never read cannot be ordered, so a conflict between two of them goes
+//! undetected. End each run by reading all keys.
 //!
 //! Checks: L1, I1, I2, I3
 
@@ -46,4 +47,4 @@ mod witness;
 
 pub use history::{History, Operation, Recorder, Status, Transaction};
 pub use isolation::{Level, check};
-pub use report::{Basis, Class, Counters, Finding, Floors, Report};
+pub use report::{Basis, Class, Counters, Finding, MinimumCoverage, Report};

@@ -1,6 +1,8 @@
-//! The timestamp oracle: replays commits in order of `tau_commit` into a plain map and compares every read.
+//! The timestamp oracle: replays commits in `tau_commit` order into a map, and compares every read
+//! with it.
 //!
-//! It needs what clients do not see, so it is exact: rows, scans and absences alike.
+//! It uses timestamps that clients do not see, so it is exact for point reads, scans and absent
+//! rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,13 +15,13 @@ pub struct Commit {
     pub tau_commit: u64,
     /// `None` deletes.
     pub writes: Vec<(u64, Option<u64>)>,
-    /// Amounts by which keys grew, whatever they were by then.
-    pub additions: Vec<(u64, i64)>,
-    /// Keys that under SERIALIZABLE must not have changed since `tau_start`.
+    /// The amount added to each counter.
+    pub row_deltas: Vec<(u64, i64)>,
+    /// Keys read under SERIALIZABLE, which must not have changed since `tau_start`.
     pub reads: Vec<u64>,
 }
 
-/// What somebody read as of `tau`: all keys of a range with their values.
+/// The rows that a transaction read from a key range at `tau`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub transaction: u64,
@@ -31,25 +33,26 @@ pub struct Observation {
     pub rows: Vec<(u64, u64)>,
 }
 
-/// Beginnings and acknowledgements in the order in which one observer saw them.
+/// A transaction's start or acknowledgement. One observer records them in real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum ClientEvent {
     Began { transaction: u64, tau_start: u64 },
     Acknowledged { transaction: u64, tau_commit: u64 },
 }
 
-/// What is wrong.
+/// A violation that the oracle has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A commit at or before its own snapshot.
     Backwards { transaction: u64, tau_start: u64, tau_commit: u64 },
-    /// Two commits wrote a key and neither began after the other had committed.
+    /// Two concurrent transactions wrote the same key.
     Overlap { key: u64, first: u64, second: u64 },
     /// A key that a serializable transaction read was written between its snapshot and its commit.
     ReadOverwritten { key: u64, reader: u64, writer: u64 },
-    /// A read that the model does not confirm.
+    /// A read that differs from the model.
     WrongRead { observation: Observation, expected: Vec<(u64, u64)> },
-    /// Acknowledged at `tau_commit` before the other began at a lower `tau_start`.
+    /// A transaction began after an acknowledgement, but with a `tau_start` below that
+    /// `tau_commit`.
     NotSeen { acknowledged: u64, tau_commit: u64, began: u64, tau_start: u64 },
 }
 
@@ -88,7 +91,7 @@ impl fmt::Display for Fault {
 /// All versions of all keys.
 #[derive(Debug, Default)]
 pub struct Model {
-    /// Of each key, in order: `tau_commit`, value, writer.
+    /// Each key's versions, in commit order.
     versions: BTreeMap<u64, Vec<Version>>,
 }
 
@@ -111,7 +114,7 @@ impl Model {
         let mut versions: BTreeMap<u64, Vec<Version>> = BTreeMap::new();
         for commit in commits {
             let sets = commit.writes.iter().map(|(key, value)| (*key, Change::Set(*value)));
-            let adds = commit.additions.iter().map(|(key, amount)| (*key, Change::Add(*amount)));
+            let adds = commit.row_deltas.iter().map(|(key, amount)| (*key, Change::Add(*amount)));
             for (key, change) in sets.chain(adds) {
                 versions.entry(key).or_default().push(Version {
                     tau_commit: commit.tau_commit,
@@ -148,7 +151,8 @@ impl Model {
     }
 }
 
-/// Commits by themselves: time goes forward, and of two writers of a key the second began after the first.
+/// Checks that each commit is after its snapshot, that writers of a key do not overlap, and that
+/// serializable reads were not overwritten.
 pub fn check_commits(commits: &[Commit]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for commit in commits.iter().filter(|commit| commit.tau_commit <= commit.tau_start) {
@@ -157,7 +161,7 @@ pub fn check_commits(commits: &[Commit]) -> Vec<Fault> {
     }
     let model = Model::new(commits);
     for (key, of_key) in &model.versions {
-        // Additions do not conflict with each other, and with everything else.
+        // Deltas conflict with all writes except other deltas.
         let mut last_set: Option<&Version> = None;
         for (place, version) in of_key.iter().enumerate() {
             let is_set = matches!(version.change, Change::Set(_));
@@ -190,7 +194,7 @@ pub fn check_commits(commits: &[Commit]) -> Vec<Fault> {
     faults
 }
 
-/// Every read against the model.
+/// Compares every read with the model.
 pub fn check_reads(commits: &[Commit], observations: &[Observation]) -> Vec<Fault> {
     let model = Model::new(commits);
     observations
@@ -203,18 +207,18 @@ pub fn check_reads(commits: &[Commit], observations: &[Observation]) -> Vec<Faul
         .collect()
 }
 
-/// What is acknowledged is seen by whatever begins afterwards.
-pub fn check_moments(moments: &[Moment]) -> Vec<Fault> {
+/// Checks that each snapshot includes every commit acknowledged before the transaction began.
+pub fn check_real_time(client_events: &[ClientEvent]) -> Vec<Fault> {
     let mut newest: Option<(u64, u64)> = None;
     let mut faults = Vec::new();
-    for moment in moments {
-        match *moment {
-            Moment::Acknowledged { transaction, tau_commit } => {
+    for client_event in client_events {
+        match *client_event {
+            ClientEvent::Acknowledged { transaction, tau_commit } => {
                 if newest.is_none_or(|(_, tau)| tau < tau_commit) {
                     newest = Some((transaction, tau_commit));
                 }
             }
-            Moment::Began { transaction, tau_start } => {
+            ClientEvent::Began { transaction, tau_start } => {
                 if let Some((acknowledged, tau_commit)) = newest.filter(|(_, tau)| *tau > tau_start)
                 {
                     let began = transaction;
@@ -232,16 +236,16 @@ mod tests {
 
     fn commit(transaction: u64, tau_start: u64, tau_commit: u64, key: u64, value: u64) -> Commit {
         let writes = vec![(key, Some(value))];
-        Commit { transaction, tau_start, tau_commit, writes, additions: vec![], reads: vec![] }
+        Commit { transaction, tau_start, tau_commit, writes, row_deltas: vec![], reads: vec![] }
     }
 
     fn adding(transaction: u64, tau_start: u64, tau_commit: u64, key: u64, amount: i64) -> Commit {
-        let additions = vec![(key, amount)];
-        Commit { additions, writes: vec![], ..commit(transaction, tau_start, tau_commit, key, 0) }
+        let row_deltas = vec![(key, amount)];
+        Commit { row_deltas, writes: vec![], ..commit(transaction, tau_start, tau_commit, key, 0) }
     }
 
     #[test]
-    fn additions_sum_up_conflict_with_sets_and_not_with_each_other() {
+    fn deltas_accumulate_and_conflict_only_with_plain_writes() {
         let commits = [
             commit(1, 0, 10, 5, 50),
             adding(2, 10, 20, 5, 7),
@@ -280,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_writers_overwritten_reads_and_unseen_acknowledgements_are_faults() {
+    fn oracle_detects_overlaps_overwritten_reads_and_stale_snapshots() {
         assert_eq!(check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 10, 20, 5, 2)]), []);
         let overlap = check_commits(&[commit(1, 0, 10, 5, 1), commit(2, 9, 20, 5, 2)]);
         assert_eq!(overlap, [Fault::Overlap { key: 5, first: 1, second: 2 }]);
@@ -288,9 +292,9 @@ mod tests {
         reader.reads.push(5);
         let overwritten = check_commits(&[commit(1, 0, 10, 5, 1), reader]);
         assert_eq!(overwritten, [Fault::ReadOverwritten { key: 5, reader: 2, writer: 1 }]);
-        let acknowledged = Moment::Acknowledged { transaction: 1, tau_commit: 10 };
-        let began = |tau_start| Moment::Began { transaction: 2, tau_start };
-        assert_eq!(check_moments(&[began(3), acknowledged, began(10)]), []);
-        assert_eq!(check_moments(&[acknowledged, began(9)]).len(), 1);
+        let acknowledged = ClientEvent::Acknowledged { transaction: 1, tau_commit: 10 };
+        let began = |tau_start| ClientEvent::Began { transaction: 2, tau_start };
+        assert_eq!(check_real_time(&[began(3), acknowledged, began(10)]), []);
+        assert_eq!(check_real_time(&[acknowledged, began(9)]).len(), 1);
     }
 }

@@ -1,6 +1,7 @@
-//! Registers: reads show the last value only, so the order of versions has to come from elsewhere, `tau_commit`.
+//! Converts a history of registers to one of list appends.
 //!
-//! A register whose versions are in a known order is a list: reading a value is reading all versions up to it.
+//! A register read shows only the last value, so the version order comes from `tau_commit`. Given
+//! that order, reading a value is equivalent to reading the list of all versions up to it.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +22,11 @@ pub struct RegisterTransaction {
     pub invoked: u32,
     pub completed: Option<u32>,
     pub accesses: Vec<Access>,
-    /// Where it stands in the order of versions, if it is known to have committed.
+    /// Orders the transaction's versions. Set if it is known to have committed.
     pub tau_commit: Option<u64>,
 }
 
-/// The history of lists that says the same.
+/// The equivalent list-append history.
 pub fn as_lists(transactions: &[RegisterTransaction], events: u32) -> History {
     let mut versions: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
     for one in transactions {
@@ -37,7 +38,7 @@ pub fn as_lists(transactions: &[RegisterTransaction], events: u32) -> History {
         }
     }
     for of_key in versions.values_mut() {
-        // Stable: several writes of one transaction stay in their order.
+        // The sort is stable, so the writes of one transaction keep their order.
         of_key.sort_by_key(|(tau_commit, _)| *tau_commit);
     }
     let transactions = transactions.iter().map(|one| {

@@ -1,24 +1,24 @@
-//! What a checker has to say.
+//! The result of an isolation check: anomalies and coverage counters.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Kinds of anomalies, named as the literature names them.
+/// Kinds of anomalies, with the names that Adya and Elle use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// A cycle of writes.
+    /// A cycle of write-write dependencies.
     G0,
-    /// A read of something aborted.
+    /// A read of an aborted write.
     G1a,
-    /// A read of something unfinished.
+    /// A read of an intermediate write.
     G1b,
-    /// A cycle of writes and reads.
+    /// A cycle of write-write and write-read dependencies.
     G1c,
-    /// A cycle with one read that missed a write.
+    /// A cycle with exactly one read-write dependency.
     GSingle,
-    /// A cycle with several such reads, no two in a row.
+    /// A cycle with several read-write dependencies, none of them adjacent.
     GNonadjacent,
-    /// A cycle with several such reads in a row: legal under snapshot isolation.
+    /// A cycle with adjacent read-write dependencies. Snapshot isolation allows it.
     G2Item,
     Internal,
     FutureRead,
@@ -52,7 +52,7 @@ impl Class {
     }
 }
 
-/// What else than reads and writes a cycle rests on.
+/// The order that a cycle needs in addition to data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Basis {
     Data,
@@ -65,9 +65,9 @@ pub enum Basis {
 pub struct Finding {
     pub class: Class,
     pub basis: Basis,
-    /// Positions in the history.
+    /// Indexes into the history.
     pub transactions: Vec<usize>,
-    /// The witness, in English.
+    /// An explanation of the anomaly, in prose.
     pub witness: String,
 }
 
@@ -88,39 +88,40 @@ impl fmt::Display for Finding {
     }
 }
 
-/// How much a history could have shown.
+/// Coverage: how much a history exercised the checker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub committed: u64,
     pub failed: u64,
     pub unknown: u64,
-    /// Unknown ones of which something was read later.
+    /// Transactions with an unknown outcome whose writes were later read.
     pub unknown_applied: u64,
     pub reads_with_content: u64,
     pub write_write: u64,
     pub write_read: u64,
     pub read_write: u64,
-    /// Groups of transactions that no serial order explains: under snapshot isolation legal, and a sign of contention.
+    /// Groups of transactions without a serial order. Snapshot isolation allows them, and they show
+    /// contention.
     pub skews: u64,
 }
 
-/// What a history must at least have shown for a verdict of *valid* to mean something.
+/// The coverage that a history needs for a *valid* verdict to be meaningful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Floors {
+pub struct MinimumCoverage {
     pub committed: u64,
     pub reads_with_content: u64,
     pub write_write: u64,
     pub write_read: u64,
     pub read_write: u64,
     pub skews: u64,
-    /// Conflicts, in thousandths of what ended for sure.
+    /// Failed transactions, per thousand with a known outcome.
     pub failed_per_mille: u64,
 }
 
-/// How many findings of one class are kept; the others are counted.
+/// The number of findings kept per class. Further ones are only counted.
 const MAX_KEPT: u64 = 16;
 
-/// The verdict.
+/// The result of [`check`](crate::check).
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub findings: Vec<Finding>,
@@ -152,23 +153,23 @@ impl Report {
         }
     }
 
-    /// What falls short of the floors, in English; empty if the verdict means something.
-    pub fn vacuity(&self, floors: &Floors) -> Vec<String> {
+    /// Describes each counter that is below its minimum. Empty if the coverage is sufficient.
+    pub fn vacuity(&self, minimums: &MinimumCoverage) -> Vec<String> {
         let counters = &self.counters;
         let ended = counters.committed + counters.failed;
         let failed = (counters.failed * 1_000).checked_div(ended).unwrap_or(0);
         [
-            ("committed transactions", counters.committed, floors.committed),
-            ("reads with content", counters.reads_with_content, floors.reads_with_content),
-            ("write-write dependencies", counters.write_write, floors.write_write),
-            ("write-read dependencies", counters.write_read, floors.write_read),
-            ("read-write dependencies", counters.read_write, floors.read_write),
-            ("write skews", counters.skews, floors.skews),
-            ("conflicts per mille", failed, floors.failed_per_mille),
+            ("committed transactions", counters.committed, minimums.committed),
+            ("reads with content", counters.reads_with_content, minimums.reads_with_content),
+            ("write-write dependencies", counters.write_write, minimums.write_write),
+            ("write-read dependencies", counters.write_read, minimums.write_read),
+            ("read-write dependencies", counters.read_write, minimums.read_write),
+            ("write skews", counters.skews, minimums.skews),
+            ("conflicts per mille", failed, minimums.failed_per_mille),
         ]
         .into_iter()
-        .filter(|(_, found, floor)| found < floor)
-        .map(|(what, found, floor)| format!("{found} {what}, at least {floor} are expected"))
+        .filter(|(_, found, minimum)| found < minimum)
+        .map(|(what, found, minimum)| format!("{found} {what}, at least {minimum} are expected"))
         .collect()
     }
 }

@@ -1,7 +1,8 @@
-//! The order of each key's versions, as the reads tell it, and the anomalies that need no graph.
+//! Infers each key's version order from the reads, and finds the anomalies that need no graph.
 //!
-//! Every read shows the whole list, so the longest read of a key is the order of its versions. Appends of the last
-//! seen writer follow at once; what nobody saw comes after, in no order.
+//! Every read returns the whole list, so the longest read of a key gives its version order. Further
+//! appends by the last observed writer follow directly. Appends that were never read come after
+//! those, unordered.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,16 +16,16 @@ pub(crate) struct Version {
     pub writer: u32,
 }
 
-/// One key.
+/// The versions of one key.
 #[derive(Debug, Default)]
 pub(crate) struct KeyVersions {
     pub key: u64,
     pub order: Vec<Version>,
-    /// Writers, other than failed ones, of what no read shows.
+    /// Appends that no read shows, except those of failed transactions.
     pub unobserved: Vec<Version>,
 }
 
-/// What a committed transaction saw of a key before its own appends: so many versions.
+/// A committed read, as the number of versions that it saw before its own appends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadAt {
     pub reader: u32,
@@ -36,47 +37,47 @@ pub(crate) struct ReadAt {
 pub(crate) struct Versions {
     pub keys: Vec<KeyVersions>,
     pub reads: Vec<ReadAt>,
-    /// Whether something of the transaction was read by another.
+    /// For each transaction, whether another one read any of its appends.
     pub applied: Vec<bool>,
 }
 
 #[derive(Clone, Copy)]
 struct Writer {
     transaction: u32,
-    /// The transaction's last append to the key.
+    /// Whether this is the transaction's last append to the key.
     last: bool,
 }
 
-/// A read that agrees with its own transaction.
+/// A read that is consistent with its own transaction's operations.
 struct Seen<'h> {
     reader: u32,
     key: u64,
     list: &'h [u64],
-    /// Elements before the reader's own.
+    /// The number of elements before the reader's own appends.
     external: usize,
 }
 
-struct Reading<'h> {
+struct Inference<'h> {
     history: &'h History,
     writers: HashMap<(u64, u64), Writer>,
     report: &'h mut Report,
 }
 
-/// Finds the order of versions and reports what is wrong already.
+/// Infers the version order, and reports the anomalies found along the way.
 pub(crate) fn infer(history: &History, strong: bool, report: &mut Report) -> Versions {
-    let mut reading = Reading { history, writers: writers(history), report };
+    let mut inference = Inference { history, writers: writers(history), report };
     let mut seen = Vec::new();
     for (index, one) in history.transactions.iter().enumerate() {
         if one.status == Status::Committed {
-            reading.transaction(index as u32, one, &mut seen);
+            inference.transaction(index as u32, one, &mut seen);
         }
     }
-    let mut versions = reading.order(&seen);
-    reading.compare(&seen, strong, &mut versions);
-    reading.dirty(&versions);
-    reading.lost_updates(&versions);
+    let mut versions = inference.order(&seen);
+    inference.compare(&seen, strong, &mut versions);
+    inference.dirty(&versions);
+    inference.lost_updates(&versions);
     if strong {
-        reading.lost_appends(&versions);
+        inference.lost_appends(&versions);
     }
     versions
 }
@@ -97,12 +98,13 @@ fn writers(history: &History) -> HashMap<(u64, u64), Writer> {
     writers
 }
 
-impl<'h> Reading<'h> {
+impl<'h> Inference<'h> {
     fn add(&mut self, class: Class, transactions: &[usize], witness: impl FnOnce() -> String) {
         self.report.add(class, Basis::Data, transactions, witness);
     }
 
-    /// One transaction by itself: does it agree with its own steps, and is what it read there to be read?
+    /// Checks one transaction for internal consistency, and adds its first valid read of each key
+    /// to `seen`.
     fn transaction(&mut self, index: u32, one: &'h Transaction, seen: &mut Vec<Seen<'h>>) {
         let at = index as usize;
         let mut known: BTreeMap<u64, (Option<&[u64]>, Vec<u64>)> = BTreeMap::new();
@@ -149,7 +151,8 @@ impl<'h> Reading<'h> {
         }
     }
 
-    /// `false` if the list cannot be any key's history.
+    /// Checks the elements of one read. Returns `false` if the list has duplicates or values that
+    /// were never written.
     fn elements(&mut self, reader: u32, key: u64, list: &[u64], external: usize) -> bool {
         let at = reader as usize;
         self.report.counters.reads_with_content += u64::from(external > 0);
@@ -164,7 +167,7 @@ impl<'h> Reading<'h> {
             let Some(writer) = self.writers.get(&(key, *value)).copied() else {
                 sound = false;
                 self.add(Class::GarbageRead, &[at], || {
-                    format!("T{at} read {value} of key {key}, which nobody wrote")
+                    format!("T{at} read {value} of key {key}, which no transaction wrote")
                 });
                 continue;
             };
@@ -246,7 +249,7 @@ impl<'h> Reading<'h> {
                 }
                 let versions = &mut keys[dense[key] as usize];
                 let version = Version { value: *value, writer: index as u32 };
-                // The last one seen goes on with what it appended after the read.
+                // Later appends by the last observed writer directly follow the observed ones.
                 let listed = longest[key].len();
                 let continues = listed > 0
                     && versions
@@ -262,7 +265,7 @@ impl<'h> Reading<'h> {
         }
     }
 
-    /// Every read must be a beginning of the longest one; those that are not make no edges.
+    /// Checks that every read is a prefix of the longest one. Other reads add no edges.
     fn compare(&mut self, seen: &[Seen<'h>], strong: bool, versions: &mut Versions) {
         let mut kept = Vec::with_capacity(seen.len());
         for (read, at) in seen.iter().zip(std::mem::take(&mut versions.reads)) {
@@ -332,13 +335,14 @@ impl<'h> Reading<'h> {
         }
     }
 
-    /// Acknowledged, and absent from a read that was sent afterwards.
+    /// Finds appends that were acknowledged but are missing from a read sent afterwards.
     fn lost_appends(&mut self, versions: &Versions) {
         let acknowledged = |version: &Version| {
             let one = &self.history.transactions[version.writer as usize];
             one.completed.filter(|_| one.status == Status::Committed)
         };
-        // For each key and each number of versions seen: the first acknowledgement among the others.
+        // For each key and each prefix length: the earliest acknowledged append outside that
+        // prefix.
         let missing: Vec<Vec<Option<(u32, Version)>>> = versions
             .keys
             .iter()

@@ -1,4 +1,4 @@
-//! Cycles, told in English.
+//! Classifies dependency cycles and explains them in prose.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use crate::isolation::{Layout, Level};
 use crate::report::{Basis, Class, Report};
 use crate::versions::Versions;
 
-/// From one transaction to another.
+/// A dependency between two transactions.
 #[derive(Clone, Copy, Debug)]
 struct Hop {
     from: u32,
@@ -25,17 +25,17 @@ pub(crate) fn explain(
     level: Level,
     report: &mut Report,
 ) {
-    /// Components that are searched for a short cycle.
+    /// The number of components that are searched for a short cycle.
     const MAX_SEARCHED: usize = 32;
     for component in components.iter().take(MAX_SEARCHED) {
         let hops = hops(&graph.shortest_cycle(component), layout);
         let transactions: Vec<usize> = hops.iter().map(|hop| hop.from as usize).collect();
         let class = classify(&hops);
-        report.add(class, basis(&hops), &transactions, || tell(&hops, versions, level));
+        report.add(class, basis(&hops), &transactions, || describe(&hops, versions, level));
     }
 }
 
-/// Leaves out events and hubs.
+/// Reduces a cycle to its transactions, without event and hub nodes.
 fn hops(steps: &[Step], layout: &Layout) -> Vec<Hop> {
     let Some(first) = steps.iter().position(|step| layout.transaction(step.from).is_some()) else {
         return Vec::new();
@@ -47,7 +47,7 @@ fn hops(steps: &[Step], layout: &Layout) -> Vec<Hop> {
             open = Some((from, step.edge.reason, step.edge.key));
         }
         if let (Some((from, reason, key)), Some(to)) = (open, layout.transaction(step.edge.to)) {
-            if reason != Reason::Own {
+            if reason != Reason::Structural {
                 hops.push(Hop { from, to, reason, key });
             }
             open = None;
@@ -82,7 +82,7 @@ fn basis(hops: &[Hop]) -> Basis {
     }
 }
 
-fn tell(hops: &[Hop], versions: &Versions, level: Level) -> String {
+fn describe(hops: &[Hop], versions: &Versions, level: Level) -> String {
     let mut text = String::new();
     for (place, hop) in hops.iter().enumerate() {
         let Hop { from, to, .. } = *hop;
@@ -92,18 +92,18 @@ fn tell(hops: &[Hop], versions: &Versions, level: Level) -> String {
             Reason::WriteRead => format!("T{to} read what T{from} appended to key {key}"),
             Reason::ReadWrite => format!("T{from} did not see what T{to} appended to key {key}"),
             Reason::Process => format!("the process that ran T{to} had run T{from} before"),
-            Reason::RealTime | Reason::Own => {
+            Reason::RealTime | Reason::Structural => {
                 format!("T{from} was acknowledged before T{to} was sent")
             }
         };
         let therefore = match hop.reason {
-            _ if level.one_point() => format!("T{from} came before T{to}"),
+            _ if level.is_serializable() => format!("T{from} came before T{to}"),
             Reason::ReadWrite => format!("T{from} began before T{to} committed"),
             _ => format!("T{from} committed before T{to} began"),
         };
         let start = if place == 0 { "" } else { "; " };
         let _ = write!(text, "{start}{because}, so {therefore}");
     }
-    text.push_str(": a circle, so no order of beginnings and commits explains it");
+    text.push_str(": a cycle, so no order of begins and commits explains it");
     text
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use checkers::Status;
-use checkers::durability::Told;
-use checkers::oracle::{Moment, Observation};
+use checkers::durability::Reported;
+use checkers::oracle::{ClientEvent, Observation};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::transaction::{Outcome, Refusal};
 use simulation_core::plan::MILLI;
 use simulation_core::random::Random;
-use simulation_core::verdict::Ran;
+use simulation_core::verdict::TransactionRecord;
 use simulation_core::work::{self, Intents, Kind, Step};
 
 use crate::net::{Net, Port, Socket};
@@ -36,7 +36,7 @@ struct Transaction {
     kind: Kind,
     seen: BTreeMap<u64, Bytes>,
     intents: Intents,
-    told: Told,
+    told: Reported,
     status: Status,
     invoked: u32,
     completed: Option<u32>,
@@ -46,7 +46,7 @@ struct Transaction {
 #[derive(Default)]
 pub struct Record {
     transactions: Vec<Transaction>,
-    pub moments: Vec<Moment>,
+    pub moments: Vec<ClientEvent>,
     pub observations: Vec<Observation>,
     pub events: u32,
     last_value: u64,
@@ -55,13 +55,13 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn ran(&self) -> Vec<Ran<'_>> {
-        let all = self.transactions.iter().map(|one| Ran {
+    pub fn ran(&self) -> Vec<TransactionRecord<'_>> {
+        let all = self.transactions.iter().map(|one| TransactionRecord {
             client: one.client,
             kind: &one.kind,
             seen: &one.seen,
             intents: &one.intents,
-            told: one.told,
+            reported: one.told,
             status: one.status,
             invoked: one.invoked,
             completed: one.completed,
@@ -172,11 +172,11 @@ impl Client {
         let end = self.attempt(number).await;
         let is_again = matches!(end, End::Unknown) && self.context.plan.is(Mutant::RetryUnknown);
         let (status, told) = match end {
-            End::Committed(tau_commit) => (Status::Committed, Told::Committed { tau_commit }),
-            End::Failed(_) => (Status::Failed, Told::Refused),
+            End::Committed(tau_commit) => (Status::Committed, Reported::Committed { tau_commit }),
+            End::Failed(_) => (Status::Failed, Reported::Refused),
             // Broken on purpose: what is unknown is taken for failed, and done again.
-            End::Unknown if is_again => (Status::Failed, Told::Refused),
-            End::Unknown => (Status::Unknown, Told::Unknown),
+            End::Unknown if is_again => (Status::Failed, Reported::Refused),
+            End::Unknown => (Status::Unknown, Reported::Unknown),
         };
         self.context.trace.mark(match end {
             End::Committed(_) => "committed",
@@ -190,15 +190,17 @@ impl Client {
         status == Status::Committed
     }
 
-    fn complete(&mut self, number: usize, status: Status, told: Told) {
+    fn complete(&mut self, number: usize, status: Status, told: Reported) {
         let record = &mut *self.context.record.lock();
         let completed = record.event();
         let one = &mut record.transactions[number];
         (one.status, one.told, one.completed) = (status, told, Some(completed));
         // What was seen is in the past, as what was written is; but for reads of the past on purpose.
         let is_past = matches!(one.kind, Kind::ReadAll { age } if age > 0);
-        if let (Told::Committed { tau_commit }, false) = (told, is_past) {
-            record.moments.push(Moment::Acknowledged { transaction: number as u64, tau_commit });
+        if let (Reported::Committed { tau_commit }, false) = (told, is_past) {
+            record
+                .moments
+                .push(ClientEvent::Acknowledged { transaction: number as u64, tau_commit });
         }
         self.context.trace.line(format_args!("client {} T{number} {told:?}", self.index));
     }
@@ -213,7 +215,7 @@ impl Client {
         // Its snapshot is known later; until then it cannot be too low.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
-            record.moments.push(Moment::Began { transaction: number as u64, tau_start });
+            record.moments.push(ClientEvent::Began { transaction: number as u64, tau_start });
         }
         let invoked = record.event();
         record.transactions.push(Transaction {
@@ -221,7 +223,7 @@ impl Client {
             kind,
             seen: BTreeMap::new(),
             intents: Intents::default(),
-            told: Told::Unknown,
+            told: Reported::Unknown,
             status: Status::Unknown,
             invoked,
             completed: None,
@@ -260,10 +262,10 @@ impl Client {
             Err(_) => return End::Failed("lost while beginning"),
         };
         if ago == 0 {
-            let began = |moment: &&mut Moment| matches!(moment, Moment::Began { transaction, .. } if *transaction == number as u64);
+            let began = |moment: &&mut ClientEvent| matches!(moment, ClientEvent::Began { transaction, .. } if *transaction == number as u64);
             let record = &mut *self.context.record.lock();
             if let Some(moment) = record.moments.iter_mut().rev().find(began) {
-                *moment = Moment::Began { transaction: number as u64, tau_start: tau };
+                *moment = ClientEvent::Began { transaction: number as u64, tau_start: tau };
             }
         }
         let mut seen = BTreeMap::new();

@@ -7,7 +7,7 @@ use crossbar::Crossbar;
 use journal::JournalConfig;
 use membership::Role;
 use membership::hooks::{Event, Hooks, Mutation};
-use protocol::adjudication::{BumpError, Promise, Promises};
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::{JournalId, Timestamp};
 
@@ -36,7 +36,10 @@ impl Hooks for Setup {
         Arc::new(Watched { setup: self.clone(), crossbar })
     }
 
-    fn closed_timestamps(&self, adjudicators: Arc<dyn Promises>) -> Arc<dyn Promises> {
+    fn closed_timestamps(
+        &self,
+        adjudicators: Arc<dyn TimestampCloser>,
+    ) -> Arc<dyn TimestampCloser> {
         let first = match self.plan.mutant {
             Some(Mutant::IgnoreOneJournal) => JournalId(self.plan.shards - 1),
             Some(Mutant::MergeByArrival) => JournalId(0),
@@ -75,19 +78,23 @@ impl Hooks for Setup {
 /// Mutant: invents the closed timestamps of the journals from `first` on.
 struct IgnoredJournals {
     first: JournalId,
-    adjudicators: Arc<dyn Promises>,
+    adjudicators: Arc<dyn TimestampCloser>,
 }
 
-impl Promises for IgnoredJournals {
-    fn bump(
+impl TimestampCloser for IgnoredJournals {
+    fn close_timestamp(
         &self,
         journal: JournalId,
         at_least: Timestamp,
-    ) -> BoxFuture<Result<Promise, BumpError>> {
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>> {
         if journal < self.first {
-            return self.adjudicators.bump(journal, at_least);
+            return self.adjudicators.close_timestamp(journal, at_least);
         }
-        Box::pin(std::future::ready(Ok(Promise { journal, up_to: at_least, after: Position(0) })))
+        Box::pin(std::future::ready(Ok(ClosedTimestamp {
+            journal,
+            up_to: at_least,
+            after: Position(0),
+        })))
     }
 }
 
@@ -137,7 +144,7 @@ fn apply_again(entries: &mut [(Position, Arc<JournalEntry>)]) {
     if let JournalEntry::Transactions(all) = &**entry {
         let mut all = all.clone();
         for one in &mut all {
-            one.additions.extend(one.additions.clone());
+            one.row_deltas.extend(one.row_deltas.clone());
         }
         *entry = Arc::new(JournalEntry::Transactions(all));
     }

@@ -3,7 +3,7 @@
 
 use adjudicator::{Config, Mutation};
 use membership::Role;
-use protocol::share::Share;
+use protocol::storage_shard::StorageShard;
 use serde::Deserialize;
 use simulation_core::plan::{MILLI, SECOND};
 use simulation_core::random::Random;
@@ -177,7 +177,7 @@ pub const MUTANTS: [(&str, &str, Mutant); 25] = [
     (
         "M3",
         "closed timestamps ignore pending appends",
-        Mutant::Adjudicator(Mutation::PromiseOverInFlight),
+        Mutant::Adjudicator(Mutation::CloseOverInFlight),
     ),
     ("M3", "votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
     ("M4", "a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
@@ -209,7 +209,7 @@ pub const MUTANTS: [(&str, &str, Mutant); 25] = [
     (
         "F2",
         "closed timestamps exceed the ceiling",
-        Mutant::Adjudicator(Mutation::PromiseAboveCeiling),
+        Mutant::Adjudicator(Mutation::CloseAboveCeiling),
     ),
     (
         "trim",
@@ -253,7 +253,7 @@ pub struct Plan {
     /// All machines, including those that join later.
     pub node_count: u64,
     pub initial_nodes: u64,
-    pub roles: Vec<(Role, Share)>,
+    pub roles: Vec<(Role, StorageShard)>,
     /// `--journal-replicas`.
     pub voters: u32,
     pub repair_after: u64,
@@ -279,9 +279,9 @@ pub struct Plan {
     pub config: Config,
 }
 
-fn parse_role(text: &str) -> Result<(Role, Share), String> {
+fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
     match [Role::Full, Role::Witness, Role::Gateway].into_iter().find(|role| role.name() == text) {
-        Some(role) => Ok((role, Share::ALL)),
+        Some(role) => Ok((role, StorageShard::ALL)),
         None => Ok((Role::Storage, text.parse()?)),
     }
 }
@@ -363,7 +363,7 @@ impl Plan {
         let config = Config {
             stride_nanos: stride,
             minimum_room_nanos: stride / 4,
-            memory_age_nanos: random.pick(&[20, 360]) * SECOND,
+            history_age_nanos: random.pick(&[20, 360]) * SECOND,
             assumed_keep_nanos: random.pick(&[2, 10]) * SECOND,
             max_in_flight: random.pick(&[1, 2, 8]),
             mutation: match mutant {

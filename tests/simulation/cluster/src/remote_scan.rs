@@ -11,8 +11,8 @@ use futures::future::join_all;
 use membership::wire;
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::share::Share;
 use protocol::storage::{ReadError, ReadStorage};
+use protocol::storage_shard::StorageShard;
 use storage::scattered::{Found, Replicas, Scattered, Wanted};
 
 use crate::node::Node;
@@ -21,13 +21,13 @@ use crate::node::Node;
 type Responses = Vec<Result<Bytes, String>>;
 
 struct Replay {
-    holders: Vec<(u32, Share)>,
+    holders: Vec<(u32, StorageShard)>,
     recorded: Mutex<VecDeque<Responses>>,
     first_missing: Mutex<Option<(Timestamp, Vec<(u32, Wanted)>)>>,
 }
 
 impl Replicas for Replay {
-    fn holders(&self) -> Vec<(u32, Share)> {
+    fn holders(&self) -> Vec<(u32, StorageShard)> {
         self.holders.clone()
     }
 
@@ -65,7 +65,8 @@ pub async fn run<T>(node: &Node, scan: impl Fn(&dyn ReadStorage) -> T) -> T {
 async fn read(node: &Node, replica: u32, tau: Timestamp, wanted: Wanted) -> Result<Bytes, String> {
     let found =
         node.replicas.read(replica, tau, wanted).await.map_err(|error| error.to_string())?;
-    if node.member.membership().get(replica).is_some_and(|record| record.share != Share::ALL) {
+    if node.member.membership().get(replica).is_some_and(|record| record.share != StorageShard::ALL)
+    {
         node.trace.mark_under_faults("membership: read from a storage shard");
     }
     Ok(wire::encode(&found))

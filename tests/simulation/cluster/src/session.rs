@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::share::Share;
-use protocol::storage::{Direction, HoldGuard, ReadStorage, ScanRequest};
+use protocol::storage::{Direction, ReadStorage, ScanRequest, SnapshotPin};
+use protocol::storage_shard::StorageShard;
 use protocol::transaction::{CommitRequest, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
 /// What an open transaction holds.
 struct Snapshot {
     tau: Timestamp,
-    _hold: HoldGuard,
+    _hold: SnapshotPin,
 }
 
 async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answer {
@@ -114,10 +114,10 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answe
 
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Answer, String> {
     let storage = node.member.storage();
-    node.member.ahead().renew_if_expiring(storage.watermark());
+    node.member.pusher().renew_if_expiring(storage.watermark());
     // No adjudicator knows of the rows that a run begins with, and a clock beyond its bound may be before them.
     let least =
-        node.member.clock().now().latest.max(node.member.ahead().reader_begins()).max(OPENED);
+        node.member.clock().now().latest.max(node.member.pusher().reader_begins()).max(OPENED);
     // A lone node skips commit wait, so its snapshots must include everything that it has applied.
     let is_alone = !node.member.membership().is_multi_node();
     let least = if is_alone { least.max(storage.watermark()) } else { least };
@@ -135,7 +135,7 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Ans
         0 => fresh,
         ago => Timestamp(fresh.minus_nanos(ago).0.max(START)),
     };
-    *open = Some(Snapshot { tau, _hold: storage.hold(tau) });
+    *open = Some(Snapshot { tau, _hold: storage.pin_snapshot(tau) });
     let last = tau.min(storage.changed_at());
     let earliest = node.member.clock().now().earliest;
     if earliest <= last {
@@ -163,7 +163,7 @@ async fn scan(
         limit: None,
     };
     match node.member.storage().options().share {
-        Share::ALL => read_rows(node, node.member.storage().as_ref(), request),
+        StorageShard::ALL => read_rows(node, node.member.storage().as_ref(), request),
         _ => remote_scan::run(node, |storage| read_rows(node, storage, request.clone())).await,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use checkers::Counters;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
-use simulation_core::verdict::{Evidence, Fault, judge_snapshot};
+use simulation_core::verdict::{Evidence, Fault, check_snapshot};
 use simulation_core::work;
 use storage::Storage;
 
@@ -45,15 +45,15 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
         let record = world.record.lock();
         let evidence = Evidence {
             start: OPENED,
-            ran: record.ran(),
+            transactions: record.ran(),
             entries: entries.iter().collect(),
             observations: &record.observations,
-            moments: &record.moments,
+            client_events: &record.moments,
             events: record.events,
             strong,
         };
         evidence.judge(&mut faults, &mut counters);
-        record.observations.iter().for_each(|one| judge_snapshot(one, &mut faults));
+        record.observations.iter().for_each(|one| check_snapshot(one, &mut faults));
     }
     for fault in faults {
         world.trace.fault(fault.to_string());

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::ShardMap;
-use protocol::storage::{HoldGuard, ReadStorage};
+use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use runtime::files::SimulatedFiles;
@@ -133,7 +133,7 @@ pub struct World {
     pub(crate) record: Arc<Mutex<Record>>,
     endpoints: Arc<Mutex<Vec<u64>>>,
     /// What the replicas are compared by in the end.
-    held: Vec<HoldGuard>,
+    held: Vec<SnapshotPin>,
     panics: Arc<Mutex<Vec<String>>>,
 }
 
@@ -177,8 +177,13 @@ fn opening() -> Delivery {
         .collect();
     let (before, at) = (Timestamp(START - SECOND - 1), Timestamp(START - SECOND));
     let id = TransactionId(Uuid::from_u128(u128::MAX));
-    let one =
-        DecidedTransaction { id, tau_start: before, tau_commit: at, writes, additions: Vec::new() };
+    let one = DecidedTransaction {
+        id,
+        tau_start: before,
+        tau_commit: at,
+        writes,
+        row_deltas: Vec::new(),
+    };
     let entry = Arc::new(JournalEntry::Transactions(vec![one]));
     let one = DeliveredTransaction::new(JournalId(0), entry, 0).expect("it has one transaction");
     Delivery { transactions: vec![one], watermark: at, positions: Vec::new() }
@@ -357,7 +362,8 @@ impl World {
         );
         // Again, and compared at once. A disk that was slow may still be busy for longer than versions are kept.
         let present = self.bring_together();
-        self.held = self.storages().iter().map(|(_, storage)| storage.hold(present)).collect();
+        self.held =
+            self.storages().iter().map(|(_, storage)| storage.pin_snapshot(present)).collect();
         self.require(RECOVERY, "Liveness: a replica does not catch up", |world| {
             world.storages().iter().all(|(_, storage)| storage.watermark() >= present)
         });

@@ -1,4 +1,4 @@
-//! Many seeds, on all processors; what they reached together.
+//! Runs many seeds in parallel, and sums their results and coverage.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,21 +6,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use checkers::Counters;
 
-use crate::mischief::Site;
+use crate::fault_injection::Site;
 use crate::plan::{Mutant, Plan};
 use crate::verdict::{Outcome, run};
 use crate::world::Marks;
 
-/// What a campaign must have reached; otherwise its silence says nothing.
+/// Coverage points that a campaign must reach. Otherwise the absence of violations proves little.
 pub const EXPECTED_MARKS: [&str; 23] = [
     "append in doubt",
     "append lost with its leader",
     "clock stepped",
     "committed",
-    "coordinator lost patience",
+    "coordinator timed out",
     "deposed leader appended",
     "leader changed",
-    "leadership doubted",
+    "leadership uncertain",
     "link cut",
     "locks: committed",
     "locks: deadlock",
@@ -50,14 +50,14 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// Marks that no run has reached.
+    /// The coverage points and injection sites that no run has reached.
     pub fn missing(&self) -> Vec<&'static str> {
         let sites = Site::ALL.map(Site::name);
         let all = EXPECTED_MARKS.into_iter().chain(sites);
         all.filter(|mark| !self.marks.contains_key(mark)).collect()
     }
 
-    /// How much of what should be reached was: marks, and places of mischief.
+    /// A summary of the coverage points and injection sites reached.
     pub fn coverage(&self) -> String {
         let reached = |names: &[&'static str]| {
             names.iter().filter(|name| self.marks.contains_key(**name)).count()
@@ -86,7 +86,7 @@ impl Campaign {
     }
 }
 
-/// Runs `seeds` from `first` on; stops early after `enough` failures.
+/// Runs `seeds` seeds from `first` on. Stops early after `enough` failures.
 pub fn campaign(
     first: u64,
     seeds: u64,
@@ -116,7 +116,7 @@ pub fn campaign(
     campaign
 }
 
-/// Names of checkers, each with the number of runs in which it found something.
+/// For each checker, the number of runs in which it found a violation.
 pub fn by_checker(failed: &[Outcome]) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
     for outcome in failed {

@@ -1,19 +1,20 @@
-//! Clients: one transaction after the other, from its snapshot to what it is told.
+//! Simulated clients. Each runs one transaction at a time, from its snapshot to its reported
+//! outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use checkers::Status;
-use checkers::durability::Told;
-use checkers::oracle::{Moment, Observation};
-use coordinator::{Action, Coordinator, Event as Said};
+use checkers::durability::Reported;
+use checkers::oracle::{ClientEvent, Observation};
+use coordinator::{Action, Coordinator, Event as CoordinatorEvent};
 use protocol::transaction::{Outcome, Refusal};
 use protocol::{ShardId, Timestamp};
 
 use crate::locking::Locking;
 use crate::plan::{MILLI, Mutant, Rule, SECOND};
-use crate::verdict::{Ran, judge_snapshot};
+use crate::verdict::{TransactionRecord, check_snapshot};
 use crate::work::{self, Intents, Kind, Step};
 use crate::world::{Event, START, World};
 
@@ -21,7 +22,7 @@ use crate::world::{Event, START, World};
 #[derive(Debug)]
 pub(crate) struct Client {
     pub node: usize,
-    /// A session sees its own commits.
+    /// The lower bound for the next snapshot, so that a session sees its own commits.
     last_commit: Timestamp,
 }
 
@@ -33,15 +34,15 @@ impl Client {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// For the watermark to reach its snapshot.
+    /// Waiting for the watermark to reach the snapshot.
     Waiting,
-    /// For a row lock, since this microsecond.
+    /// Waiting for a row lock, since this time in microseconds.
     Locking {
         since: i64,
     },
     Committing,
-    /// For the moment at which it may be told.
-    Telling(Timestamp),
+    /// Waiting until a commit at this timestamp may be acknowledged.
+    CommitWait(Timestamp),
     Done,
 }
 
@@ -53,31 +54,32 @@ pub(crate) struct Transaction {
     pub kind: Kind,
     pub locking: Option<Box<Locking>>,
     pub tau_start: Timestamp,
-    /// Of a transaction that only read: the last commit in its snapshot, or a later one.
+    /// For a read-only transaction, an upper bound on the last commit in its snapshot.
     last_seen: Timestamp,
     pub stage: Stage,
     coordinator: Option<Coordinator>,
     timer: u32,
     pub seen: BTreeMap<u64, Bytes>,
     pub intents: Intents,
-    pub told: Told,
+    pub reported: Reported,
     pub status: Status,
     pub invoked: u32,
     pub completed: Option<u32>,
-    /// One of the last reads, which show that everything works again.
+    /// Whether it is one of the final transactions, which check liveness after the faults have
+    /// stopped.
     pub is_final: bool,
-    /// The transport made a copy of its request.
-    pub copied: bool,
+    /// Whether the network has duplicated its request.
+    pub duplicated: bool,
 }
 
 impl Transaction {
-    pub fn ran(&self) -> Ran<'_> {
-        Ran {
+    pub fn record(&self) -> TransactionRecord<'_> {
+        TransactionRecord {
             client: self.client as u32,
             kind: &self.kind,
             seen: &self.seen,
             intents: &self.intents,
-            told: self.told,
+            reported: self.reported,
             status: self.status,
             invoked: self.invoked,
             completed: self.completed,
@@ -87,7 +89,7 @@ impl Transaction {
 
 impl World {
     pub(crate) fn begin(&mut self, client: usize) {
-        if self.planned == 0 || !self.stormy && self.record.finals_begun {
+        if self.planned == 0 || !self.injects_faults && self.record.finals_begun {
             return;
         }
         let node = self.clients[client].node;
@@ -106,12 +108,13 @@ impl World {
         let ready = state.up
             && (self.plan.rule == Rule::Clock || state.replica.watermark >= state.serve_from);
         if state.up && !ready {
-            self.want_pump(node);
+            self.schedule_poll(node);
         }
         ready
     }
 
-    /// Everything is quiet: each node must be able to read everything and to commit.
+    /// Starts the final transactions. Without faults, each node must be able to read all keys and
+    /// to commit.
     pub(crate) fn final_reads(&mut self) {
         self.record.finals_begun = true;
         for node in 0..self.nodes.len() {
@@ -135,11 +138,11 @@ impl World {
         }
     }
 
-    pub(crate) fn again_finally(&mut self, client: usize, kind: Kind) {
+    pub(crate) fn retry_final(&mut self, client: usize, kind: Kind) {
         if self.may_begin(self.clients[client].node) {
             self.start(client, kind, true);
         } else {
-            self.post(20 * MILLI, Event::AgainFinally { client, kind });
+            self.post(20 * MILLI, Event::RetryFinal { client, kind });
         }
     }
 
@@ -159,9 +162,9 @@ impl World {
         match kind {
             Kind::ReadAll { age } if age > 0 => tau_start = past(watermark, age * MILLI),
             _ => {
-                let moment =
-                    Moment::Began { transaction: transaction as u64, tau_start: tau_start.0 };
-                self.record.moments.push(moment);
+                let client_event =
+                    ClientEvent::Began { transaction: transaction as u64, tau_start: tau_start.0 };
+                self.record.client_events.push(client_event);
             }
         }
         let invoked = self.record.event();
@@ -177,27 +180,27 @@ impl World {
             timer: 0,
             seen: BTreeMap::new(),
             intents: Intents::default(),
-            told: Told::Unknown,
+            reported: Reported::Unknown,
             status: Status::Unknown,
             invoked,
             completed: None,
             is_final,
-            copied: false,
+            duplicated: false,
         });
         self.nodes[node].active.push(transaction);
-        self.nodes[node].pump_interval = MILLI;
+        self.nodes[node].poll_interval = MILLI;
         self.progress(node);
-        self.want_pump(node);
+        self.schedule_poll(node);
     }
 
-    /// Up to where the node's watermark should move.
+    /// The timestamp that the node's watermark needs to reach.
     pub(crate) fn wanted(&self, node: usize) -> Option<Timestamp> {
         let state = &self.nodes[node];
         let waiting = state.active.iter().filter_map(|transaction| {
             let one = &self.transactions[*transaction];
             match one.stage {
                 Stage::Waiting => Some(one.tau_start),
-                Stage::Telling(tau) if self.plan.rule == Rule::Watermark => Some(tau),
+                Stage::CommitWait(tau) if self.plan.rule == Rule::Watermark => Some(tau),
                 _ => None,
             }
         });
@@ -205,7 +208,7 @@ impl World {
         waiting.chain(serve).filter(|tau| *tau > state.replica.watermark).max()
     }
 
-    /// Goes on with whatever waits on the node for the watermark or the clock.
+    /// Resumes the node's transactions whose wait for the watermark or the clock is over.
     pub(crate) fn progress(&mut self, node: usize) {
         let mut place = 0;
         while let Some(transaction) = self.nodes[node].active.get(place).copied() {
@@ -213,7 +216,7 @@ impl World {
             let one = &self.transactions[transaction];
             match one.stage {
                 Stage::Waiting if watermark >= one.tau_start => self.read(transaction),
-                Stage::Telling(tau) if self.may_tell(node, tau) => {
+                Stage::CommitWait(tau) if self.may_acknowledge(node, tau) => {
                     self.acknowledge(transaction, tau)
                 }
                 _ => {}
@@ -224,9 +227,9 @@ impl World {
         }
     }
 
-    fn may_tell(&self, node: usize, tau: Timestamp) -> bool {
+    fn may_acknowledge(&self, node: usize, tau: Timestamp) -> bool {
         match self.plan.rule {
-            _ if self.plan.is(Mutant::TellEarly) => true,
+            _ if self.plan.is(Mutant::SkipCommitWait) => true,
             Rule::Watermark => self.nodes[node].replica.watermark >= tau,
             Rule::Clock => self.reading(node).earliest > tau,
         }
@@ -252,7 +255,7 @@ impl World {
                 last,
                 rows: rows_decoded.collect(),
             };
-            judge_snapshot(&observation, &mut self.record.faults);
+            check_snapshot(&observation, &mut self.record.faults);
             self.record.observations.push(observation);
             seen.extend(rows);
         }
@@ -261,10 +264,11 @@ impl World {
         one.intents = one.kind.intents(&seen, &mut self.random);
         one.seen = seen;
         if one.intents.only_reads() {
-            // The last commit that it may have seen is one that others may not be able to see yet.
+            // The snapshot wait: the last commit in the snapshot may not be visible on other nodes
+            // yet.
             one.last_seen = tau_start.min(self.nodes[node].replica.changed_at);
-            let told_early = self.plan.is(Mutant::TellReadersEarly);
-            one.stage = Stage::Telling(if told_early { Timestamp::ZERO } else { one.last_seen });
+            let skips_wait = self.plan.is(Mutant::SkipSnapshotWait);
+            one.stage = Stage::CommitWait(if skips_wait { Timestamp::ZERO } else { one.last_seen });
             return;
         }
         one.stage = Stage::Committing;
@@ -279,7 +283,7 @@ impl World {
 
     // ----- commit -----
 
-    pub(crate) fn coordinate(&mut self, transaction: usize, event: Said) {
+    pub(crate) fn coordinate(&mut self, transaction: usize, event: CoordinatorEvent) {
         let node = self.transactions[transaction].node;
         if !self.nodes[node].up {
             return;
@@ -290,10 +294,10 @@ impl World {
         self.act(transaction, actions);
     }
 
-    pub(crate) fn patience(&mut self, transaction: usize, timer: u32) {
+    pub(crate) fn coordinator_timeout(&mut self, transaction: usize, timer: u32) {
         if self.transactions[transaction].timer == timer {
-            self.mark("coordinator lost patience");
-            self.coordinate(transaction, Said::Timeout);
+            self.mark("coordinator timed out");
+            self.coordinate(transaction, CoordinatorEvent::Timeout);
         }
     }
 
@@ -305,7 +309,7 @@ impl World {
                 Action::Wait { nanos } => {
                     self.transactions[transaction].timer += 1;
                     let timer = self.transactions[transaction].timer;
-                    self.post(nanos, Event::Patience { transaction, timer });
+                    self.post(nanos, Event::CoordinatorTimeout { transaction, timer });
                 }
                 Action::Done(outcome) => self.decided(transaction, outcome),
             }
@@ -321,15 +325,16 @@ impl World {
         }
         match outcome {
             Outcome::Committed { tau_commit } => {
-                one.stage = Stage::Telling(tau_commit);
+                one.stage = Stage::CommitWait(tau_commit);
                 let node = one.node;
                 self.progress(node);
-                self.want_pump(node);
+                self.schedule_poll(node);
             }
             Outcome::Refused(refusal) => {
                 let node = one.node;
                 if let (Refusal::TooOld { floor }, Rule::Watermark) = (&refusal, self.plan.rule) {
-                    // A successor's floor: snapshots below it are of no use to writers any more.
+                    // A new leader has raised the floor, so new transactions wait for a snapshot
+                    // above it.
                     let serve_from = &mut self.nodes[node].serve_from;
                     *serve_from = (*serve_from).max(*floor);
                 }
@@ -343,33 +348,36 @@ impl World {
                     Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",
                 });
-                // These two say nothing about other copies of the request. The coordinator knows of those that it
-                // sent; that a transport makes more is beyond the contract, and beyond what A1 says of such a refusal.
-                let of_this_copy = matches!(
+                // These refusals apply to one copy of the request only. The coordinator accounts
+                // for the copies that it sent. A duplicate by the network is outside the
+                // transport's contract, so A1 does not cover it.
+                let applies_to_this_copy = matches!(
                     refusal,
                     Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. }
                 );
-                if of_this_copy && self.transactions[transaction].copied {
-                    return self.complete(transaction, Status::Unknown, Told::Unknown);
+                if applies_to_this_copy && self.transactions[transaction].duplicated {
+                    return self.complete(transaction, Status::Unknown, Reported::Unknown);
                 }
-                self.complete(transaction, Status::Failed, Told::Refused);
+                self.complete(transaction, Status::Failed, Reported::Refused);
             }
             Outcome::Unknown { .. } if self.plan.is(Mutant::RetryUnknown) => {
                 self.send_again(transaction);
             }
             Outcome::Unknown { .. } => {
                 self.mark("outcome unknown");
-                self.complete(transaction, Status::Unknown, Told::Unknown);
+                self.complete(transaction, Status::Unknown, Reported::Unknown);
             }
         }
     }
 
-    /// What nobody may do: the first may have committed.
+    /// The `RetryUnknown` mutant: resubmits under a new id, although the first attempt may have
+    /// committed.
     fn send_again(&mut self, transaction: usize) {
         let invoked = self.record.event();
         let one = &mut self.transactions[transaction];
         one.stage = Stage::Done;
-        (one.status, one.told, one.completed) = (Status::Failed, Told::Refused, Some(invoked));
+        (one.status, one.reported, one.completed) =
+            (Status::Failed, Reported::Refused, Some(invoked));
         let again = Transaction {
             kind: one.kind.clone(),
             locking: None,
@@ -377,7 +385,7 @@ impl World {
             intents: one.intents.clone(),
             stage: Stage::Committing,
             coordinator: None,
-            told: Told::Unknown,
+            reported: Reported::Unknown,
             status: Status::Unknown,
             completed: None,
             timer: 0,
@@ -402,40 +410,48 @@ impl World {
         let one = &self.transactions[transaction];
         let client = one.client;
         let number = transaction as u64;
-        let is_of_now = !matches!(one.kind, Kind::ReadAll { age } if age > 0);
+        let is_current = !matches!(one.kind, Kind::ReadAll { age } if age > 0);
         if !one.intents.only_reads() {
             self.clients[client].last_commit = self.clients[client].last_commit.max(tau_commit);
-            let moment = Moment::Acknowledged { transaction: number, tau_commit: tau_commit.0 };
-            self.record.moments.push(moment);
+            let client_event =
+                ClientEvent::Acknowledged { transaction: number, tau_commit: tau_commit.0 };
+            self.record.client_events.push(client_event);
             self.mark("committed");
-        } else if is_of_now {
-            // What was seen is in the past, as what was written is.
+        } else if is_current {
+            // Later transactions must see what this one read, just as they must see acknowledged
+            // writes.
             let tau_commit = one.last_seen.0;
-            self.record.moments.push(Moment::Acknowledged { transaction: number, tau_commit });
+            self.record
+                .client_events
+                .push(ClientEvent::Acknowledged { transaction: number, tau_commit });
         }
-        self.complete(transaction, Status::Committed, Told::Committed { tau_commit: tau_commit.0 });
+        self.complete(
+            transaction,
+            Status::Committed,
+            Reported::Committed { tau_commit: tau_commit.0 },
+        );
     }
 
-    pub(crate) fn complete(&mut self, transaction: usize, status: Status, told: Told) {
-        self.release_locks(transaction, told);
+    pub(crate) fn complete(&mut self, transaction: usize, status: Status, reported: Reported) {
+        self.release_locks(transaction, reported);
         let completed = self.record.event();
         let one = &mut self.transactions[transaction];
         one.stage = Stage::Done;
         let node = one.node;
-        (one.status, one.told, one.completed) = (status, told, Some(completed));
+        (one.status, one.reported, one.completed) = (status, reported, Some(completed));
         let (client, is_final, kind) = (one.client, one.is_final, one.kind.clone());
         self.nodes[node].active.retain(|other| *other != transaction);
         if is_final && status == Status::Committed {
             self.record.finals_open -= 1;
         } else if is_final {
-            self.post(20 * MILLI, Event::AgainFinally { client, kind });
+            self.post(20 * MILLI, Event::RetryFinal { client, kind });
         } else {
             let think = self.random.below(60 * MILLI);
             self.post(think, Event::Begin { client });
         }
     }
 
-    /// The node is gone, and with it the connection.
+    /// Ends a transaction without an outcome, because its node has crashed.
     pub(crate) fn abandon(&mut self, transaction: usize) {
         let one = &mut self.transactions[transaction];
         one.coordinator = None;

@@ -1,5 +1,5 @@
-//! A replicated journal as its clients see it: terms, appends in order, results that may be unknown, and successors that
-//! find some of what was under way.
+//! A model of a replicated journal: terms, ordered appends, unknown results, and elections that
+//! keep a prefix of the appends in flight.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use protocol::journal::{JournalEntry, Leadership, Position};
 pub struct Pending {
     pub number: u64,
     pub entry: Arc<JournalEntry>,
-    /// Its result was given as unknown.
-    pub doubted: bool,
+    /// Whether the append's result was reported as unknown.
+    pub is_unknown: bool,
 }
 
 /// One journal.
@@ -21,18 +21,18 @@ pub struct Pending {
 pub struct Journal {
     pub term: u64,
     pub leader: usize,
-    /// What the present leader started from.
+    /// The journal's state at the start of the current term.
     pub leadership: Leadership,
-    /// Whether the leader has been told.
+    /// Whether the leader has been notified of its election.
     pub announced: bool,
     pub log: Vec<Arc<JournalEntry>>,
     pub pending: VecDeque<Pending>,
-    /// Appends become durable one after the other.
+    /// The time at which the disk finishes the queued appends, which become durable in order.
     pub busy_until: u64,
 }
 
 impl Journal {
-    /// Starts with a ceiling, led by `leader`.
+    /// A journal with one ceiling entry at `start`, led by `leader`.
     pub fn new(leader: usize, start: Timestamp) -> Journal {
         let mut journal = Journal {
             term: 1,
@@ -80,14 +80,15 @@ impl Journal {
         ceilings.max().unwrap_or_default()
     }
 
-    /// The first append becomes durable.
+    /// Makes the oldest pending append durable.
     pub fn accept(&mut self) -> Option<(Pending, Position)> {
         let pending = self.pending.pop_front()?;
         self.log.push(pending.entry.clone());
         Some((pending, self.last()))
     }
 
-    /// A new term begins; `surviving` of the appends under way are in the log before it. Returns those that are not.
+    /// Starts a new term, keeping the first `surviving` pending appends. Returns the kept and the
+    /// dropped appends.
     pub fn elect(&mut self, leader: usize, surviving: usize) -> (Vec<Pending>, Vec<Pending>) {
         let mut survived = Vec::new();
         for _ in 0..surviving {

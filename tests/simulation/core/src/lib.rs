@@ -1,35 +1,37 @@
-//! Simulator A: the state machines of a whole cluster on one deterministic message bus.
+//! The core simulator: the commit state machines of a whole cluster on one deterministic message
+//! bus.
 //!
 //! ```text
-//!  clients ──▶ coordinator ──▶ bus ──▶ adjudicators ──append──▶ journals (terms, successors)
-//!     ▲                         │  loses, copies, delays, reorders        │
-//!     └── replica ◀── merge ◀───┴──────────── promises, entries ◀─────────┘
+//!   clients ──▶ coordinator ──▶ bus ──▶ adjudicators ──append──▶ journals (terms, elections)
+//!      ▲                         │  drops, duplicates, delays, reorders    │
+//!      └── replica ◀── merge ◀───┴─────── closed timestamps, entries ◀─────┘
 //! ```
 //!
-//! What runs is the code that ships: [`adjudicator::Adjudicator`], [`coordinator::Coordinator`], [`crossbar::Merge`].
-//! Around it stand a model of replicated journals (an append becomes durable, or its result is unknown, or its leader
-//! is deposed while it is under way), of storage (versions, a watermark, what survives a crash), and of clocks (offset,
-//! drift, steps, within the bound they claim or far beyond).
+//! It runs the production [`adjudicator::Adjudicator`], [`coordinator::Coordinator`] and
+//! [`crossbar::Merge`]. The rest are models: journals, whose appends become durable, end as unknown
+//! or are lost in an election; storage, which loses unflushed versions in a crash; and clocks, with
+//! offset, drift and steps within or far beyond their error bound.
 //!
-//! A seed determines the cluster's size, the rates of faults, the adjudicators' bounds, and every event
-//! ([`plan`]). The first seconds are a storm; then faults end, and within seconds every node must read everything and
-//! commit. Then all checkers are asked ([`verdict`]).
+//! A seed determines the cluster's size, the fault rates, the adjudicators' limits and every event
+//! ([`plan`]). Faults are injected for the first few seconds. After that, every node must be able
+//! to read all keys and to commit. Finally all checkers run ([`verdict`]).
 //!
 //! ```text
-//! cargo run -p simulation-core -- --seeds 1000        many runs, in parallel
-//! cargo run -p simulation-core -- --seed 17 --trace   one run, every event
-//! cargo run -p simulation-core -- --mutants           breaks one part after the other: which checker sees it?
+//!   cargo run -p simulation-core -- --seeds 1000        many runs, in parallel
+//!   cargo run -p simulation-core -- --seed 17 --trace   one run, with every event
+//!   cargo run -p simulation-core -- --mutants           each injected bug, and the checkers that detect it
 //! ```
 //!
-//! What it does not show: openraft, the network's and the disk's own code, SQL. For these there is the black box.
+//! It does not cover openraft, the transport, the disk code or SQL. The cluster simulator and the
+//! black-box tests do.
 //!
 //! Checks: I1, I2, I3, L1, D1, D2, F1, F2, A1
 
 pub mod campaign;
 mod client;
+pub mod fault_injection;
 mod journal;
 mod locking;
-pub mod mischief;
 pub mod mutants;
 pub mod plan;
 pub mod random;

@@ -1,12 +1,14 @@
 //! READ COMMITTED transfers under row locks, beside the optimistic transactions.
 //!
-//! Each node has a real lock table. A transfer locks one account, reads it past the earlier holder's commit, and does the same
-//! with the other. It then checks in its replica that both are unchanged at a fresh snapshot, and commits from there. Lock
-//! messages are lost and delayed like all others, tables die with their nodes, and leases expire.
+//! Each node runs the production lock table. A transfer locks one account, reads it at a snapshot
+//! that includes the previous holder's commit, and does the same with the other. It then checks in
+//! its replica that both are unchanged at a fresh snapshot, and commits from that snapshot. Lock
+//! messages are lost and delayed like all others, a crash drops the node's lock table, and leases
+//! expire.
 
 use bytes::Bytes;
 use checkers::Status as Ended;
-use checkers::durability::Told;
+use checkers::durability::Reported;
 use locks::deadlock::{self, Verdict};
 use locks::{Acquire, Grant, LockTable, Mode, Owner, Status, Wait};
 use protocol::Timestamp;
@@ -36,14 +38,14 @@ pub(crate) enum LockEvent {
 #[derive(Debug)]
 pub(crate) struct Locking {
     accounts: [u64; 2],
-    /// How many requests were granted. It is also the sequence number of the next.
+    /// The number of granted requests, which is also the sequence number of the next one.
     granted: u64,
     /// The accounts that were read under their locks.
     reads: Vec<(u64, Option<Bytes>)>,
 }
 
 impl Locking {
-    /// Every second client locks.
+    /// Every second client runs its transfers under locks.
     pub fn of(client: usize, kind: &Kind) -> Option<Box<Locking>> {
         let &Kind::Transfer { from, to, .. } = kind else { return None };
         let locking = Locking { accounts: [from, to], granted: 0, reads: Vec::new() };
@@ -74,7 +76,7 @@ impl World {
             let holds = locking.reads.iter().all(|(key, value)| read(*key) == *value);
             if !holds && !self.plan.is(Mutant::TrustLocks) {
                 self.mark("locks: refused by validation");
-                self.complete(transaction, Ended::Failed, Told::Refused);
+                self.complete(transaction, Ended::Failed, Reported::Refused);
                 return false;
             }
             return true;
@@ -84,7 +86,7 @@ impl World {
         }
         if locking.reads.len() == locking.accounts.len() {
             one.tau_start = one.tau_start.max(fresh);
-            self.want_pump(node);
+            self.schedule_poll(node);
             return self.nodes[node].replica.watermark >= fresh && self.step_locking(transaction);
         }
         let sequence = locking.granted;
@@ -93,15 +95,15 @@ impl World {
         false
     }
 
-    pub(crate) fn release_locks(&mut self, transaction: usize, told: Told) {
+    pub(crate) fn release_locks(&mut self, transaction: usize, reported: Reported) {
         let one = &self.transactions[transaction];
         let (from, is_locking) = (one.node, one.locking.is_some());
-        let horizon = match told {
-            Told::Committed { tau_commit } => Timestamp(tau_commit),
-            Told::Unknown => self.reading(from).latest,
-            Told::Refused => Timestamp::ZERO,
+        let horizon = match reported {
+            Reported::Committed { tau_commit } => Timestamp(tau_commit),
+            Reported::Unknown => self.reading(from).latest,
+            Reported::Refused => Timestamp::ZERO,
         };
-        if is_locking && matches!(told, Told::Committed { .. }) {
+        if is_locking && matches!(reported, Reported::Committed { .. }) {
             self.mark("locks: committed");
         }
         for node in (0..self.nodes.len()).filter(|_| is_locking) {
@@ -154,7 +156,7 @@ impl World {
         if matches!(deadlock::check(own, &waits, i64::MAX, |_| Vec::new()), Verdict::Deadlock { victim, .. } if victim == own)
         {
             self.mark("locks: deadlock");
-            return self.complete(transaction, Ended::Failed, Told::Refused);
+            return self.complete(transaction, Ended::Failed, Reported::Refused);
         }
         let node = self.journals[self.map.shard_of(&request.keys[0]).0 as usize].leader;
         let acquire = LockEvent::Acquire { node, transaction, request };
@@ -174,7 +176,7 @@ impl World {
         (one.stage, one.tau_start) = (Stage::Waiting, one.tau_start.max(grant.horizon));
         let node = one.node;
         self.progress(node);
-        self.want_pump(node);
+        self.schedule_poll(node);
     }
 
     fn tick_leases(&mut self) {

@@ -14,20 +14,20 @@ use simulation_core::{Outcome, Plan, mutants, run};
     about = "Runs the state machines of a cluster, deterministically"
 )]
 struct Arguments {
-    /// Replays this seed alone.
+    /// Replays only this seed.
     #[arg(long)]
     seed: Option<u64>,
     /// Prints every event of the replayed seed.
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// So many seeds.
+    /// The number of seeds to run.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
     #[arg(long, default_value_t = 0)]
     first: u64,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Breaks one part after the other and prints who notices.
+    /// Runs each mutant and prints the checkers that detect it.
     #[arg(long)]
     mutants: bool,
 }

@@ -1,4 +1,5 @@
-//! The parts that are broken on purpose, and the table of who notices.
+//! The mutants, which are deliberately injected bugs, and the table of the checkers that detect
+//! them.
 
 use adjudicator::Mutation;
 
@@ -6,11 +7,11 @@ use crate::campaign::{by_checker, campaign};
 use crate::plan::Mutant;
 use crate::request::Omission;
 
-/// Name in the test plan, what is broken, how.
+/// Each mutant with its id and description.
 ///
-/// One mutation of the adjudicator is missing, `AbandonWithoutAuthority`: it takes a lost go-ahead, a successor, a late copy
-/// and an older conflicting transaction within one vote's time, which 20,000 seeds did not bring together. The model
-/// check finds it by trying everything.
+/// `Mutation::AbortWithoutAuthority` is not listed. It needs a lost decision, a leader change, a
+/// late duplicate and an older conflicting transaction within the lifetime of one vote, which
+/// 20,000 seeds do not produce. The model checker detects it.
 pub const ALL: [(&str, &str, Mutant); 26] = [
     ("M1, M7", "append acknowledged before it is durable", Mutant::AcknowledgeBeforeQuorum),
     (
@@ -22,14 +23,14 @@ pub const ALL: [(&str, &str, Mutant); 26] = [
     (
         "M3",
         "closed timestamps ignore pending appends",
-        Mutant::Adjudicator(Mutation::PromiseOverInFlight),
+        Mutant::Adjudicator(Mutation::CloseOverInFlight),
     ),
     ("M3", "votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
     ("M4", "a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
     (
         "M5",
-        "a lost go-ahead counts as an abandoned transaction",
-        Mutant::Adjudicator(Mutation::TrustLostGoAhead),
+        "a lost decision counts as an abort",
+        Mutant::Adjudicator(Mutation::AbortOnLostDecision),
     ),
     ("M5", "commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
     ("M6", "replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
@@ -48,36 +49,36 @@ pub const ALL: [(&str, &str, Mutant); 26] = [
         "setting a counter does not conflict with adding to it",
         Mutant::Request(Omission::Sets),
     ),
-    ("delta", "what is applied survives a crash and the watermark does not", Mutant::ApplyAgain),
+    ("delta", "applied rows survive a crash and the watermark does not", Mutant::ApplyAgain),
     (
         "F2",
         "closed timestamps exceed the ceiling",
-        Mutant::Adjudicator(Mutation::PromiseAboveCeiling),
+        Mutant::Adjudicator(Mutation::CloseAboveCeiling),
     ),
     (
         "F2",
         "commits fall below a pushed closed timestamp",
-        Mutant::Adjudicator(Mutation::ForgetPromisedAhead),
+        Mutant::Adjudicator(Mutation::ForgetPushedTimestamp),
     ),
-    ("L1", "commit wait is skipped", Mutant::TellEarly),
-    ("L1", "snapshot wait is skipped", Mutant::TellReadersEarly),
+    ("L1", "commit wait is skipped", Mutant::SkipCommitWait),
+    ("L1", "snapshot wait is skipped", Mutant::SkipSnapshotWait),
     ("locks", "locked rows are not validated", Mutant::TrustLocks),
 ];
 
-/// One line of the table.
+/// The results for one mutant.
 #[derive(Clone, Debug)]
 pub struct Line {
     pub plan: &'static str,
     pub what: &'static str,
-    /// Seeds up to and including the first that was noticed.
+    /// The number of seeds up to and including the first detection.
     pub first: Option<u64>,
     pub runs: u64,
     pub failed: usize,
-    /// Checkers, the one that noticed most first.
+    /// The checkers with their numbers of detections, highest first.
     pub checkers: Vec<(String, u64)>,
 }
 
-/// Breaks one part after the other.
+/// Runs a campaign for each mutant.
 pub fn table(seeds: u64, enough: usize, threads: usize) -> Vec<Line> {
     ALL.iter()
         .map(|(plan, what, mutant)| line(plan, what, *mutant, seeds, enough, threads))

@@ -1,4 +1,5 @@
-//! What a seed stands for: size of the cluster, rates of faults, bounds of the adjudicators, mix of work.
+//! The parameters that a seed determines: cluster size, fault rates, adjudicator limits and
+//! workload size.
 
 use adjudicator::{Config, Mutation};
 
@@ -12,45 +13,46 @@ pub const SECOND: u64 = 1_000_000_000;
 /// How transactions get their snapshot and when they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Of several nodes (`docs/internals/commit-protocol.md`): `tau_start` is the clock's latest, reads wait for the watermark, a commit is told
-    /// once the clock's earliest is past it.
+    /// As in a cluster: `tau_start` is the clock's `latest`, reads wait for the watermark, and a
+    /// commit is acknowledged once `earliest` has passed it.
     Clock,
-    /// Of one process: `tau_start` is the watermark, a commit is told once it is applied.
+    /// As on a single node: `tau_start` is the watermark, and a commit is acknowledged once it is
+    /// applied.
     Watermark,
 }
 
-/// A part that is broken on purpose.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A rule of the adjudicator is left out.
+    /// A rule of the adjudicator is disabled.
     Adjudicator(Mutation),
-    /// M1, M7: an append is told as durable before it is.
+    /// M1, M7: an append is reported as durable before it is.
     AcknowledgeBeforeQuorum,
     /// M6: a replica does not wait for the last journal.
     IgnoreOneJournal,
-    /// M8, M15, M19: a part of each request.
+    /// M8, M15, M19: each request omits a part.
     Request(Omission),
-    /// M10: what a deposed leader still sends is appended.
+    /// M10: the journal accepts appends from a deposed leader.
     FencedLeaderAppends,
     /// M14: a commit whose outcome is unknown is sent again as a new transaction.
     RetryUnknown,
-    /// M16: a replica that comes back skips an entry.
+    /// M16: a replica skips an entry after a restart.
     SkipAfterRestart,
     /// M17: read-only transactions use an old `tau_start`.
     CachedSnapshot,
     /// M18: transactions are applied as they arrive.
     MergeByArrival,
-    /// What is applied survives a crash and the watermark that says so does not: additions are applied twice.
+    /// Applied rows survive a crash but the watermark does not, so deltas are applied twice.
     ApplyAgain,
-    /// A commit is told without waiting for the clock.
-    TellEarly,
-    /// A read-only transaction is told as soon as it has read.
-    TellReadersEarly,
+    /// A commit is acknowledged without the commit wait.
+    SkipCommitWait,
+    /// A read-only transaction is acknowledged without the snapshot wait.
+    SkipSnapshotWait,
     /// A READ COMMITTED transaction is validated from its latest snapshot only.
     TrustLocks,
 }
 
-/// Everything about a run but its random choices.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -60,27 +62,27 @@ pub struct Plan {
     pub shards: u32,
     pub clients: usize,
     pub transactions: usize,
-    /// Longest way of a message.
+    /// The longest network delay.
     pub delay: u64,
-    /// Longest wait for the disk.
+    /// The longest disk sync.
     pub sync: u64,
     pub loss: u64,
     pub duplication: u64,
-    /// Chance that the result of an append is unknown.
-    pub doubt: u64,
+    /// The probability that an append's result is unknown, in thousandths.
+    pub unknown_results: u64,
     pub crashes: u64,
     pub elections: u64,
     pub cuts: u64,
     pub clock_steps: u64,
     pub clock_bound: u64,
-    /// Leaders promise ahead of time, and commits lie up to so far in the future; zero: neither.
+    /// The largest timestamp lead; zero also disables pushed closed timestamps.
     pub lead: u64,
-    /// Clocks are further off than they say.
+    /// Whether clocks exceed their error bound.
     pub clocks_beyond: bool,
-    /// No faults but those of clocks.
+    /// Whether all faults except clock offset and drift are disabled.
     pub calm: bool,
-    /// For so long there are faults.
-    pub storm: u64,
+    /// How long faults are injected.
+    pub fault_duration: u64,
     pub config: Config,
 }
 
@@ -92,14 +94,14 @@ impl Plan {
         let calm = random.per_mille(150);
         let mut rate =
             |most: u64| if calm || random.per_mille(300) { 0 } else { random.below(most) };
-        let (loss, duplication, doubt) = (rate(120), rate(150), rate(100));
+        let (loss, duplication, unknown_results) = (rate(120), rate(150), rate(100));
         let (crashes, elections, cuts, clock_steps) = (rate(5), rate(6), rate(5), rate(4));
         let stride = random.pick(&[40, 150, 1_000]) * MILLI;
         let config = Config {
             stride_nanos: stride,
             minimum_room_nanos: stride / 4,
             lead_nanos: random.pick(&[0, 0, 20]) * MILLI,
-            memory_age_nanos: random.pick(&[2, 30]) * SECOND,
+            history_age_nanos: random.pick(&[2, 30]) * SECOND,
             assumed_keep_nanos: random.pick(&[1, 10]) * SECOND,
             max_keys: random.pick(&[64, 4_096]),
             max_outcomes: 4_096,
@@ -124,14 +126,14 @@ impl Plan {
             sync: random.pick(&[1, 5, 50]) * MILLI,
             loss: if rule == Rule::Watermark { 0 } else { loss },
             duplication,
-            doubt,
+            unknown_results,
             crashes,
             elections,
             cuts: if rule == Rule::Watermark { 0 } else { cuts },
             clock_steps,
             clock_bound: random.pick(&[1, 10, 100]) * MILLI,
             clocks_beyond: random.per_mille(120),
-            storm: random.between(1, 4) * SECOND,
+            fault_duration: random.between(1, 4) * SECOND,
             lead: random.pick(&[0, 20, 100]) * MILLI,
             config,
         }
@@ -141,7 +143,7 @@ impl Plan {
         self.mutant == Some(mutant)
     }
 
-    /// What requests lack.
+    /// The part that a mutant omits from requests.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),
@@ -149,7 +151,7 @@ impl Plan {
         }
     }
 
-    /// Whether what is acknowledged must be seen by all that begins afterwards.
+    /// Whether each transaction must see all commits acknowledged before it began.
     pub fn strong(&self) -> bool {
         self.rule == Rule::Watermark || !self.clocks_beyond
     }

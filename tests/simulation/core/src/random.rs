@@ -1,4 +1,5 @@
-//! Random numbers of a run: SplitMix64 (Steele, Lea, Flood 2014), because a seed must mean the same for ever.
+//! The random number generator of a run: SplitMix64 (Steele, Lea, Flood 2014). It is implemented
+//! here so that a seed never changes its meaning.
 
 /// A stream of numbers that its seed determines.
 #[derive(Clone, Debug)]
@@ -17,7 +18,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below `end`, which is above zero. The bias of the remainder does not matter here.
+    /// A number in `0..end`, which must not be empty. The modulo bias does not matter here.
     pub fn below(&mut self, end: u64) -> u64 {
         self.word() % end
     }

@@ -1,4 +1,5 @@
-//! Storage as reads see it: versions of keys up to a watermark, and what of that survives a crash.
+//! A model of storage: MVCC versions up to a watermark, of which only the flushed ones survive a
+//! crash.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,12 @@ use protocol::delivery::Delivery;
 use protocol::journal::Position;
 use protocol::transaction::DecidedTransaction;
 
-/// One replica of everything.
+/// A replica of all rows.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     versions: BTreeMap<Bytes, Vec<(Timestamp, Option<Bytes>)>>,
     pub watermark: Timestamp,
-    /// The last commit, or a later one.
+    /// An upper bound on the last applied commit timestamp.
     pub changed_at: Timestamp,
     pub positions: BTreeMap<JournalId, Position>,
     durable_watermark: Timestamp,
@@ -23,7 +24,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Holds `rows` as of `start`, having read each journal's first entry.
+    /// A replica with `rows` at `start`, which has applied each journal's first entry.
     pub fn new(start: Timestamp, shards: u32, rows: &[(Bytes, Bytes)]) -> Replica {
         let mut replica = Replica::default();
         for (key, value) in rows {
@@ -43,30 +44,32 @@ impl Replica {
         self.positions.extend(delivery.positions.iter().copied());
     }
 
-    /// Writes one transaction. Out of order only if the merge is broken: then the last to arrive wins.
+    /// Applies one transaction. If a mutant applies them out of order, the last to arrive wins.
     pub fn write(&mut self, one: &DecidedTransaction) {
         self.changed_at = self.changed_at.max(one.tau_commit);
         for write in &one.writes {
             let versions = self.versions.entry(write.key.clone()).or_default();
             versions.push((one.tau_commit, write.value.clone()));
         }
-        for addition in &one.additions {
-            let versions = self.versions.entry(addition.key.clone()).or_default();
+        for row_delta in &one.row_deltas {
+            let versions = self.versions.entry(row_delta.key.clone()).or_default();
             let newest = versions.last().and_then(|(_, value)| value.clone());
-            let deltas = addition.deltas.iter().map(|delta| (delta.column, delta.amount));
-            // As in storage, an addition to what is not there is a broken promise, and shows in reads.
+            let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
+            // As in storage, a delta on a missing row is a contract violation. It shows in later
+            // reads.
             let sum = newest.and_then(|row| add_to_columns(&row, deltas).ok()).map(Bytes::from);
             versions.push((one.tau_commit, sum));
         }
     }
 
-    /// What is applied survives from now on.
+    /// Makes everything applied so far survive a crash.
     pub fn persist(&mut self) {
         self.durable_watermark = self.watermark;
         self.durable_positions = self.positions.clone();
     }
 
-    /// Back to what survived. Broken on purpose, the rows survive and what says that they are applied does not.
+    /// Reverts to the last flush. With `keeps_rows`, a mutant, only the watermark and the positions
+    /// revert.
     pub fn crash(&mut self, keeps_rows: bool) {
         self.watermark = self.durable_watermark;
         self.positions = self.durable_positions.clone();
@@ -92,7 +95,7 @@ impl Replica {
         keys.filter_map(|(key, _)| Some((key.clone(), self.read(key, tau)?))).collect()
     }
 
-    /// The same at the same watermark on every replica.
+    /// All rows at `tau`, which must be equal on every replica.
     pub fn contents(&self, tau: Timestamp) -> Vec<(Bytes, Bytes)> {
         let keys = self.versions.keys();
         keys.filter_map(|key| Some((key.clone(), self.read(key, tau)?))).collect()

@@ -1,26 +1,26 @@
-//! What a transaction asks the adjudicators for, and what a broken one leaves out.
+//! Builds a transaction's commit request, optionally with a mutant's omission.
 
-use protocol::transaction::{Addition, Check, CommitRequest, ConflictClass, Delta, Write};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, Delta, RowDelta, Write};
 use protocol::{Timestamp, TransactionId};
 use uuid::Uuid;
 
 use crate::work::{COUNTERS, Intents, NAMES, encode_key};
 
-/// A part of a request that is left out on purpose.
+/// A part of a request that a mutant omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
     /// M19: keys that are only checked.
     Checks,
-    /// M8: keys of unique names are written without being adjudicated.
+    /// M8: unique keys are written without a conflict check.
     UniqueKeys,
-    /// M15: which definitions it depends on.
+    /// M15: schema dependencies.
     Definitions,
-    /// A counter that is set is sent with the class of an addition.
+    /// A plain write of a counter is sent with the delta conflict class.
     Sets,
 }
 
 impl Intents {
-    /// The request of the transaction with this number.
+    /// Builds the commit request, with `number` as the transaction id.
     pub fn request(
         &self,
         number: usize,
@@ -39,7 +39,7 @@ impl Intents {
             value: value.clone(),
             class: class(*key, *written),
         });
-        let additions = self.additions.iter().map(|(key, amount)| Addition {
+        let row_deltas = self.row_deltas.iter().map(|(key, amount)| RowDelta {
             key: encode_key(*key),
             deltas: vec![Delta { column: 0, amount: *amount }],
         });
@@ -49,7 +49,7 @@ impl Intents {
             id: TransactionId(Uuid::from_u128(number as u128)),
             tau_start,
             writes: writes.collect(),
-            additions: additions.collect(),
+            row_deltas: row_deltas.collect(),
             checks: if left_out(Omission::Checks) { Vec::new() } else { checks.collect() },
             ranges: Vec::new(),
             schema: if left_out(Omission::Definitions) { Vec::new() } else { self.schema.clone() },

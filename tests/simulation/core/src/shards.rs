@@ -1,16 +1,16 @@
-//! Adjudicators on their nodes, the journals behind them, and the way from journals to replicas.
+//! Runs the adjudicators, their journals, and the delivery of entries to the replicas.
 
 use std::sync::Arc;
 
 use adjudicator::{Adjudicator, Input, Output};
-use coordinator::Event as Said;
+use coordinator::Event as CoordinatorEvent;
 use crossbar::{Merge, MergeError};
-use protocol::adjudication::{Promise, ShardMessage};
+use protocol::adjudication::{ClosedTimestamp, ShardMessage};
 use protocol::journal::{JournalEntry, JournalError, Position};
 use protocol::{JournalId, ShardId, Timestamp, TransactionId};
 
+use crate::fault_injection::Site;
 use crate::journal::Pending;
-use crate::mischief::Site;
 use crate::plan::{MICRO, MILLI, Mutant, SECOND};
 use crate::world::{Event, Host, World};
 
@@ -19,12 +19,15 @@ impl World {
         if self.nodes[node].hosts[shard].is_none() {
             return;
         }
-        if self.stormy && self.random.per_mille(self.plan.duplication) {
+        if self.injects_faults && self.random.per_mille(self.plan.duplication) {
             self.mark("message duplicated");
-            // It goes to whoever is there by then. Of a request, A1 says less in that case.
+            // The duplicate goes to the current leader. A1 is weaker for a duplicated request, so
+            // note that.
             match message.as_ref() {
-                ShardMessage::Commit(request) => self.copied(request.id),
-                ShardMessage::Prepare(prepare) if prepare.lead.is_some() => self.copied(prepare.id),
+                ShardMessage::Commit(request) => self.duplicated(request.id),
+                ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => {
+                    self.duplicated(prepare.id)
+                }
                 _ => {}
             }
             let late = if self.random.per_mille(200) { 2 * SECOND } else { self.plan.delay * 4 };
@@ -36,7 +39,7 @@ impl World {
         self.step(node, shard, Input::Message(ShardMessage::clone(message)));
     }
 
-    /// Steps an adjudicator and does what it says.
+    /// Steps an adjudicator and performs its outputs.
     fn step(&mut self, node: usize, shard: usize, input: Input) {
         let now = self.reading(node);
         let flush_now = self.random.per_mille(500);
@@ -51,9 +54,9 @@ impl World {
             let late = if self.buggify(Site::FlushLate) { 100 * MILLI } else { 0 };
             self.post(200 * MICRO + late, Event::Flush { node, shard });
         }
-        self.obey(node, shard, outputs);
+        self.perform_outputs(node, shard, outputs);
         if waits {
-            self.want_pump(node);
+            self.schedule_poll(node);
         }
     }
 
@@ -64,36 +67,48 @@ impl World {
             host.flush_posted = false;
             host.machine.step(now, Input::Flush, &mut outputs);
         }
-        self.obey(node, shard, outputs);
+        self.perform_outputs(node, shard, outputs);
     }
 
-    fn obey(&mut self, node: usize, shard: usize, mut outputs: Vec<Output>) {
+    fn perform_outputs(&mut self, node: usize, shard: usize, mut outputs: Vec<Output>) {
         for output in outputs.drain(..) {
             match output {
                 Output::Append { number, entry } => self.append(node, shard, number, entry),
-                Output::Reply { id, outcome } => self.tell(node, id, Said::Reply(outcome)),
-                Output::Status { id, status } => self.tell(node, id, Said::Status(status)),
+                Output::Reply { id, outcome } => {
+                    self.send_to_coordinator(node, id, CoordinatorEvent::Reply(outcome))
+                }
+                Output::Status { id, status } => {
+                    self.send_to_coordinator(node, id, CoordinatorEvent::Status(status))
+                }
                 Output::Send { to, message } => self.to_shard(node, to, Arc::new(message)),
-                Output::Promised { token, answer: Ok(promise) } => {
-                    let asker = token as usize;
-                    let life = self.nodes[asker].life;
-                    self.send(node, asker, Event::Promised { node: asker, life, promise });
+                Output::Closed { token, answer: Ok(closed) } => {
+                    let requester = token as usize;
+                    let incarnation = self.nodes[requester].incarnation;
+                    self.send(
+                        node,
+                        requester,
+                        Event::Closed { node: requester, incarnation, closed },
+                    );
                 }
-                Output::Ahead { token, promise: Some(promise) } => {
-                    let asker = token as usize;
-                    let life = self.nodes[asker].life;
-                    self.mark("promise ahead of time");
-                    self.send(node, asker, Event::PromisedAhead { node: asker, life, promise });
+                Output::Pushed { token, closed: Some(closed) } => {
+                    let requester = token as usize;
+                    let incarnation = self.nodes[requester].incarnation;
+                    self.mark("closed timestamp pushed");
+                    self.send(
+                        node,
+                        requester,
+                        Event::Pushed { node: requester, incarnation, closed },
+                    );
                 }
-                Output::Ahead { promise: None, .. } => {}
-                Output::Promised { answer: Err(_), .. } => self.mark("promise refused"),
+                Output::Pushed { closed: None, .. } => {}
+                Output::Closed { answer: Err(_), .. } => self.mark("close request refused"),
                 Output::Handover(_) => unreachable!("this simulator begins no planned transfer"),
-                Output::Relead => {
-                    self.mark("leadership doubted");
+                Output::AwaitLeadership => {
+                    self.mark("leadership uncertain");
                     let after = self.random.between(MILLI, 20 * MILLI);
                     let term = self.nodes[node].hosts[shard].as_ref().map_or(0, |host| host.term);
                     if self.journals[shard].leader == node && self.journals[shard].term == term {
-                        self.post(after, Event::Gained { shard, term });
+                        self.post(after, Event::LeadershipGained { shard, term });
                     }
                 }
             }
@@ -101,24 +116,24 @@ impl World {
         self.outputs = outputs;
     }
 
-    fn copied(&mut self, id: TransactionId) {
+    fn duplicated(&mut self, id: TransactionId) {
         if let Some(one) = self.transactions.get_mut(id.0.as_u128() as usize) {
-            one.copied = true;
+            one.duplicated = true;
         }
     }
 
-    fn tell(&mut self, node: usize, id: TransactionId, event: Said) {
+    fn send_to_coordinator(&mut self, node: usize, id: TransactionId, event: CoordinatorEvent) {
         let transaction = id.0.as_u128() as usize;
         let Some(one) = self.transactions.get(transaction) else { return };
         let to = one.node;
         self.send(node, to, Event::Coordinate { transaction, event });
     }
 
-    /// To where the shard is thought to be led.
+    /// Sends a message to the shard's leader or, rarely, to a wrong node.
     pub(crate) fn to_shard(&mut self, from: usize, to: ShardId, message: Arc<ShardMessage>) {
         let shard = to.0 as usize;
         let mut node = self.journals[shard].leader;
-        if self.stormy && self.random.per_mille(20) {
+        if self.injects_faults && self.random.per_mille(20) {
             node = self.random.index(self.nodes.len());
         }
         self.send(from, node, Event::Message { node, shard, message });
@@ -141,9 +156,9 @@ impl World {
             let result = Err(JournalError::NotLeader { leader: None });
             return self.post_result(node, shard, number, result);
         }
-        let doubted = self.stormy && self.random.per_mille(self.plan.doubt);
-        self.journals[shard].pending.push_back(Pending { number, entry, doubted });
-        if doubted {
+        let is_unknown = self.injects_faults && self.random.per_mille(self.plan.unknown_results);
+        self.journals[shard].pending.push_back(Pending { number, entry, is_unknown });
+        if is_unknown {
             self.mark("append in doubt");
             let reason = "no answer".to_owned();
             self.post_result(node, shard, number, Err(JournalError::Unknown { reason }));
@@ -154,7 +169,7 @@ impl World {
         }
         let mut took = self.random.between(100 * MICRO, self.plan.sync);
         if self.buggify(Site::DiskStalls) {
-            took += self.mischief.below(SECOND);
+            took += self.injector.below(SECOND);
         }
         let journal = &mut self.journals[shard];
         journal.busy_until = journal.busy_until.max(self.now + took);
@@ -169,9 +184,9 @@ impl World {
         number: u64,
         result: Result<Position, JournalError>,
     ) {
-        let life = self.nodes[node].life;
-        // One after the other, as a queue would give them.
-        self.post(50 * MICRO, Event::Result { node, life, shard, number, result });
+        let incarnation = self.nodes[node].incarnation;
+        // The delay is constant, so results arrive in order.
+        self.post(50 * MICRO, Event::Result { node, incarnation, shard, number, result });
     }
 
     pub(crate) fn durable(&mut self, shard: usize, term: u64) {
@@ -181,12 +196,12 @@ impl World {
         }
         let node = journal.leader;
         let Some((pending, position)) = journal.accept() else { return };
-        if self.buggify(Site::DurableAndDead) {
-            // The entry is there, and who wrote it never hears of it.
+        if self.buggify(Site::CrashAfterDurable) {
+            // The entry is durable, but the leader crashes before it learns that.
             self.crash(node);
             return self.announce_all(shard);
         }
-        if !pending.doubted && !self.plan.is(Mutant::AcknowledgeBeforeQuorum) {
+        if !pending.is_unknown && !self.plan.is(Mutant::AcknowledgeBeforeQuorum) {
             self.post_result(node, shard, pending.number, Ok(position));
         }
         self.announce_all(shard);
@@ -195,17 +210,17 @@ impl World {
     pub(crate) fn result(
         &mut self,
         node: usize,
-        life: u64,
+        incarnation: u64,
         shard: usize,
         number: u64,
         result: Result<Position, JournalError>,
     ) {
-        if self.nodes[node].life == life {
+        if self.nodes[node].incarnation == incarnation {
             self.step(node, shard, Input::Appended { number, result });
         }
     }
 
-    /// Another term begins, on whichever node is up.
+    /// Starts a new term on a random running node.
     pub(crate) fn elect(&mut self, shard: usize) {
         let up = self.up_nodes();
         if up.is_empty() {
@@ -213,14 +228,14 @@ impl World {
         }
         self.mark("leader changed");
         let leader = self.random.pick(&up);
-        let under_way = self.journals[shard].pending.len();
-        let surviving = self.random.index(under_way + 1);
+        let in_flight = self.journals[shard].pending.len();
+        let surviving = self.random.index(in_flight + 1);
         let old = self.journals[shard].leader;
         let old_term = self.journals[shard].term;
-        let old_life = self.nodes[old].life;
+        let old_incarnation = self.nodes[old].incarnation;
         let (survived, dropped) = self.journals[shard].elect(leader, surviving);
         for pending in survived.iter().chain(&dropped) {
-            if !pending.doubted && self.nodes[old].up {
+            if !pending.is_unknown && self.nodes[old].up {
                 let reason = "leadership has moved".to_owned();
                 let result = Err(JournalError::Unknown { reason });
                 self.post_result(old, shard, pending.number, result);
@@ -232,18 +247,21 @@ impl World {
         self.announce_all(shard);
         if self.random.per_mille(700) {
             let after = self.random.below(self.plan.delay * 8);
-            let life = old_life;
-            self.post(after, Event::Lost { node: old, life, shard, term: old_term });
+            let incarnation = old_incarnation;
+            self.post(
+                after,
+                Event::LeadershipLost { node: old, incarnation, shard, term: old_term },
+            );
         }
         let after = self.random.between(MILLI, 30 * MILLI);
         let term = self.journals[shard].term;
-        self.post(after, Event::Gained { shard, term });
+        self.post(after, Event::LeadershipGained { shard, term });
     }
 
-    pub(crate) fn lost(&mut self, node: usize, life: u64, shard: usize, term: u64) {
+    pub(crate) fn lost(&mut self, node: usize, incarnation: u64, shard: usize, term: u64) {
         let still = self.nodes[node].hosts[shard].as_ref().is_some_and(|host| host.term == term);
-        if self.nodes[node].life == life && still {
-            self.step(node, shard, Input::Lost);
+        if self.nodes[node].incarnation == incarnation && still {
+            self.step(node, shard, Input::LeadershipLost);
         }
     }
 
@@ -255,9 +273,9 @@ impl World {
         }
         journal.announced = true;
         let leadership = journal.leadership;
-        // Everything from before the term is delivered to this node first.
-        let (life, up_to) = (self.nodes[node].life, leadership.position.0 as usize);
-        self.deliver(node, life, shard, up_to);
+        // As in production, the new leader first receives all entries of earlier terms.
+        let (incarnation, up_to) = (self.nodes[node].incarnation, leadership.position.0 as usize);
+        self.deliver(node, incarnation, shard, up_to);
         let host = &mut self.nodes[node].hosts[shard];
         let present = host.is_some();
         if !present {
@@ -266,9 +284,9 @@ impl World {
         }
         let before = host.as_mut().map(|host| std::mem::replace(&mut host.term, term));
         if present && before != Some(term) {
-            self.step(node, shard, Input::Lost);
+            self.step(node, shard, Input::LeadershipLost);
         }
-        self.step(node, shard, Input::Gained(leadership));
+        self.step(node, shard, Input::LeadershipGained(leadership));
     }
 
     // ----- from journals to replicas -----
@@ -279,18 +297,19 @@ impl World {
         }
     }
 
-    /// Entries come to a node in order, sooner or later.
+    /// Schedules the delivery of the journal's entries to a node, after a random delay.
     pub(crate) fn announce(&mut self, shard: usize, node: usize) {
         if self.nodes[node].up {
             let after = self.random.between(10 * MICRO, self.plan.delay);
-            let (life, up_to) = (self.nodes[node].life, self.journals[shard].log.len());
-            self.post(after, Event::Deliver { node, life, shard, up_to });
+            let (incarnation, up_to) =
+                (self.nodes[node].incarnation, self.journals[shard].log.len());
+            self.post(after, Event::Deliver { node, incarnation, shard, up_to });
         }
     }
 
-    pub(crate) fn deliver(&mut self, node: usize, life: u64, shard: usize, up_to: usize) {
+    pub(crate) fn deliver(&mut self, node: usize, incarnation: u64, shard: usize, up_to: usize) {
         let state = &mut self.nodes[node];
-        if state.life != life || !state.up {
+        if state.incarnation != incarnation || !state.up {
             return;
         }
         let by_arrival = self.plan.mutant == Some(Mutant::MergeByArrival);
@@ -310,14 +329,14 @@ impl World {
         self.release(node);
     }
 
-    pub(crate) fn promised(
+    pub(crate) fn on_closed_timestamp(
         &mut self,
         node: usize,
-        life: u64,
+        incarnation: u64,
         take: impl FnOnce(&mut Merge) -> Result<(), MergeError>,
     ) {
         let state = &mut self.nodes[node];
-        if state.life != life || !state.up {
+        if state.incarnation != incarnation || !state.up {
             return;
         }
         if let Err(error) = take(&mut state.merge) {
@@ -331,11 +350,11 @@ impl World {
         let persists = self.random.per_mille(300);
         let state = &mut self.nodes[node];
         if self.plan.mutant == Some(Mutant::IgnoreOneJournal) {
-            // As if the last journal had promised whatever the others have.
+            // Pretend that the last journal has closed the newest timestamp of the others.
             let last = JournalId(self.journals.len() as u32 - 1);
             let others = state.merge.newest();
             let after = Position(state.pulled.last().map_or(0, |pulled| *pulled as u64));
-            let _ = state.merge.promise(Promise { journal: last, up_to: others, after });
+            let _ = state.merge.close(ClosedTimestamp { journal: last, up_to: others, after });
         }
         let after = state.merge.watermark();
         let Some(delivery) = state.merge.release() else { return };
@@ -348,56 +367,67 @@ impl World {
         if persists {
             state.replica.persist();
         }
-        state.pump_interval = MILLI;
+        state.poll_interval = MILLI;
         let up_to = delivery.watermark;
         let committed: Vec<(TransactionId, Timestamp)> =
             delivery.transactions.iter().map(|one| (one.id, one.tau_commit)).collect();
         for shard in 0..self.journals.len() {
             if self.nodes[node].hosts[shard].is_some() {
                 let committed = committed.clone();
-                self.step(node, shard, Input::Seen { after, up_to, committed });
+                self.step(node, shard, Input::Delivered { after, up_to, committed });
             }
         }
         self.progress(node);
     }
 
-    // ----- promises -----
+    // ----- closed timestamps -----
 
-    pub(crate) fn bump(&mut self, node: usize, shard: usize, asker: usize, at_least: Timestamp) {
+    pub(crate) fn close_timestamp(
+        &mut self,
+        node: usize,
+        shard: usize,
+        requester: usize,
+        at_least: Timestamp,
+    ) {
         if self.nodes[node].up {
-            self.step(node, shard, Input::Bump { token: asker as u64, at_least });
+            self.step(node, shard, Input::CloseTimestamp { token: requester as u64, at_least });
         }
     }
 
-    /// Promises for one of the nodes, without being asked, by a lead that changes.
-    pub(crate) fn ahead(&mut self, shard: usize) {
-        let (node, asker) = (self.journals[shard].leader, self.random.index(self.nodes.len()));
+    /// Has the leader push a closed timestamp to a random node, with a random timestamp lead.
+    pub(crate) fn push_closed_timestamp(&mut self, shard: usize) {
+        let (node, requester) = (self.journals[shard].leader, self.random.index(self.nodes.len()));
         let lead_nanos = self.random.below(self.plan.lead);
         if self.nodes[node].up {
-            self.step(node, shard, Input::Ahead { token: asker as u64, lead_nanos });
+            self.step(
+                node,
+                shard,
+                Input::PushClosedTimestamp { token: requester as u64, lead_nanos },
+            );
         }
-        if self.stormy {
+        if self.injects_faults {
             let after = self.random.between(MILLI, 20 * MILLI);
-            self.post(after, Event::Ahead { shard });
+            self.post(after, Event::Push { shard });
         }
     }
 
-    pub(crate) fn want_pump(&mut self, node: usize) {
+    pub(crate) fn schedule_poll(&mut self, node: usize) {
         let state = &mut self.nodes[node];
-        if state.up && !state.pump_posted {
-            state.pump_posted = true;
-            let after = state.pump_interval;
-            self.post(after, Event::Pump { node });
+        if state.up && !state.is_poll_posted {
+            state.is_poll_posted = true;
+            let after = state.poll_interval;
+            self.post(after, Event::Poll { node });
         }
     }
 
-    /// Lets time pass for adjudicators and waiting transactions, and asks for the promises these need.
-    pub(crate) fn pump(&mut self, node: usize) {
+    /// A node's periodic poll: fires the adjudicators' timers, resumes waiting transactions, and
+    /// requests the closed timestamps that they need.
+    pub(crate) fn poll_node(&mut self, node: usize) {
         if !self.nodes[node].up {
             return;
         }
-        self.nodes[node].pump_posted = false;
-        let interval = &mut self.nodes[node].pump_interval;
+        self.nodes[node].is_poll_posted = false;
+        let interval = &mut self.nodes[node].poll_interval;
         *interval = (*interval * 2).min(100 * MILLI);
         let earliest = self.reading(node).earliest;
         let mut again = false;
@@ -418,12 +448,16 @@ impl World {
             for journal in journals {
                 let shard = journal.0 as usize;
                 let leader = self.journals[shard].leader;
-                let (asker, at_least) = (node, wanted);
-                self.send(node, leader, Event::Bump { node: leader, shard, asker, at_least });
+                let (requester, at_least) = (node, wanted);
+                self.send(
+                    node,
+                    leader,
+                    Event::CloseTimestamp { node: leader, shard, requester, at_least },
+                );
             }
         }
         if again || !self.nodes[node].active.is_empty() {
-            self.want_pump(node);
+            self.schedule_poll(node);
         }
     }
 }

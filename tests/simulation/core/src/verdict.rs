@@ -1,12 +1,12 @@
-//! The end of a run: everything that was recorded goes to the checkers.
+//! Passes the record of a finished run to the checkers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use checkers::counts::{self, Change, Look};
-use checkers::durability::{self, Told};
-use checkers::oracle::{self, Commit, Moment, Observation};
+use checkers::counts::{self, Change, CounterRead};
+use checkers::durability::{self, Reported};
+use checkers::oracle::{self, ClientEvent, Commit, Observation};
 use checkers::registers::{Access, RegisterTransaction, as_lists};
 use checkers::{Class, Counters, History, Level, Operation, Status, invariants};
 use protocol::Timestamp;
@@ -16,26 +16,26 @@ use crate::plan::Plan;
 use crate::work::{self, Intents, Kind, Step};
 use crate::world::{Marks, World};
 
-/// Who has found something.
+/// The checker that found a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Checker {
-    /// Lists as clients saw them.
+    /// Isolation of the list-append transactions.
     Lists,
-    /// Registers as clients saw them.
+    /// Isolation of the register transactions.
     Registers,
     /// Conflicts between commits.
     Commits,
-    /// Reads against the model.
+    /// Reads, compared with the oracle.
     Reads,
-    /// What is acknowledged is seen.
-    Moments,
+    /// Visibility of acknowledged commits.
+    RealTime,
     Durability,
     Bank,
     Duty,
-    /// Counters as clients saw them.
+    /// Counter values.
     Counts,
-    /// The crossbar's own: an entry below what its journal had promised.
-    Promises,
+    /// The merge's own check for a commit at or below a closed timestamp.
+    ClosedTimestamps,
     Replicas,
     Liveness,
 }
@@ -53,11 +53,11 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What is written down during a run.
+/// The observations recorded during a run.
 #[derive(Debug)]
 pub(crate) struct Record {
     start: Timestamp,
-    pub moments: Vec<Moment>,
+    pub client_events: Vec<ClientEvent>,
     pub observations: Vec<Observation>,
     pub faults: Vec<Fault>,
     pub finals_begun: bool,
@@ -69,7 +69,7 @@ impl Record {
     pub fn new(start: Timestamp) -> Record {
         Record {
             start,
-            moments: Vec::new(),
+            client_events: Vec::new(),
             observations: Vec::new(),
             faults: Vec::new(),
             finals_begun: false,
@@ -88,7 +88,7 @@ impl Record {
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub seed: u64,
@@ -96,11 +96,11 @@ pub struct Outcome {
     pub digest: u64,
     pub faults: Vec<Fault>,
     pub marks: Marks,
-    /// How much the lists and registers could have shown.
+    /// The coverage of the list and register histories.
     pub counters: Counters,
 }
 
-/// Runs a plan to its end and judges it.
+/// Runs a plan to its end and checks the result.
 pub fn run(plan: Plan, trace: bool) -> Outcome {
     let seed = plan.seed;
     let mut world = World::new(plan, trace);
@@ -108,7 +108,8 @@ pub fn run(plan: Plan, trace: bool) -> Outcome {
     let mut counters = Counters::default();
     let mut faults = std::mem::take(&mut world.record.faults);
     if let Some(what) = world.fault.take() {
-        let checker = if what.starts_with('L') { Checker::Liveness } else { Checker::Promises };
+        let checker =
+            if what.starts_with('L') { Checker::Liveness } else { Checker::ClosedTimestamps };
         faults.push(Fault { checker, what });
     }
     world.judge(&mut faults, &mut counters);
@@ -117,36 +118,36 @@ pub fn run(plan: Plan, trace: bool) -> Outcome {
     Outcome { seed, steps, digest, faults, marks: world.marks, counters }
 }
 
-/// A transaction as its client knows it.
-pub struct Ran<'a> {
+/// The client's record of one transaction.
+pub struct TransactionRecord<'a> {
     pub client: u32,
     pub kind: &'a Kind,
     pub seen: &'a BTreeMap<u64, Bytes>,
     pub intents: &'a Intents,
-    pub told: Told,
+    pub reported: Reported,
     pub status: Status,
     pub invoked: u32,
     pub completed: Option<u32>,
 }
 
-/// What a run left behind, for the checkers.
+/// The checkers' input from one run.
 pub struct Evidence<'a> {
-    /// When the opening rows were there.
+    /// The timestamp of the initial rows.
     pub start: Timestamp,
-    /// The number of a transaction is its place here, and its identifier in the journals.
-    pub ran: Vec<Ran<'a>>,
+    /// A transaction's index here is also its id in the journals.
+    pub transactions: Vec<TransactionRecord<'a>>,
     /// All entries of all journals.
     pub entries: Vec<&'a JournalEntry>,
     pub observations: &'a [Observation],
-    pub moments: &'a [Moment],
-    /// How many events the clients' invocations and completions are numbered by.
+    pub client_events: &'a [ClientEvent],
+    /// The number of invocation and completion events.
     pub events: u32,
-    /// Whether what is acknowledged must be seen by all that begins afterwards.
+    /// Whether each transaction must see all commits acknowledged before it began.
     pub strong: bool,
 }
 
 impl Evidence<'_> {
-    /// Asks all checkers of what clients saw and what journals hold.
+    /// Runs all checkers on the client histories and the journals.
     pub fn judge(&self, faults: &mut Vec<Fault>, counters: &mut Counters) {
         let mut commits = self.commits();
         let held: Vec<(u64, u64)> = commits
@@ -154,15 +155,15 @@ impl Evidence<'_> {
             .filter(|commit| commit.transaction != OPENING)
             .map(|commit| (commit.transaction, commit.tau_commit))
             .collect();
-        let told: BTreeMap<u64, Told> = self
-            .ran
+        let reported: BTreeMap<u64, Reported> = self
+            .transactions
             .iter()
             .enumerate()
             .filter(|(_, one)| !one.intents.only_reads())
-            .map(|(number, one)| (number as u64, one.told))
+            .map(|(number, one)| (number as u64, one.reported))
             .collect();
         let mut add = |checker, what: String| faults.push(Fault { checker, what });
-        for fault in durability::check(&told, &held) {
+        for fault in durability::check(&reported, &held) {
             add(Checker::Durability, fault.to_string());
         }
         for fault in oracle::check_commits(&commits) {
@@ -173,12 +174,12 @@ impl Evidence<'_> {
             add(Checker::Reads, fault.to_string());
         }
         if self.strong {
-            for fault in oracle::check_moments(self.moments) {
-                add(Checker::Moments, fault.to_string());
+            for fault in oracle::check_real_time(self.client_events) {
+                add(Checker::RealTime, fault.to_string());
             }
         }
-        let (changes, looks) = self.counts();
-        for fault in counts::check(work::OPENING_COUNT, &changes, &looks, self.strong) {
+        let (changes, reads) = self.counts();
+        for fault in counts::check(work::OPENING_COUNT, &changes, &reads, self.strong) {
             add(Checker::Counts, fault.to_string());
         }
         let level = if self.strong { Level::StrongSnapshot } else { Level::Snapshot };
@@ -188,7 +189,8 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // Registers of transactions whose end is unknown are in no client's history; the oracle has them.
+                // A register value written with an unknown outcome may be in no client's history.
+                // The oracle checks those reads.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }
@@ -196,7 +198,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// What the journals hold, and what was there before.
+    /// The initial rows as one commit, followed by the commits in the journals.
     fn commits(&self) -> Vec<Commit> {
         let opening = work::opening_rows();
         let writes = opening.iter().map(|(key, value)| (*key, Some(work::decode(*key, value))));
@@ -206,7 +208,7 @@ impl Evidence<'_> {
             tau_start: start - 1,
             tau_commit: start,
             writes: writes.collect(),
-            additions: Vec::new(),
+            row_deltas: Vec::new(),
             reads: Vec::new(),
         }];
         for entry in &self.entries {
@@ -217,30 +219,31 @@ impl Evidence<'_> {
                     let key = work::decode_key(&write.key);
                     (key, write.value.as_ref().map(|value| work::decode(key, value)))
                 });
-                let additions = one.additions.iter().flat_map(|addition| {
-                    let key = work::decode_key(&addition.key);
-                    addition.deltas.iter().map(move |delta| (key, delta.amount))
+                let row_deltas = one.row_deltas.iter().flat_map(|row_delta| {
+                    let key = work::decode_key(&row_delta.key);
+                    row_delta.deltas.iter().map(move |delta| (key, delta.amount))
                 });
                 commits.push(Commit {
                     transaction: number as u64,
                     tau_start: one.tau_start.0,
                     tau_commit: one.tau_commit.0,
                     writes: writes.collect(),
-                    additions: additions.collect(),
+                    row_deltas: row_deltas.collect(),
                     reads: self
-                        .ran
+                        .transactions
                         .get(number)
-                        .map_or_else(Vec::new, |ran| ran.intents.dependencies()),
+                        .map_or_else(Vec::new, |one| one.intents.dependencies()),
                 });
             }
         }
         commits
     }
 
-    /// What clients did to counters, and what they saw of them. Reads of the past show less than others and are left out.
-    fn counts(&self) -> (Vec<Change>, Vec<Look>) {
-        let (mut changes, mut looks) = (Vec::new(), Vec::new());
-        for (number, one) in self.ran.iter().enumerate() {
+    /// The clients' changes and reads of counters. Historical reads are left out, because they miss
+    /// later changes.
+    fn counts(&self) -> (Vec<Change>, Vec<CounterRead>) {
+        let (mut changes, mut reads) = (Vec::new(), Vec::new());
+        for (number, one) in self.transactions.iter().enumerate() {
             let transaction = number as u64;
             let (status, invoked) = (one.status, one.invoked);
             let completed = one.completed.unwrap_or(u32::MAX);
@@ -251,20 +254,20 @@ impl Evidence<'_> {
                 Kind::Add { amounts, .. } => {
                     amounts.iter().for_each(|(key, amount)| change(*key, *amount));
                 }
-                Kind::Settle { key, amount } => change(*key, *amount),
+                Kind::ReadAndAdd { key, amount } => change(*key, *amount),
                 Kind::ReadAll { age } if *age > 0 => continue,
                 _ => {}
             }
             for (key, value) in one.seen.range(work::COUNTERS.0..=work::COUNTERS.1) {
                 let (key, value) = (*key, work::decode(*key, value) as i64);
-                looks.push(Look { transaction, key, value, invoked, completed });
+                reads.push(CounterRead { transaction, key, value, invoked, completed });
             }
         }
-        (changes, looks)
+        (changes, reads)
     }
 
     fn lists(&self) -> History {
-        let transactions = self.ran.iter().filter_map(|one| {
+        let transactions = self.transactions.iter().filter_map(|one| {
             let Kind::Lists(steps) = one.kind else { return None };
             let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
             for (key, value) in one.seen {
@@ -294,7 +297,7 @@ impl Evidence<'_> {
     fn registers(&self, held: &[(u64, u64)]) -> History {
         let taus: BTreeMap<u64, u64> = held.iter().copied().collect();
         let transactions: Vec<RegisterTransaction> = self
-            .ran
+            .transactions
             .iter()
             .enumerate()
             .filter_map(|(number, one)| {
@@ -337,10 +340,14 @@ impl World {
     fn judge(&mut self, faults: &mut Vec<Fault>, counters: &mut Counters) {
         let evidence = Evidence {
             start: self.record.start,
-            ran: self.transactions.iter().map(crate::client::Transaction::ran).collect(),
+            transactions: self
+                .transactions
+                .iter()
+                .map(crate::client::Transaction::record)
+                .collect(),
             entries: self.journals.iter().flat_map(|journal| &journal.log).map(|e| &**e).collect(),
             observations: &self.record.observations,
-            moments: &self.record.moments,
+            client_events: &self.record.client_events,
             events: self.record.events,
             strong: self.plan.strong(),
         };
@@ -360,8 +367,8 @@ impl World {
     }
 }
 
-/// Money and duties in what one read showed.
-pub fn judge_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
+/// Checks the bank and on-duty invariants in one read.
+pub fn check_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
     let part = |(first, last): (u64, u64)| {
         let rows = observation.rows.iter().filter(move |(key, _)| (first..=last).contains(key));
         rows.copied().collect::<Vec<(u64, u64)>>()
@@ -383,7 +390,7 @@ pub fn judge_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
     }
 }
 
-/// Stands for what was there before anybody wrote.
+/// The pseudo transaction that wrote the initial rows.
 const OPENING: u64 = u64::MAX;
 
 fn add_counters(sum: &mut Counters, one: &Counters) {

@@ -1,4 +1,4 @@
-//! The transactions that clients run: what each reads and, given that, writes.
+//! The workloads: what each kind of transaction reads, and what it then writes.
 
 use std::collections::BTreeMap;
 
@@ -11,63 +11,65 @@ use types::{Datum, oid};
 
 use crate::random::Random;
 
-/// Keys of lists, registers, accounts, people on duty, unique names, and counters.
+/// The inclusive key ranges of lists, registers, accounts, people on duty, unique names and
+/// counters.
 pub const LISTS: (u64, u64) = (0, 4);
 pub const REGISTERS: (u64, u64) = (100, 103);
 pub const ACCOUNTS: (u64, u64) = (200, 203);
 pub const DUTIES: (u64, u64) = (300, 303);
 pub const NAMES: (u64, u64) = (400, 403);
 pub const COUNTERS: (u64, u64) = (500, 503);
-/// Stands for the table's definition, which names depend on.
+/// The key that stands for the table's definition, on which unique names depend.
 pub const DEFINITION: u64 = 600;
 pub const OPENING_BALANCE: u64 = 100;
 pub const OPENING_COUNT: i64 = 1_000;
-/// The table that all keys are of.
+/// The table of all keys.
 pub const TABLE: TableId = TableId(2_000);
 
-/// One step on lists or registers, as a checker wants to hear of it.
+/// One operation on a list or a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Read { key: u64 },
     Write { key: u64, value: u64 },
 }
 
-/// What a transaction does.
+/// The kind of a transaction, with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Lists(Vec<Step>),
     Registers(Vec<Step>),
-    /// Moves money if there is enough.
+    /// Moves money if the balance suffices.
     Transfer {
         from: u64,
         to: u64,
         amount: u64,
     },
-    /// Under SERIALIZABLE: leaves if the other of the pair stays, or comes.
+    /// The write skew test, under SERIALIZABLE: the person goes off duty if the other of the pair
+    /// is on duty, or returns to duty.
     Duty {
         person: u64,
     },
-    /// Takes a name if it is free, gives it up otherwise.
+    /// Inserts a unique name if it is absent, and deletes it otherwise.
     Name {
         key: u64,
         owner: u64,
     },
-    /// Adds to counters without reading them, unless it looks first.
+    /// Adds deltas to counters. With `reads_first`, it also reads them beforehand.
     Add {
         amounts: Vec<(u64, i64)>,
-        looks: bool,
+        reads_first: bool,
     },
-    /// Reads a counter and writes what it should be then.
-    Settle {
+    /// Adds to a counter by reading it and writing the sum.
+    ReadAndAdd {
         key: u64,
         amount: i64,
     },
-    /// Changes the definition of the table that names are in; with regard to the names there, or without.
+    /// Changes the table's definition. With `by_rows`, the change depends on the existing names.
     Define {
         value: u64,
         by_rows: bool,
     },
-    /// Reads everything; as of a while ago if `age` is not zero.
+    /// Reads all keys, at a snapshot `age` milliseconds in the past.
     ReadAll {
         age: u64,
     },
@@ -95,9 +97,9 @@ impl Kind {
                 if random.per_mille(400) && other.0 != amounts[0].0 {
                     amounts.push(other);
                 }
-                Kind::Add { amounts, looks: random.per_mille(300) }
+                Kind::Add { amounts, reads_first: random.per_mille(300) }
             }
-            18 => Kind::Settle { key: counter(random), amount: amount(random) },
+            18 => Kind::ReadAndAdd { key: counter(random), amount: amount(random) },
             19 if random.per_mille(400) => {
                 *value += 1;
                 Kind::Define { value: *value, by_rows: random.per_mille(500) }
@@ -106,7 +108,7 @@ impl Kind {
         }
     }
 
-    /// Keys that it reads before it decides what to write.
+    /// The key ranges that the transaction reads before it decides what to write.
     pub fn reads(&self) -> Vec<(u64, u64)> {
         match self {
             Kind::Lists(steps) | Kind::Registers(steps) => {
@@ -123,14 +125,14 @@ impl Kind {
             Kind::Transfer { .. } => vec![ACCOUNTS],
             Kind::Duty { .. } => vec![DUTIES],
             Kind::Name { key, .. } => vec![(*key, *key)],
-            Kind::Add { looks: true, .. } => vec![COUNTERS],
-            Kind::Settle { key, .. } => vec![(*key, *key)],
+            Kind::Add { reads_first: true, .. } => vec![COUNTERS],
+            Kind::ReadAndAdd { key, .. } => vec![(*key, *key)],
             Kind::Add { .. } | Kind::Define { .. } => Vec::new(),
             Kind::ReadAll { .. } => vec![(LISTS.0, COUNTERS.1)],
         }
     }
 
-    /// What it writes and checks, given what it read.
+    /// The transaction's writes and checks, given the rows that it has read.
     pub fn intents(&self, seen: &BTreeMap<u64, Bytes>, random: &mut Random) -> Intents {
         let mut intents = Intents::default();
         let update = random.pick(&[ConflictClass::Exclusive, ConflictClass::NonKeyUpdate]);
@@ -172,8 +174,8 @@ impl Kind {
                 intents.write(*key, value, ConflictClass::Exclusive);
                 intents.schema.push(SchemaUse::Rows(TABLE));
             }
-            Kind::Add { amounts, .. } => intents.additions.extend(amounts.iter().copied()),
-            Kind::Settle { key, amount } => {
+            Kind::Add { amounts, .. } => intents.row_deltas.extend(amounts.iter().copied()),
+            Kind::ReadAndAdd { key, amount } => {
                 if let Some(value) = seen.get(key) {
                     let sum = decode(*key, value) as i64 + amount;
                     intents.write(*key, Some(count(sum)), update);
@@ -211,17 +213,17 @@ fn counter(random: &mut Random) -> u64 {
     random.between(COUNTERS.0, COUNTERS.1)
 }
 
-/// Small, of either sign, never nothing.
+/// A small amount of either sign, never zero.
 fn amount(random: &mut Random) -> i64 {
     let amount = random.between(1, 9) as i64;
     if random.per_mille(250) { -amount } else { amount }
 }
 
-/// Writes, additions and checks by number of key, and what of definitions is depended on.
+/// A transaction's writes, deltas and checks by key number, and its schema dependencies.
 #[derive(Clone, Debug, Default)]
 pub struct Intents {
     pub writes: BTreeMap<u64, (Option<Bytes>, ConflictClass)>,
-    pub additions: Vec<(u64, i64)>,
+    pub row_deltas: Vec<(u64, i64)>,
     pub checks: Vec<(u64, ConflictClass)>,
     pub schema: Vec<SchemaUse>,
 }
@@ -240,10 +242,10 @@ impl Intents {
 
     /// Whether there is nothing to commit.
     pub fn only_reads(&self) -> bool {
-        self.writes.is_empty() && self.additions.is_empty()
+        self.writes.is_empty() && self.row_deltas.is_empty()
     }
 
-    /// Keys that it depends on and that must not have changed up to its commit.
+    /// The keys that must not change between the snapshot and the commit.
     pub fn dependencies(&self) -> Vec<u64> {
         let reads = self.checks.iter().filter(|(_, class)| *class == ConflictClass::Read);
         let mut keys: Vec<u64> = reads.map(|(key, _)| *key).collect();
@@ -258,7 +260,7 @@ impl Intents {
     }
 }
 
-/// What is there before anybody writes.
+/// The initial rows.
 pub fn opening_rows() -> Vec<(u64, Bytes)> {
     let accounts = (ACCOUNTS.0..=ACCOUNTS.1).map(|key| (key, number(OPENING_BALANCE)));
     let duties = (DUTIES.0..=DUTIES.1).map(|key| (key, number(1)));
@@ -283,13 +285,13 @@ pub fn number(value: u64) -> Bytes {
     value.to_be_bytes().to_vec().into()
 }
 
-/// The elements of a list; of a number, the number alone.
+/// The elements of a list. A plain number is a list of one.
 pub fn elements(value: &[u8]) -> Vec<u64> {
     let numbers = value.chunks_exact(8).map(|chunk| chunk.try_into().expect("eight bytes"));
     numbers.map(u64::from_be_bytes).collect()
 }
 
-/// A counter's row, as SQL would store it: additions are folded into its bytes.
+/// A counter's row in the production row format, which deltas are applied to.
 pub fn count(value: i64) -> Bytes {
     let mut row = Vec::new();
     let (values, types) = ([Datum::Int8(value), Datum::text("counter")], [oid::INT8, oid::TEXT]);
@@ -304,7 +306,8 @@ fn decode_count(row: &[u8]) -> i64 {
     }
 }
 
-/// A number that stands for the value: a number for itself, a counter for its value, a list for its digest.
+/// Reduces a value to one number: a plain number to itself, a counter to its value, and a list to
+/// its hash.
 pub fn decode(key: u64, value: &Bytes) -> u64 {
     if (COUNTERS.0..=COUNTERS.1).contains(&key) {
         return decode_count(value) as u64;

@@ -1,8 +1,8 @@
-//! The cluster: nodes, journals, clients, and the queue of what happens next.
+//! The simulated cluster: nodes, journals, clients and the event queue.
 //!
-//! All that happens is an event with a time; events of one time happen in the order in which they were posted. The world
-//! draws all randomness from one stream, so a seed determines every event. Each is mixed into a digest: two runs are the
-//! same if their digests are.
+//! Events run in time order, and in posting order at equal times. All randomness derives from the
+//! seed, so the seed determines every event. Each event is mixed into a digest, which shows whether
+//! two runs were identical.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -10,31 +10,31 @@ use std::sync::Arc;
 
 use adjudicator::{Adjudicator, Config, Output};
 use crossbar::Merge;
-use protocol::adjudication::{Promise, PromiseAhead, ShardMessage};
+use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp, ShardMessage};
 use protocol::journal::{JournalError, Position};
 use protocol::key::ShardMap;
 use protocol::{ClockReading, Timestamp};
 
 use crate::client::{Client, Transaction};
+use crate::fault_injection::{FaultInjector, Site};
 use crate::journal::Journal;
 use crate::locking::{self, LockEvent};
-use crate::mischief::{Mischief, Site};
 use crate::plan::{MICRO, MILLI, Mutant, Plan, SECOND};
 use crate::random::Random;
 use crate::replica::Replica;
 use crate::verdict::Record;
 use crate::work;
 
-/// The beginning of time.
+/// The time at which a run starts.
 pub const START: u64 = 1_000 * SECOND;
 
-/// What may happen.
+/// An entry of the event queue.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Begin {
         client: usize,
     },
-    /// To whichever adjudicator of the shard is on the node.
+    /// A message for the shard's adjudicator on `node`, whether or not that node leads.
     Message {
         node: usize,
         shard: usize,
@@ -44,7 +44,7 @@ pub(crate) enum Event {
         transaction: usize,
         event: coordinator::Event,
     },
-    Patience {
+    CoordinatorTimeout {
         transaction: usize,
         timer: u32,
     },
@@ -58,52 +58,52 @@ pub(crate) enum Event {
     },
     Result {
         node: usize,
-        life: u64,
+        incarnation: u64,
         shard: usize,
         number: u64,
         result: Result<Position, JournalError>,
     },
     Deliver {
         node: usize,
-        life: u64,
+        incarnation: u64,
         shard: usize,
         up_to: usize,
     },
-    Bump {
+    CloseTimestamp {
         node: usize,
         shard: usize,
-        asker: usize,
+        requester: usize,
         at_least: Timestamp,
     },
-    /// Nobody has asked.
-    Ahead {
+    /// The shard's leader pushes a closed timestamp.
+    Push {
         shard: usize,
     },
-    Promised {
+    Closed {
         node: usize,
-        life: u64,
-        promise: Promise,
+        incarnation: u64,
+        closed: ClosedTimestamp,
     },
-    PromisedAhead {
+    Pushed {
         node: usize,
-        life: u64,
-        promise: PromiseAhead,
+        incarnation: u64,
+        closed: PushedClosedTimestamp,
     },
-    Pump {
+    Poll {
         node: usize,
     },
-    Gained {
+    LeadershipGained {
         shard: usize,
         term: u64,
     },
-    Lost {
+    LeadershipLost {
         node: usize,
-        life: u64,
+        incarnation: u64,
         shard: usize,
         term: u64,
     },
     Lock(LockEvent),
-    Trouble,
+    InjectFaults,
     Restart {
         node: usize,
     },
@@ -111,10 +111,10 @@ pub(crate) enum Event {
         from: usize,
         to: usize,
     },
-    /// The storm is over.
-    Calm,
+    /// Fault injection ends.
+    StopFaults,
     FinalReads,
-    AgainFinally {
+    RetryFinal {
         client: usize,
         kind: work::Kind,
     },
@@ -158,33 +158,34 @@ pub(crate) struct Host {
 /// One process.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Grows with every restart.
-    pub life: u64,
+    /// Increases with every crash, so that events for the previous process are ignored.
+    pub incarnation: u64,
     pub up: bool,
     pub clock_offset: i64,
     pub clock_drift_ppm: i64,
     pub merge: Merge,
     pub replica: Replica,
-    /// Entries of each journal that the merge has.
+    /// For each journal, the number of entries passed to the merge.
     pub pulled: Vec<usize>,
     pub hosts: Vec<Option<Host>>,
     pub locks: locks::LockTable,
     /// Transactions that wait for the watermark or the clock, or for their outcome.
     pub active: Vec<usize>,
-    pub pump_posted: bool,
-    pub pump_interval: u64,
-    /// Under the rule of one process, nothing begins before this is applied.
+    pub is_poll_posted: bool,
+    pub poll_interval: u64,
+    /// Under [`Rule::Watermark`](crate::plan::Rule::Watermark), no transaction begins until the
+    /// watermark reaches this.
     pub serve_from: Timestamp,
 }
 
-/// Marks that a campaign should reach.
+/// How often each coverage point was reached.
 pub type Marks = BTreeMap<&'static str, u64>;
 
-/// A run.
+/// The state of one run.
 pub struct World {
     pub(crate) plan: Plan,
     pub(crate) random: Random,
-    pub(crate) mischief: Mischief,
+    pub(crate) injector: FaultInjector,
     pub(crate) now: u64,
     queue: BinaryHeap<Scheduled>,
     sequence: u64,
@@ -197,7 +198,7 @@ pub struct World {
     pub(crate) planned: usize,
     pub(crate) last_value: u64,
     pub(crate) cut: Vec<Vec<bool>>,
-    pub(crate) stormy: bool,
+    pub(crate) injects_faults: bool,
     pub(crate) record: Record,
     pub(crate) marks: Marks,
     pub(crate) outputs: Vec<Output>,
@@ -221,7 +222,7 @@ impl World {
                 let replica = Replica::new(start, plan.shards, &rows);
                 let (clock_offset, clock_drift_ppm) = clock(&plan, &mut random);
                 Node {
-                    life: 0,
+                    incarnation: 0,
                     up: true,
                     clock_offset,
                     clock_drift_ppm,
@@ -231,8 +232,8 @@ impl World {
                     hosts: (0..shards).map(|_| None).collect(),
                     locks: locking::new_table(),
                     active: Vec::new(),
-                    pump_posted: false,
-                    pump_interval: MILLI,
+                    is_poll_posted: false,
+                    poll_interval: MILLI,
                     serve_from: Timestamp::ZERO,
                 }
             })
@@ -240,7 +241,7 @@ impl World {
         let journals = (0..shards).map(|_| Journal::new(random.index(plan.nodes), start)).collect();
         let mut world = World {
             random,
-            mischief: Mischief::new(plan.seed),
+            injector: FaultInjector::new(plan.seed),
             now: START,
             queue: BinaryHeap::new(),
             sequence: 0,
@@ -253,7 +254,7 @@ impl World {
             planned: plan.transactions,
             last_value: 0,
             cut: vec![vec![false; plan.nodes]; plan.nodes],
-            stormy: true,
+            injects_faults: true,
             record: Record::new(start),
             marks: Marks::new(),
             outputs: Vec::new(),
@@ -264,37 +265,37 @@ impl World {
             plan,
         };
         for shard in 0..shards {
-            world.post(0, Event::Gained { shard, term: 1 });
+            world.post(0, Event::LeadershipGained { shard, term: 1 });
             if world.plan.lead > 0 {
-                world.post(10 * MILLI, Event::Ahead { shard });
+                world.post(10 * MILLI, Event::Push { shard });
             }
         }
         for client in 0..world.clients.len() {
             let after = world.random.below(100 * MILLI);
             world.post(after, Event::Begin { client });
         }
-        world.post(5 * MILLI, Event::Trouble);
+        world.post(5 * MILLI, Event::InjectFaults);
         world.post(locking::TICK, Event::Lock(LockEvent::Tick));
-        let storm = world.plan.storm;
-        world.post(storm, Event::Calm);
+        let fault_duration = world.plan.fault_duration;
+        world.post(fault_duration, Event::StopFaults);
         world
     }
 
-    /// Runs to the end; the digest says whether two runs were the same.
+    /// Runs until the final transactions have committed, or a violation is found.
     pub(crate) fn run(&mut self) {
-        /// A run that goes on for longer is stuck in a circle of events.
+        /// A run with more steps is considered livelocked.
         const MAX_STEPS: u64 = 5_000_000;
         while let Some(Scheduled { at, event, .. }) = self.queue.pop() {
             self.now = at;
             self.steps += 1;
             let kind = std::mem::discriminant(&event);
             self.note(&event, kind);
-            self.happen(event);
+            self.dispatch(event);
             if self.fault.is_some() || self.record.final_reads_done() {
                 return;
             }
             if self.steps > MAX_STEPS || self.now > START + 200 * SECOND {
-                self.fault = Some("L: the run does not come to an end".to_owned());
+                self.fault = Some("L: the run does not finish".to_owned());
                 return;
             }
         }
@@ -335,9 +336,9 @@ impl World {
         *self.marks.entry(name).or_default() += 1;
     }
 
-    /// Whether something legal and rare happens here and now.
+    /// Whether the fault injection site fires now.
     pub(crate) fn buggify(&mut self, site: Site) -> bool {
-        let fires = self.stormy && !self.plan.calm && self.mischief.fires(site);
+        let fires = self.injects_faults && !self.plan.calm && self.injector.fires(site);
         if fires {
             self.mark(site.name());
         }
@@ -349,16 +350,16 @@ impl World {
         self.queue.push(Scheduled { at: self.now + after, sequence: self.sequence, event });
     }
 
-    /// Posts something that goes from node to node and may be lost. `true` if it is on its way.
+    /// Sends an event between nodes. Returns `false` if the network drops it.
     pub(crate) fn send(&mut self, from: usize, to: usize, event: Event) -> bool {
-        let lossy = self.stormy && from != to;
+        let lossy = self.injects_faults && from != to;
         if self.cut[from][to] || (lossy && self.random.per_mille(self.plan.loss)) {
             self.mark("message lost");
             return false;
         }
         let mut after = self.delay(from, to);
-        if from != to && self.buggify(Site::MessageHeld) {
-            after += self.mischief.below(3 * SECOND);
+        if from != to && self.buggify(Site::MessageDelayed) {
+            after += self.injector.below(3 * SECOND);
         }
         self.post(after, event);
         true
@@ -369,7 +370,7 @@ impl World {
         self.random.between(10 * MICRO, longest)
     }
 
-    /// What a node's clock says.
+    /// Reads a node's clock.
     pub(crate) fn reading(&self, node: usize) -> ClockReading {
         let node = &self.nodes[node];
         let elapsed = (self.now - START) as i64;
@@ -381,44 +382,52 @@ impl World {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Begin { client } => self.begin(client),
             Event::Message { node, shard, message } => self.message(node, shard, &message),
             Event::Coordinate { transaction, event } => self.coordinate(transaction, event),
-            Event::Patience { transaction, timer } => self.patience(transaction, timer),
+            Event::CoordinatorTimeout { transaction, timer } => {
+                self.coordinator_timeout(transaction, timer)
+            }
             Event::Flush { node, shard } => self.flush(node, shard),
             Event::Durable { shard, term } => self.durable(shard, term),
-            Event::Result { node, life, shard, number, result } => {
-                self.result(node, life, shard, number, result);
+            Event::Result { node, incarnation, shard, number, result } => {
+                self.result(node, incarnation, shard, number, result);
             }
-            Event::Deliver { node, life, shard, up_to } => self.deliver(node, life, shard, up_to),
-            Event::Bump { node, shard, asker, at_least } => self.bump(node, shard, asker, at_least),
-            Event::Ahead { shard } => self.ahead(shard),
-            Event::PromisedAhead { node, life, promise } => {
-                self.promised(node, life, |merge| merge.promise_ahead(promise));
+            Event::Deliver { node, incarnation, shard, up_to } => {
+                self.deliver(node, incarnation, shard, up_to)
             }
-            Event::Promised { node, life, promise } => {
-                self.promised(node, life, |merge| merge.promise(promise))
+            Event::CloseTimestamp { node, shard, requester, at_least } => {
+                self.close_timestamp(node, shard, requester, at_least)
             }
-            Event::Pump { node } => self.pump(node),
-            Event::Gained { shard, term } => self.gained(shard, term),
-            Event::Lost { node, life, shard, term } => self.lost(node, life, shard, term),
+            Event::Push { shard } => self.push_closed_timestamp(shard),
+            Event::Pushed { node, incarnation, closed } => {
+                self.on_closed_timestamp(node, incarnation, |merge| merge.close_pushed(closed));
+            }
+            Event::Closed { node, incarnation, closed } => {
+                self.on_closed_timestamp(node, incarnation, |merge| merge.close(closed))
+            }
+            Event::Poll { node } => self.poll_node(node),
+            Event::LeadershipGained { shard, term } => self.gained(shard, term),
+            Event::LeadershipLost { node, incarnation, shard, term } => {
+                self.lost(node, incarnation, shard, term)
+            }
             Event::Lock(event) => self.lock_event(event),
-            Event::Trouble => self.trouble(),
+            Event::InjectFaults => self.inject_faults(),
             Event::Restart { node } => self.restart(node),
             Event::Heal { from, to } => self.cut[from][to] = false,
-            Event::Calm => self.calm(),
+            Event::StopFaults => self.stop_faults(),
             Event::FinalReads => self.final_reads(),
-            Event::AgainFinally { client, kind } => self.again_finally(client, kind),
+            Event::RetryFinal { client, kind } => self.retry_final(client, kind),
         }
     }
 
     // ----- faults -----
 
-    /// Once every five milliseconds of the storm.
-    fn trouble(&mut self) {
-        if !self.stormy {
+    /// Injects random faults. Runs every five milliseconds of the fault phase.
+    fn inject_faults(&mut self) {
+        if !self.injects_faults {
             return;
         }
         if self.random.per_mille(self.plan.crashes) {
@@ -438,8 +447,8 @@ impl World {
         if self.buggify(Site::AllElect) {
             (0..self.journals.len()).for_each(|shard| self.elect(shard));
         }
-        if self.plan.rule == crate::plan::Rule::Clock && self.buggify(Site::NodeAlone) {
-            let node = self.mischief.below(self.nodes.len() as u64) as usize;
+        if self.plan.rule == crate::plan::Rule::Clock && self.buggify(Site::IsolateNode) {
+            let node = self.injector.below(self.nodes.len() as u64) as usize;
             self.isolate(node);
         }
         if self.random.per_mille(self.plan.clock_steps) {
@@ -449,7 +458,7 @@ impl World {
             self.nodes[node].clock_drift_ppm = drift;
             self.mark("clock stepped");
         }
-        self.post(5 * MILLI, Event::Trouble);
+        self.post(5 * MILLI, Event::InjectFaults);
     }
 
     fn cut_link(&mut self) {
@@ -467,9 +476,9 @@ impl World {
         }
     }
 
-    /// Nobody hears of the node, and it hears of nobody.
+    /// Cuts all links to and from the node for a while.
     fn isolate(&mut self, node: usize) {
-        let after = 50 * MILLI + self.mischief.below(2 * SECOND);
+        let after = 50 * MILLI + self.injector.below(2 * SECOND);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             for (from, to) in [(node, other), (other, node)] {
                 self.cut[from][to] = true;
@@ -486,7 +495,7 @@ impl World {
         let keeps_rows = self.plan.is(Mutant::ApplyAgain);
         let state = &mut self.nodes[node];
         state.up = false;
-        state.life += 1;
+        state.incarnation += 1;
         state.hosts.iter_mut().for_each(|host| *host = None);
         state.locks = locking::new_table();
         state.replica.crash(keeps_rows);
@@ -518,12 +527,12 @@ impl World {
             }
             state.pulled[shard] = from;
         }
-        state.pump_posted = false;
+        state.is_poll_posted = false;
         for shard in 0..self.journals.len() {
             self.announce(shard, node);
         }
         for shard in 0..self.journals.len() {
-            // When nobody was up, nobody was elected.
+            // No leader was elected while all nodes were down.
             let leader = self.journals[shard].leader;
             if leader == node || !self.nodes[leader].up {
                 self.elect(shard);
@@ -531,12 +540,12 @@ impl World {
         }
     }
 
-    fn calm(&mut self) {
-        self.stormy = false;
+    fn stop_faults(&mut self) {
+        self.injects_faults = false;
         for row in &mut self.cut {
             row.iter_mut().for_each(|cut| *cut = false);
         }
-        // What is down comes back by its own event, within a second.
+        // Crashed nodes restart by their own events, within a second.
         self.post(12 * SECOND, Event::FinalReads);
     }
 
@@ -545,12 +554,13 @@ impl World {
     }
 }
 
-/// An offset and a drift, together within the bound for the length of a run, or far beyond.
+/// A random clock offset and drift. Together they stay within the error bound for the whole run,
+/// unless the plan exceeds it.
 fn clock(plan: &Plan, random: &mut Random) -> (i64, i64) {
-    let reach =
+    let max_offset =
         if plan.clocks_beyond { (plan.clock_bound * 50).min(SECOND) } else { plan.clock_bound / 2 };
-    let offset = random.below(reach * 2) as i64 - reach as i64;
-    // A run is at most 200 s long; a millisecond of it is 5 ppm.
+    let offset = random.below(max_offset * 2) as i64 - max_offset as i64;
+    // A run lasts at most 200 s, so 5 ppm of drift add one millisecond.
     let most = if plan.clocks_beyond {
         50_000
     } else {

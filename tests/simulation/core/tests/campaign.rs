@@ -1,4 +1,6 @@
-//! The bounded campaign of the ordinary test run. `SIMULATION_SEEDS=100000 cargo test -p simulation-core` for more.
+//! A short campaign for the ordinary test run.
+//!
+//! For a longer one: `SIMULATION_SEEDS=100000 cargo test -p simulation-core`
 
 use simulation_core::campaign::campaign;
 use simulation_core::request::Omission;
@@ -26,7 +28,7 @@ fn random_clusters_under_all_faults_keep_every_property() {
 }
 
 #[test]
-fn a_seed_means_the_same_run_every_time() {
+fn core_simulation_is_deterministic_per_seed() {
     for seed in 0..100 {
         let (one, two) = (run(Plan::new(seed, None), false), run(Plan::new(seed, None), false));
         assert_eq!((one.steps, one.digest), (two.steps, two.digest), "seed {seed}");
@@ -35,20 +37,21 @@ fn a_seed_means_the_same_run_every_time() {
     assert_ne!(one.digest, two.digest);
 }
 
-/// Every broken part is noticed within so many seeds; the whole table is in `docs/internals/evidence.md`.
+/// Each mutant must be detected within 10,000 seeds. `docs/internals/evidence.md` has the full
+/// table.
 #[test]
-fn every_mutant_is_noticed() {
+fn every_core_mutant_is_detected() {
     let missed: Vec<&str> = mutants::ALL
         .iter()
         .map(|(plan, what, mutant)| mutants::line(plan, what, *mutant, 10_000, 1, threads()))
         .filter(|line| line.first.is_none())
         .map(|line| line.what)
         .collect();
-    assert!(missed.is_empty(), "not noticed: {missed:?}");
+    assert!(missed.is_empty(), "not detected:  {missed:?}");
 }
 
 #[test]
-fn checks_that_are_not_sent_are_noticed_where_they_matter() {
+fn omitted_checks_are_detected_by_the_commit_and_duty_checkers() {
     let line =
         mutants::line("M19", "checks", Mutant::Request(Omission::Checks), 2_000, 5, threads());
     let names: Vec<String> = line.checkers.into_iter().map(|(name, _)| name).collect();

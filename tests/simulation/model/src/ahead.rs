@@ -12,13 +12,14 @@ use std::collections::{HashMap, VecDeque};
 const KEYS: usize = 2;
 const STEPS: u8 = 2;
 
-/// The number of commits so far.
+/// Logical time: the number of commits so far.
 type Time = usize;
 type Step = u8;
-/// A value is the step of its writer, or of an earlier one if an update has kept it.
+/// Each row's value is the number of the statement that wrote it, or of an earlier one if an update
+/// kept the value.
 type Rows = [Option<Step>; KEYS];
 
-/// A rule that is left out.
+/// A rule to disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     ReadLaterBatches,
@@ -33,11 +34,11 @@ pub enum Mutation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// A statement or a cursor sees other rows than those of earlier statements.
+    /// A statement or a cursor does not see exactly the rows of earlier statements.
     WrongRead,
-    /// A statement is wrong about whether it has written a row.
+    /// A statement misjudges whether it has itself written a row.
     WrongWriter,
-    /// The table is committed with other rows than the transaction has written.
+    /// The committed table differs from the transaction's writes.
     WrongTable,
 }
 
@@ -45,7 +46,7 @@ pub enum Violation {
 pub enum Action {
     /// Inserts or updates a row.
     Write(usize),
-    /// Updates a row to the value that it has.
+    /// Updates a row without changing its value.
     Touch(usize),
     CommitBatch,
     EndStatement,
@@ -73,12 +74,12 @@ enum Phase {
 enum Collector {
     #[default]
     Idle,
-    /// No definition named the table at this time.
+    /// The collector saw at this time that no descriptor refers to the table.
     Found(Time),
     Reclaimed(Time),
 }
 
-/// The values that each step has written.
+/// The values that each statement has written.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Writes([Rows; STEPS as usize + 1]);
 
@@ -106,7 +107,7 @@ struct World {
     has_updated: bool,
     cursor: Option<Step>,
     savepoint: Option<Step>,
-    /// The write set of a transaction that commits nothing ahead.
+    /// The reference: the write set of a transaction that commits nothing ahead.
     expected: Writes,
 }
 
@@ -234,7 +235,7 @@ impl Model {
         Some(())
     }
 
-    /// `None` if the action is not possible now.
+    /// The next state; `None` if the action is not enabled.
     fn perform(&self, mut world: World, action: Action) -> Option<World> {
         let stored = world.stored(world.now());
         match (action, world.phase, world.collector) {

@@ -1,4 +1,4 @@
-//! A quick 128-bit hash for telling states apart. Not for anything that an adversary can choose.
+//! A fast 128-bit hash of model states. It is not safe against chosen inputs.
 
 use std::hash::Hasher;
 

@@ -1,29 +1,32 @@
-//! Model check of the commit protocol: every interleaving at small bounds, long random ones beyond.
+//! A model checker for the commit protocol: all interleavings within small bounds, and long random
+//! walks beyond them.
 //!
-//! What is explored is the code that runs: [`adjudicator::Adjudicator`] and [`coordinator::Coordinator`]. Around them
-//! stands a small world: an abstract journal per shard that takes appends of its leader in order, a network that keeps
-//! every message for as long as it likes, clocks, and a budget of faults. In every state each of these may happen next:
+//! It runs the production [`adjudicator::Adjudicator`] and [`coordinator::Coordinator`]. The
+//! environment is a model: one abstract journal per shard, a network with unbounded delays, clocks,
+//! and a budget of faults. In any state, the next step may be:
 //!
-//! - a message arrives, in any order. One that never arrives is lost: no action is needed for that, because everything
-//!   else may happen before. With a budget a message arrives and stays, to arrive again.
-//! - an append becomes durable; its result arrives, later; with a budget its result is *unknown* and the append still
-//!   becomes durable, or never does.
-//! - an adjudicator crashes, with any prefix of its appends surviving, and a successor takes over; or the successor
-//!   takes over while the old one goes on without knowing (a *ghost*), answering messages and making promises.
-//! - time passes; a clock steps; somebody bumps; the crossbar says what it has delivered; a coordinator loses patience.
+//! - A message is delivered, in any order. Loss needs no action, because every other step may
+//!   happen first. A duplicated message is delivered and also stays in the network.
+//! - An append becomes durable, or its result arrives. As a fault, the result is *unknown*, and the
+//!   append later becomes durable or is lost.
+//! - An adjudicator crashes, any prefix of its appends survives, and a successor takes over. Or the
+//!   old one keeps running as a *stale leader*, which still answers messages and closes timestamps.
+//! - Time passes, a clock steps, a timestamp is closed, the crossbar reports a delivery, or a
+//!   coordinator times out.
 //!
-//! After every step the properties of [`properties`] are checked. The search is breadth-first over fingerprints, so the
-//! first counter-example is a shortest one; it is printed as the list of steps that leads to it.
+//! The [`properties`] are checked after every step. The search is breadth-first over state
+//! fingerprints, so the first counterexample is a shortest one. It is printed as a list of steps. A
+//! delivery that changes nothing is not explored, because it is equivalent to losing the message.
 //!
-//! A delivery that changes nothing is not explored: losing the message is the same or worse.
+//! Separate models cover large transactions ([`staged`]), rows that are committed ahead of their
+//! transaction ([`ahead`]), row locks ([`locks`]) and validation in storage ([`read_committed`]).
 //!
-//! [`staged`] is a separate, abstract model of large transactions, [`ahead`] one of rows that are committed ahead of their
-//! transaction, [`locks`] one of row locks, and [`read_committed`] one of validation in storage.
+//! # Limits
 //!
-//! What the model does not cover: the conflict memory's eviction and ranges (the adjudicator's own property tests do),
-//! and a transport that brings a request twice although it was sent once, the second time to another process: there A1
-//! leaves out the refusals that say nothing about other copies (`Unavailable`, `TooOld`). Copies that a coordinator
-//! sends itself are covered.
+//! Eviction and range checks in the conflict history are left to the adjudicator's property tests.
+//! If the network duplicates a request, possibly to another leader, A1 is not checked for the
+//! refusals that apply to one copy only (`Unavailable`, `TooOld`). The coordinator's own retries
+//! are covered.
 
 pub mod ahead;
 mod digest;

@@ -1,7 +1,8 @@
 //! READ COMMITTED under row locks beside an optimistic transaction, in every interleaving.
 //!
-//! The lock table is the production code. Commits are atomic steps here, which is what the rest of this crate checks. Each
-//! transaction increments its rows, so a commit on top of a version that it has not read is a lost update.
+//! The lock table is the production code. Commits are atomic steps here; the rest of this crate
+//! checks that they are. Each transaction increments its rows, so a commit over a version that it
+//! has not read is a lost update.
 
 use bytes::Bytes;
 use locks::{Acquire, LEASE_TICKS, LockTable, Mode, Owner, Status, Wait};
@@ -17,7 +18,7 @@ pub enum Plan {
     Optimistic(&'static [usize]),
 }
 
-/// A rule that is left out.
+/// A rule to disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     /// Keys are validated from the latest snapshot only.
@@ -31,7 +32,7 @@ pub enum Violation {
     LostUpdate,
     /// A locking transaction was refused without a fault or an optimistic commit.
     NeedlessRefusal,
-    /// Transactions wait for ever, although all lock in the same order.
+    /// Transactions wait forever, although all lock in the same order.
     Stuck,
 }
 
@@ -61,7 +62,7 @@ fn owner(number: usize) -> Owner {
 
 pub struct Model {
     pub plans: Vec<Plan>,
-    /// Leader changes and expired leases.
+    /// The number of leader changes and lease expiries allowed.
     pub faults: usize,
     pub mutation: Option<Mutation>,
 }

@@ -1,4 +1,4 @@
-//! What must hold in every state.
+//! The safety properties, checked in every state.
 
 use std::fmt;
 
@@ -11,19 +11,19 @@ use crate::world::World;
 /// The properties of `docs/internals/properties.md` that the model checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Property {
-    /// What was acknowledged is in a journal.
+    /// An acknowledged transaction is in a journal.
     D1,
-    /// A transaction is in one entry of one journal, whole, or nowhere.
+    /// A transaction is whole in one entry of one journal, or in none.
     D2,
     /// Conflicting transactions do not overlap.
     I1,
-    /// What was complete up to a timestamp stays so.
+    /// No commit appears at or below a timestamp up to which its journal was complete.
     I2,
     /// Only one adjudicator appends at a time.
     F1,
-    /// No successor breaks a promise.
+    /// No successor violates a closed timestamp.
     F2,
-    /// Who was told *refused* has not committed.
+    /// A refused transaction has not committed.
     A1,
 }
 
@@ -51,7 +51,7 @@ fn violation<T>(property: Property, what: String) -> Result<T, Violation> {
     Err(Violation { property, what })
 }
 
-/// Timestamps grow, promises are kept, terms grow.
+/// Checks that timestamps and terms increase in each journal, and that closed timestamps hold.
 fn check_journals(world: &World) -> Result<(), Violation> {
     for (number, shard) in world.shards.iter().enumerate() {
         let mut last = None;
@@ -75,18 +75,18 @@ fn check_journals(world: &World) -> Result<(), Violation> {
                     return violation(Property::I2, what);
                 }
                 last = Some(one.tau_commit);
-                for heard in &world.promises {
-                    let promise = &heard.promise;
-                    if promise.journal.0 as usize == number
-                        && promise.after.0 < position
-                        && promise.up_to >= one.tau_commit
-                        && heard.over < one.tau_commit
+                for held in &world.closed_timestamps {
+                    let closed = &held.closed;
+                    if closed.journal.0 as usize == number
+                        && closed.after.0 < position
+                        && closed.up_to >= one.tau_commit
+                        && held.in_flight_up_to < one.tau_commit
                     {
                         let property =
-                            if heard.term < durable.term { Property::F2 } else { Property::I2 };
+                            if held.term < durable.term { Property::F2 } else { Property::I2 };
                         let what = format!(
-                            "journal {number}: {:?} at {position} after a promise up to {:?} behind {}",
-                            one.tau_commit, promise.up_to, promise.after.0
+                            "journal {number}: {:?} at {position} although {:?} was closed after position {}",
+                            one.tau_commit, closed.up_to, closed.after.0
                         );
                         return violation(property, what);
                     }
@@ -97,7 +97,7 @@ fn check_journals(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What was told agrees with the journals.
+/// Checks that the reported outcomes agree with the journals.
 fn check_outcomes(world: &World) -> Result<(), Violation> {
     for one in &world.transactions {
         let id = one.request.id;
@@ -110,9 +110,9 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
             return violation(Property::D2, format!("{id} is in its journal in part"));
         }
         let durable = first.map(|(_, decided)| decided.tau_commit);
-        let told = one.told.iter().map(|outcome| (outcome, Audience::Client));
+        let reported = one.reported.iter().map(|outcome| (outcome, Audience::Client));
         let replied = one.replied.iter().map(|outcome| (outcome, Audience::Coordinator));
-        for (outcome, audience) in replied.chain(told) {
+        for (outcome, audience) in replied.chain(reported) {
             match outcome {
                 Outcome::Committed { tau_commit } if durable != Some(*tau_commit) => {
                     return violation(
@@ -121,10 +121,11 @@ fn check_outcomes(world: &World) -> Result<(), Violation> {
                     );
                 }
                 Outcome::Refused(Refusal::Unavailable { .. } | Refusal::DiskFull) => {}
-                // Of a successor, this says nothing about copies that its predecessor had. The coordinator knows which
-                // copies it has sent, unless the transport makes some of its own.
+                // A successor's *too old* says nothing about copies that its predecessor received.
+                // The coordinator accounts for the copies that it sent, but not for duplicates by
+                // the network.
                 Outcome::Refused(Refusal::TooOld { .. })
-                    if audience == Audience::Coordinator || world.copied => {}
+                    if audience == Audience::Coordinator || world.has_duplicate => {}
                 Outcome::Refused(_) if durable.is_some() => {
                     return violation(
                         Property::A1,
@@ -149,7 +150,8 @@ fn classes(request: &CommitRequest) -> impl Iterator<Item = (&bytes::Bytes, Conf
     written.chain(request.checks.iter().map(|check| (&check.key, check.class)))
 }
 
-/// No conflicting class on a key was committed between a transaction's start and its commit.
+/// Checks that no conflicting use of a key was committed between a transaction's snapshot and its
+/// commit.
 fn check_conflicts(world: &World) -> Result<(), Violation> {
     let request = |id| world.transactions.iter().find(|one| one.request.id == id);
     for (_, mine) in world.committed() {

@@ -1,8 +1,9 @@
-//! What READ COMMITTED validates in storage, against every history of a few optimistic commits.
+//! The validation of READ COMMITTED transactions in storage, checked against every history of a few
+//! optimistic commits.
 //!
-//! [`super::locks`] covers who waits. Here the locks are ignored throughout.
+//! Locks are ignored here. [`super::locks`] covers them.
 
-/// Optimistic commits during the transaction.
+/// The number of optimistic commits during the transaction.
 const COMMITS: u32 = 5;
 
 /// How a key is validated from the time of its lock to the transaction's last snapshot.
@@ -11,11 +12,12 @@ pub enum KeyRule {
     Versions,
     /// For a node that cannot read versions.
     ValuesAtEachClaim,
-    /// A mutation.
+    /// A mutation: compares only the value at the time of the lock.
     ValuesAtFirstClaim,
 }
 
-/// The values of a counter, and the positions among them at which a transaction locks it and then writes its whole row.
+/// A counterexample: a counter's values, and the indexes at which a transaction locks it and then
+/// writes its whole row.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LostUpdate {
     pub values: Vec<i32>,
@@ -52,7 +54,7 @@ pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
 /// A half-open range under an exclusion constraint.
 type Booking = (u8, u8);
 
-/// Bookings lie between zero and this.
+/// Bookings lie within `0..=SLOTS`.
 const SLOTS: u8 = 5;
 
 /// Two overlapping bookings that both committed.
@@ -90,8 +92,9 @@ fn validate_gap(
     inside.all(|other| before.contains(other)).then_some(start)
 }
 
-/// A transaction adds a booking, and its gap is validated twice while others change the table at will. Without `grows`, a
-/// mutation, the gap stays as it is when its neighbour is deleted. Returns the number of runs that commit.
+/// A transaction adds a booking, and its gap is validated twice while others change the table
+/// arbitrarily. `grows: false` is a mutation that keeps the gap unchanged when its neighbour is
+/// deleted. Returns the number of runs that commit.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {
     let (tables, mut commits) = (tables(0), 0);
     let bookings = (0..SLOTS).flat_map(|start| (start + 1..=SLOTS).map(move |end| (start, end)));

@@ -1,4 +1,4 @@
-//! What is explored: transactions over a few keys, and how many faults of each kind.
+//! The scenarios: a few transactions over a few keys, with a budget for each kind of fault.
 
 use adjudicator::Mutation;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// The state it begins in.
+    /// The initial state.
     pub fn world(&self, mutation: Option<Mutation>) -> World {
         let map = ShardMap::new(SHARDS);
         World::new(&self.requests, &map, self.budget, self.clock_error, config(mutation))
@@ -41,14 +41,15 @@ fn key(shard: u32) -> Bytes {
     unreachable!("every shard owns one of a thousand stripes")
 }
 
-/// Transaction `number`, begun `offset` after [`START`], writing the keys of these shards.
+/// Transaction `number`, with a snapshot `offset` after [`START`], which writes one key on each of
+/// `shards`.
 fn writes(number: u128, offset: i64, shards: &[u32], class: ConflictClass) -> CommitRequest {
     let write = |shard: &u32| Write { key: key(*shard), value: None, class: Some(class) };
     CommitRequest {
         id: TransactionId(uuid::Uuid::from_u128(number)),
         tau_start: Timestamp(START.saturating_add_signed(offset)),
         writes: shards.iter().map(write).collect(),
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
         checks: vec![],
         ranges: vec![],
         schema: vec![],
@@ -66,18 +67,18 @@ const SHARE: ConflictClass = ConflictClass::KeyShare;
 const NO_FAULTS: Budget = Budget {
     time: 0,
     crashes: 0,
-    ghosts: 0,
+    stale_leaders: 0,
     duplicates: 0,
     clocks: 0,
-    bumps: 0,
-    doubts: 0,
+    closes: 0,
+    unknown_results: 0,
     timeouts: 0,
-    seen: 0,
-    aheads: 0,
+    deliveries: 0,
+    pushes: 0,
     transfers: 0,
 };
 
-/// Two transactions over two shards that conflict, and one that comes later.
+/// Two conflicting two-shard transactions, and a later single-shard one.
 fn ring() -> Vec<CommitRequest> {
     vec![
         writes(1, -1, &[0, 1], EXCLUSIVE),
@@ -86,7 +87,8 @@ fn ring() -> Vec<CommitRequest> {
     ]
 }
 
-/// A transaction of two shards against one of the participant's alone, now and later.
+/// A two-shard transaction, and two single-shard ones on its participant: one concurrent and one
+/// later.
 fn pair() -> Vec<CommitRequest> {
     vec![
         writes(1, -1, &[0, 1], EXCLUSIVE),
@@ -95,7 +97,7 @@ fn pair() -> Vec<CommitRequest> {
     ]
 }
 
-/// Begun so late that nobody's ceiling covers them at first.
+/// Transactions whose snapshots are above every initial ceiling.
 fn late() -> Vec<CommitRequest> {
     vec![
         writes(1, 5, &[0, 1], EXCLUSIVE),
@@ -104,7 +106,7 @@ fn late() -> Vec<CommitRequest> {
     ]
 }
 
-/// Shares of one key, which do not conflict, so that several commit in one journal.
+/// Key-share uses of one key. They do not conflict, so several commit in one journal.
 fn shares() -> Vec<CommitRequest> {
     vec![writes(1, -1, &[1], SHARE), writes(2, -1, &[1], SHARE), writes(3, 5, &[0, 1], SHARE)]
 }
@@ -118,43 +120,59 @@ fn skew() -> Vec<CommitRequest> {
     ]
 }
 
-/// All scenarios that are exhausted in every run.
+/// The scenarios that every test run explores exhaustively.
 pub fn all() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     vec![
         scenario("ring, time", ring(), Budget { time: 2, ..NO_FAULTS }),
         scenario("ring, crash", ring(), Budget { crashes: 1, time: 2, ..NO_FAULTS }),
         scenario("ring, duplicate", ring(), Budget { duplicates: 1, time: 2, ..NO_FAULTS }),
-        scenario("ring, bump", ring(), Budget { bumps: 1, time: 1, ..NO_FAULTS }),
-        scenario("pair, ahead", pair(), Budget { aheads: 2, ..NO_FAULTS }),
-        scenario("pair, ahead, crash", pair(), Budget { aheads: 1, crashes: 1, ..NO_FAULTS }),
+        scenario("ring, close", ring(), Budget { closes: 1, time: 1, ..NO_FAULTS }),
+        scenario("pair, push", pair(), Budget { pushes: 2, ..NO_FAULTS }),
+        scenario("pair, push, crash", pair(), Budget { pushes: 1, crashes: 1, ..NO_FAULTS }),
         scenario("pair, crash", pair(), Budget { crashes: 1, time: 2, ..NO_FAULTS }),
-        scenario("pair, ghost", pair(), Budget { ghosts: 1, time: 2, ..NO_FAULTS }),
+        scenario("pair, stale leader", pair(), Budget { stale_leaders: 1, time: 2, ..NO_FAULTS }),
         scenario("pair, clock", pair(), Budget { clocks: 1, time: 2, ..NO_FAULTS }),
-        scenario("pair, doubt", pair(), Budget { doubts: 1, time: 2, ..NO_FAULTS }),
-        scenario("shares, doubt, bump", shares(), Budget { doubts: 1, bumps: 1, ..NO_FAULTS }),
-        scenario("pair, delivery", pair(), Budget { seen: 1, time: 2, bumps: 1, ..NO_FAULTS }),
+        scenario(
+            "pair, unknown append",
+            pair(),
+            Budget { unknown_results: 1, time: 2, ..NO_FAULTS },
+        ),
+        scenario(
+            "shares, unknown append, close",
+            shares(),
+            Budget { unknown_results: 1, closes: 1, ..NO_FAULTS },
+        ),
+        scenario(
+            "pair, delivery",
+            pair(),
+            Budget { deliveries: 1, time: 2, closes: 1, ..NO_FAULTS },
+        ),
         scenario("pair, retry", pair(), Budget { timeouts: 1, crashes: 1, time: 1, ..NO_FAULTS }),
-        scenario("pair, retry, ghost", pair(), Budget { timeouts: 1, ghosts: 1, ..NO_FAULTS }),
         scenario(
-            "late, retry, ghost",
+            "pair, retry, stale leader",
+            pair(),
+            Budget { timeouts: 1, stale_leaders: 1, ..NO_FAULTS },
+        ),
+        scenario(
+            "late, retry, stale leader",
             late(),
-            Budget { timeouts: 1, ghosts: 1, time: 2, ..NO_FAULTS },
+            Budget { timeouts: 1, stale_leaders: 1, time: 2, ..NO_FAULTS },
         ),
         scenario(
-            "shares, crash, bump",
+            "shares, crash, close",
             shares(),
-            Budget { crashes: 1, bumps: 1, time: 1, ..NO_FAULTS },
+            Budget { crashes: 1, closes: 1, time: 1, ..NO_FAULTS },
         ),
         scenario(
-            "shares, ghost, bump",
+            "shares, stale leader, close",
             shares(),
-            Budget { ghosts: 1, bumps: 1, time: 1, ..NO_FAULTS },
+            Budget { stale_leaders: 1, closes: 1, time: 1, ..NO_FAULTS },
         ),
         scenario(
-            "late, crash, bump",
+            "late, crash, close",
             late(),
-            Budget { crashes: 1, bumps: 1, time: 2, ..NO_FAULTS },
+            Budget { crashes: 1, closes: 1, time: 2, ..NO_FAULTS },
         ),
         scenario("shares, duplicate", shares(), Budget { duplicates: 2, time: 1, ..NO_FAULTS }),
         scenario("skew, time", skew(), Budget { time: 2, ..NO_FAULTS }),
@@ -168,7 +186,7 @@ pub fn all() -> Vec<Scenario> {
     ]
 }
 
-/// Planned transfers that succeed, fail, or are overtaken by a crash.
+/// Planned transfers that succeed, fail, or are interrupted by a crash.
 pub fn transfers() -> Vec<Scenario> {
     let scenario = |name, requests, budget| Scenario { name, requests, budget, clock_error: 0 };
     let one = Budget { transfers: 1, ..NO_FAULTS };
@@ -184,24 +202,24 @@ pub fn transfers() -> Vec<Scenario> {
         scenario(
             "lone, transfer, crash",
             vec![writes(1, -1, &[1], EXCLUSIVE)],
-            Budget { crashes: 1, bumps: 1, ..one },
+            Budget { crashes: 1, closes: 1, ..one },
         ),
     ]
 }
 
-/// Everything at once: too much to exhaust, right for random walks and long searches.
+/// All faults at once. Too large to exhaust, so they serve random walks and long searches.
 pub fn large() -> Vec<Scenario> {
     let budget = Budget {
         time: 6,
         crashes: 2,
-        ghosts: 1,
+        stale_leaders: 1,
         duplicates: 3,
         clocks: 3,
-        bumps: 4,
-        doubts: 2,
+        closes: 4,
+        unknown_results: 2,
         timeouts: 3,
-        seen: 3,
-        aheads: 3,
+        deliveries: 3,
+        pushes: 3,
         transfers: 3,
     };
     let all = [("ring", ring()), ("pair", pair()), ("shares", shares()), ("skew", skew())];

@@ -1,24 +1,24 @@
-//! The search: breadth-first over all states, and random walks beyond.
+//! The two search strategies: exhaustive breadth-first search, and random walks.
 
 use std::collections::{HashMap, VecDeque};
 
 use crate::properties::{Violation, check};
 use crate::world::{Action, World};
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Different states.
+    /// Distinct states.
     pub states: usize,
-    /// Steps, including those to states known already.
+    /// Transitions, including those to known states.
     pub steps: usize,
-    /// Whether there was nothing left to explore.
+    /// Whether every reachable state was explored.
     pub exhausted: bool,
     pub found: Option<(Violation, Vec<Action>)>,
 }
 
 impl Report {
-    /// The counter-example as text.
+    /// The counterexample as text.
     pub fn trace(&self) -> String {
         match &self.found {
             None => "no violation".to_owned(),
@@ -31,7 +31,7 @@ impl Report {
     }
 }
 
-/// Explores everything that can happen from `start`, up to `max_states` different states.
+/// Explores the states reachable from `start`, up to `max_states` distinct ones.
 pub fn explore(start: &World, max_states: usize) -> Report {
     let mut parents: HashMap<u128, Option<(u128, Action)>> = HashMap::new();
     let mut frontier = VecDeque::new();
@@ -77,7 +77,7 @@ fn path(parents: &HashMap<u128, Option<(u128, Action)>>, mut at: u128) -> Vec<Ac
     path
 }
 
-/// A small generator of random numbers (xorshift); the same seed walks the same way.
+/// A xorshift generator, so that a seed always gives the same walk.
 struct Random(u64);
 
 impl Random {
@@ -104,7 +104,7 @@ pub fn walk(start: &World, seed: u64, length: usize) -> Report {
         if actions.is_empty() {
             break;
         }
-        // Ordinary steps are taken more often than faults, or most walks would be nothing but faults.
+        // Prefer ordinary steps, or most walks would consist only of faults.
         let mut action = &actions[random.next(actions.len())];
         for _ in 0..2 {
             if !is_fault(action) {
@@ -130,6 +130,8 @@ pub fn walk(start: &World, seed: u64, length: usize) -> Report {
 fn is_fault(action: &Action) -> bool {
     !matches!(
         action,
-        Action::Deliver { stays: false, .. } | Action::Accept { .. } | Action::Result { .. }
+        Action::Deliver { is_duplicated: false, .. }
+            | Action::Accept { .. }
+            | Action::Result { .. }
     )
 }

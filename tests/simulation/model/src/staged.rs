@@ -1,8 +1,9 @@
 //! An abstract model of large transactions and revalidation (`docs/using/large-transactions.md`), searched exhaustively.
 //!
-//! Three transactions write or lock two keys of one table; each key is a block of its own. Ordinary commits are atomic steps
-//! here, which is what the rest of this crate checks. At any time the adjudicators may forget their history, a background job may
-//! abort or resolve any large transaction, and a resolving commit may arrive late. A crash is a transaction that takes no more
+//! Three transactions write or lock two keys of one table; each key is in its own block. Ordinary
+//! commits are atomic steps here; the rest of this crate checks that they are. At any time the
+//! adjudicators may lose their conflict history, a background job may abort or resolve any large
+//! transaction, and a resolving commit may arrive late. A crashed transaction simply takes no more
 //! steps.
 //!
 //! Unlike the rest of the crate, this does not run the production code.
@@ -12,14 +13,15 @@ use std::collections::{HashMap, VecDeque};
 const KEYS: usize = 2;
 const TRANSACTIONS: usize = 3;
 
-/// A set of keys or of transactions.
+/// A bit set of keys or of transactions.
 type Set = u8;
 
 fn members(set: Set) -> impl Iterator<Item = usize> {
     (0..TRANSACTIONS).filter(move |member| set >> member & 1 == 1)
 }
 
-/// What a transaction does. Bit `k` is key `k`. A lock conflicts only with a write.
+/// The keys that a transaction writes and locks. Bit `k` is key `k`. A lock conflicts only with a
+/// write.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub is_large: bool,
@@ -37,7 +39,7 @@ impl Plan {
     }
 }
 
-/// A rule that is left out.
+/// A rule to disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     NoFence,
@@ -58,7 +60,7 @@ pub enum Violation {
     WrongRead,
     /// Two concurrent transactions that conflict have committed.
     MissedConflict,
-    /// Nothing can happen any more, but blocks or transactions are left.
+    /// No action is enabled, but blocks or unfinished transactions remain.
     Stuck,
 }
 
@@ -72,7 +74,7 @@ enum Phase {
     Aborted,
 }
 
-/// What storage holds. A value is the number of its writer.
+/// The contents of storage. A value is the number of its writer.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Database {
     table: [Option<usize>; KEYS],
@@ -97,11 +99,11 @@ enum Next {
 struct Transaction {
     next: Next,
     snapshot: Database,
-    /// Who has committed since the snapshot, which revalidation moves.
+    /// The transactions that have committed since the snapshot. Revalidation advances the snapshot.
     since_snapshot: Set,
-    /// Who has committed since it began.
+    /// The transactions that have committed since this one began.
     concurrent: Set,
-    /// The adjudicators refuse its snapshot.
+    /// Whether the snapshot is below the adjudicators' floor.
     is_too_old: bool,
 }
 
@@ -119,10 +121,10 @@ pub enum Action {
 struct World {
     database: Database,
     transactions: [Transaction; TRANSACTIONS],
-    /// Blocks whose resolving commits are on their way.
+    /// Blocks whose resolving commits are in flight.
     resolving: [Set; TRANSACTIONS],
     has_forgotten: bool,
-    /// What reads must return.
+    /// The values that reads must return.
     committed: [Option<usize>; KEYS],
     has_missed_conflict: bool,
 }
@@ -138,7 +140,12 @@ impl Model {
     }
 
     /// The transactions that are in `phase` and for which `is_wanted` holds.
-    fn those(&self, database: &Database, phase: Phase, is_wanted: impl Fn(usize) -> bool) -> Set {
+    fn in_phase(
+        &self,
+        database: &Database,
+        phase: Phase,
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Set {
         let found =
             (0..TRANSACTIONS).filter(|other| database.phases[*other] == phase && is_wanted(*other));
         found.fold(0, |set, other| set | 1 << other)
@@ -147,23 +154,23 @@ impl Model {
     fn read(&self, database: &Database, key: usize) -> Option<usize> {
         let has_key =
             |other: usize| (database.blocks[other] & self.plans[other].writes) >> key & 1 == 1;
-        members(self.those(database, Phase::Published, has_key)).next().or(database.table[key])
+        members(self.in_phase(database, Phase::Published, has_key)).next().or(database.table[key])
     }
 
     fn meets_prepared(&self, database: &Database, own: usize) -> bool {
         let conflicts =
             |other: usize| other != own && self.plans[own].conflicts_with(self.plans[other]);
-        self.those(database, Phase::Prepared, conflicts) != 0
+        self.in_phase(database, Phase::Prepared, conflicts) != 0
     }
 
     /// Whether a transaction that is published in the snapshot still has a block with one of `keys`.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
-        self.those(&world.transactions[own].snapshot, Phase::Published, is_left) != 0
+        self.in_phase(&world.transactions[own].snapshot, Phase::Published, is_left) != 0
     }
 
-    /// Validates against storage, and moves the snapshot to now.
+    /// Validates against storage, and advances the snapshot to the present.
     fn validate(&self, world: &mut World, own: usize) -> bool {
         let (plan, before) = (self.plans[own], world.transactions[own]);
         let has_changed = |key| self.read(&before.snapshot, key) != self.read(&world.database, key);
@@ -195,11 +202,11 @@ impl Model {
         }
     }
 
-    /// What the transaction does after this step; `None` while it waits.
+    /// Runs the transaction's next step and returns the following one; `None` while it waits.
     fn step(&self, world: &mut World, own: usize) -> Option<Next> {
         let (plan, transaction) = (self.plans[own], world.transactions[own]);
         let phase = world.database.phases[own];
-        let go_on_if = |is_valid, next| if is_valid { next } else { Next::Done };
+        let continue_if = |is_valid, next| if is_valid { next } else { Next::Done };
         Some(match transaction.next {
             Next::Begin => {
                 world.transactions[own] =
@@ -212,7 +219,7 @@ impl Model {
             {
                 return None;
             }
-            Next::Admit => go_on_if(
+            Next::Admit => continue_if(
                 !self.has(Mutation::IgnorePrepared)
                     || !self.meets_prepared(&transaction.snapshot, own),
                 Next::Submit,
@@ -227,7 +234,7 @@ impl Model {
                 }
                 Next::Done
             }
-            Next::Revalidate => go_on_if(self.validate(world, own), Next::Admit),
+            Next::Revalidate => continue_if(self.validate(world, own), Next::Admit),
             Next::Stage => {
                 (world.database.phases[own], world.database.blocks[own]) =
                     (Phase::Staging, plan.keys());
@@ -242,7 +249,7 @@ impl Model {
                     .for_each(|other| other.is_too_old |= self.has(Mutation::NoFence));
                 let is_alone = !self.has(Mutation::PrepareBesideAnother)
                     || !self.meets_prepared(&world.database, own);
-                go_on_if(self.validate(world, own) && is_alone, Next::Publish)
+                continue_if(self.validate(world, own) && is_alone, Next::Publish)
             }
             Next::Publish
                 if self.has(Mutation::PublishBeforeResolve)
@@ -262,7 +269,7 @@ impl Model {
         })
     }
 
-    /// `None` if the action is not possible now.
+    /// The next state; `None` if the action is not enabled.
     fn perform(&self, mut world: World, action: Action) -> Option<World> {
         let Database { phases, blocks, .. } = world.database;
         let is_decided = |large: usize| matches!(phases[large], Phase::Published | Phase::Aborted);

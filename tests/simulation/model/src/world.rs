@@ -1,4 +1,4 @@
-//! The world around the state machines, and what may happen in it.
+//! The model's state and its transitions: the environment around the production state machines.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use adjudicator::handover::Handover;
 use adjudicator::{Adjudicator, Config, Input, Mutation, Output};
 use coordinator::{Coordinator, Event};
-use protocol::adjudication::{Promise, PromiseAhead, ShardMessage};
+use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp, ShardMessage};
 use protocol::journal::{JournalEntry, JournalError, Leadership, Position};
 use protocol::key::ShardMap;
 use protocol::transaction::{CommitRequest, Outcome};
@@ -14,50 +14,50 @@ use protocol::{ClockReading, ShardId, Timestamp, TransactionId};
 
 use crate::digest::Digest;
 
-/// How often each fault or outside event may happen.
+/// How often each fault or external event may still happen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// Steps of time.
+    /// Advances of time.
     pub time: u8,
     pub crashes: u8,
-    /// Successors that take over while the old adjudicator goes on.
-    pub ghosts: u8,
+    /// Leader changes in which the old leader keeps running.
+    pub stale_leaders: u8,
     pub duplicates: u8,
-    /// Steps of a clock.
+    /// Clock steps.
     pub clocks: u8,
-    pub bumps: u8,
+    pub closes: u8,
     /// Appends whose result is unknown.
-    pub doubts: u8,
+    pub unknown_results: u8,
     pub timeouts: u8,
-    /// Deliveries of the crossbar.
-    pub seen: u8,
-    /// Promises ahead of time.
-    pub aheads: u8,
-    /// Planned transfers that begin.
+    /// Deliveries by the crossbar.
+    pub deliveries: u8,
+    /// Pushed closed timestamps.
+    pub pushes: u8,
+    /// Planned transfers.
     pub transfers: u8,
 }
 
-/// Which adjudicator of a shard.
+/// Selects one of a shard's adjudicators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Who {
+pub enum Which {
     Leader,
-    Ghost,
+    Stale,
 }
 
-/// One step.
+/// One transition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Deliver {
         message: usize,
-        who: Who,
-        stays: bool,
+        which: Which,
+        is_duplicated: bool,
     },
-    /// The first waiting append becomes durable.
+    /// The oldest pending append becomes durable.
     Accept {
         shard: usize,
     },
-    /// Its result will be unknown.
-    Doubt {
+    /// The oldest pending append is reported as unknown.
+    ReportUnknown {
         shard: usize,
     },
     /// An append whose result is unknown is lost.
@@ -66,53 +66,53 @@ pub enum Action {
     },
     Result {
         shard: usize,
-        who: Who,
+        which: Which,
     },
     Crash {
         shard: usize,
         surviving: usize,
     },
-    Supplant {
+    Depose {
         shard: usize,
         surviving: usize,
     },
-    /// The leader that doubted its leadership still has it.
-    Relead {
+    /// A leader that stepped down resumes in the same term.
+    ResumeLeadership {
         shard: usize,
     },
     /// A planned transfer begins.
     Drain {
         shard: usize,
     },
-    /// It fails, and the leader goes on.
+    /// The planned transfer fails, and the old leader resumes.
     TransferFails {
         shard: usize,
     },
-    /// The node that has the handover is elected, however much has happened since.
-    Inherit {
+    /// The node that holds the handover is elected, whatever has happened since.
+    ElectSuccessor {
         shard: usize,
     },
     Time,
     Tick {
         shard: usize,
-        who: Who,
+        which: Which,
     },
     Clock {
         shard: usize,
         forward: bool,
     },
-    Bump {
+    CloseTimestamp {
         shard: usize,
-        who: Who,
+        which: Which,
         ahead: u64,
     },
-    /// Promises without being asked; commits lie so far in the future from then on.
-    Ahead {
+    /// The adjudicator sets its timestamp lead and pushes a closed timestamp.
+    Push {
         shard: usize,
-        who: Who,
+        which: Which,
         lead: u64,
     },
-    Seen,
+    ReportDelivery,
     Timeout {
         transaction: usize,
     },
@@ -125,9 +125,9 @@ pub struct Instance {
     fingerprint: u64,
     term: u64,
     leadership: Leadership,
-    wants_lead: bool,
+    awaits_leadership: bool,
     is_transferring: bool,
-    /// Appends that the journal has not taken; `true` once the result was given as unknown.
+    /// Appends that are not durable yet; `true` once the result was reported as unknown.
     pending: Vec<(u64, Arc<JournalEntry>, bool)>,
     results: Vec<(u64, Result<Position, JournalError>)>,
 }
@@ -151,20 +151,20 @@ impl Durable {
 #[derive(Clone, Debug)]
 pub struct Shard {
     pub leader: Instance,
-    pub ghost: Option<Instance>,
+    pub stale_leader: Option<Instance>,
     pub journal: Vec<Durable>,
-    /// What a node that may lead next was offered.
+    /// The handover that the next leader may adopt.
     handover: Option<Arc<Handover>>,
     clock_offset: i64,
 }
 
-/// A promise that somebody has, and the term it was made in.
+/// A closed timestamp that some reader holds, with the term in which it was issued.
 #[derive(Clone, Copy, Debug, Hash)]
-pub struct Heard {
+pub struct HeldClosedTimestamp {
     pub term: u64,
-    pub promise: Promise,
-    /// What the journal must have, too, before the promise counts.
-    pub over: Timestamp,
+    pub closed: ClosedTimestamp,
+    /// The journal must also hold the commits up to this before the closed timestamp applies.
+    pub in_flight_up_to: Timestamp,
 }
 
 #[derive(Clone, Debug)]
@@ -172,48 +172,48 @@ pub struct Transaction {
     pub request: Arc<CommitRequest>,
     coordinator: Coordinator,
     started: bool,
-    pub told: Option<Outcome>,
-    /// Every outcome that any adjudicator has replied, told or not.
+    pub reported: Option<Outcome>,
+    /// Every outcome that any adjudicator has replied, whether or not the client received it.
     pub replied: Vec<Outcome>,
 }
 
 #[derive(Clone, Debug)]
-struct Letter {
+struct Envelope {
     hash: u64,
     to: ShardId,
     message: ShardMessage,
 }
 
-/// A state.
+/// One state of the model.
 #[derive(Clone, Debug)]
 pub struct World {
     pub shards: Vec<Shard>,
     pub transactions: Vec<Transaction>,
-    pub promises: Vec<Heard>,
-    network: Vec<Arc<Letter>>,
+    pub closed_timestamps: Vec<HeldClosedTimestamp>,
+    network: Vec<Arc<Envelope>>,
     time: u64,
     delivered: Timestamp,
-    /// A coordinator's request has arrived twice although it was sent once.
-    pub copied: bool,
+    /// Whether the network has duplicated a coordinator's request.
+    pub has_duplicate: bool,
     budget: Budget,
     clock_error: u64,
     config: Arc<Config>,
     outputs: Vec<Output>,
 }
 
-/// Time at the beginning, the length of its steps, the stride of ceilings.
+/// The start time, the length of a time step, and the ceiling stride.
 pub const START: u64 = 100;
 pub const TIME_STEP: u64 = 3;
 const STRIDE: u64 = 4;
 
-/// The configuration that the model runs: small numbers.
+/// An adjudicator configuration with small numbers, which keeps the state space small.
 pub fn config(mutation: Option<Mutation>) -> Arc<Config> {
     Arc::new(Config {
         stride_nanos: STRIDE,
         minimum_room_nanos: 1,
         max_ahead_nanos: 50,
         assumed_keep_nanos: 1_000,
-        memory_age_nanos: 50,
+        history_age_nanos: 50,
         max_keys: 64,
         max_outcomes: 64,
         mutation,
@@ -222,7 +222,7 @@ pub fn config(mutation: Option<Mutation>) -> Arc<Config> {
 }
 
 impl World {
-    /// Every shard leads; its ceiling is a stride above the time.
+    /// The initial state: every shard has a leader, with a ceiling one stride above the time.
     pub fn new(
         requests: &[CommitRequest],
         map: &ShardMap,
@@ -232,7 +232,7 @@ impl World {
     ) -> World {
         let shards = map.shards().map(|shard| Shard {
             leader: Instance::new(shard, 1, initial_leadership(), None, config.clone()),
-            ghost: None,
+            stale_leader: None,
             journal: vec![Durable::new(
                 1,
                 Arc::new(JournalEntry::Ceiling(initial_leadership().ceiling)),
@@ -244,40 +244,40 @@ impl World {
             request: Arc::new(request.clone()),
             coordinator: Coordinator::new(request.clone(), map, None),
             started: false,
-            told: None,
+            reported: None,
             replied: Vec::new(),
         });
         let mut world = World {
             shards: shards.collect(),
             transactions: transactions.collect(),
-            promises: Vec::new(),
+            closed_timestamps: Vec::new(),
             network: Vec::new(),
             time: START,
             delivered: Timestamp(START - 10),
-            copied: false,
+            has_duplicate: false,
             budget,
             clock_error,
             config,
             outputs: Vec::new(),
         };
         for shard in 0..world.shards.len() {
-            world.bump(shard, Who::Leader, Timestamp(START - 1));
+            world.close_timestamp(shard, Which::Leader, Timestamp(START - 1));
             world.accept(shard);
-            world.result(shard, Who::Leader);
+            world.result(shard, Which::Leader);
         }
         world.start_due();
         world
     }
 
-    // ----- what may happen -----
+    // ----- enabled actions -----
 
-    /// Everything that may happen next.
+    /// Lists the actions that are enabled in this state.
     pub fn actions(&self, actions: &mut Vec<Action>) {
-        for (message, letter) in self.network.iter().enumerate() {
-            for who in self.instances(letter.to.0 as usize) {
-                actions.push(Action::Deliver { message, who, stays: false });
+        for (message, envelope) in self.network.iter().enumerate() {
+            for which in self.instances(envelope.to.0 as usize) {
+                actions.push(Action::Deliver { message, which, is_duplicated: false });
                 if self.budget.duplicates > 0 {
-                    actions.push(Action::Deliver { message, who, stays: true });
+                    actions.push(Action::Deliver { message, which, is_duplicated: true });
                 }
             }
         }
@@ -287,12 +287,12 @@ impl World {
         if self.budget.time > 0 {
             actions.push(Action::Time);
         }
-        if self.budget.seen > 0 && self.watermark() > self.delivered {
-            actions.push(Action::Seen);
+        if self.budget.deliveries > 0 && self.watermark() > self.delivered {
+            actions.push(Action::ReportDelivery);
         }
         if self.budget.timeouts > 0 {
             for (transaction, one) in self.transactions.iter().enumerate() {
-                if one.started && one.told.is_none() {
+                if one.started && one.reported.is_none() {
                     actions.push(Action::Timeout { transaction });
                 }
             }
@@ -301,16 +301,16 @@ impl World {
 
     fn shard_actions(&self, shard: usize, actions: &mut Vec<Action>) {
         let state = &self.shards[shard];
-        if let Some((_, _, doubted)) = state.leader.pending.first() {
+        if let Some((_, _, is_unknown)) = state.leader.pending.first() {
             actions.push(Action::Accept { shard });
-            if *doubted {
+            if *is_unknown {
                 actions.push(Action::Drop { shard });
-            } else if self.budget.doubts > 0 {
-                actions.push(Action::Doubt { shard });
+            } else if self.budget.unknown_results > 0 {
+                actions.push(Action::ReportUnknown { shard });
             }
         }
-        if state.leader.wants_lead {
-            actions.push(Action::Relead { shard });
+        if state.leader.awaits_leadership {
+            actions.push(Action::ResumeLeadership { shard });
         }
         if state.leader.is_transferring {
             actions.push(Action::TransferFails { shard });
@@ -318,33 +318,33 @@ impl World {
             actions.push(Action::Drain { shard });
         }
         if state.handover.is_some() {
-            actions.push(Action::Inherit { shard });
+            actions.push(Action::ElectSuccessor { shard });
         }
         for surviving in 0..=state.leader.pending.len() {
             if self.budget.crashes > 0 {
                 actions.push(Action::Crash { shard, surviving });
             }
-            if self.budget.ghosts > 0 && state.ghost.is_none() {
-                actions.push(Action::Supplant { shard, surviving });
+            if self.budget.stale_leaders > 0 && state.stale_leader.is_none() {
+                actions.push(Action::Depose { shard, surviving });
             }
         }
-        for who in self.instances(shard) {
-            let instance = self.instance(shard, who);
+        for which in self.instances(shard) {
+            let instance = self.instance(shard, which);
             if !instance.results.is_empty() {
-                actions.push(Action::Result { shard, who });
+                actions.push(Action::Result { shard, which });
             }
             let due = instance.machine.next_wake();
             if due.is_some_and(|due| due < self.reading(shard).earliest) {
-                actions.push(Action::Tick { shard, who });
+                actions.push(Action::Tick { shard, which });
             }
-            if self.budget.bumps > 0 {
+            if self.budget.closes > 0 {
                 for ahead in [0, STRIDE / 2, STRIDE + 2] {
-                    actions.push(Action::Bump { shard, who, ahead });
+                    actions.push(Action::CloseTimestamp { shard, which, ahead });
                 }
             }
-            if self.budget.aheads > 0 {
+            if self.budget.pushes > 0 {
                 for lead in [0, STRIDE / 2] {
-                    actions.push(Action::Ahead { shard, who, lead });
+                    actions.push(Action::Push { shard, which, lead });
                 }
             }
         }
@@ -354,40 +354,42 @@ impl World {
         }
     }
 
-    /// Does it; `false` if nothing but the disappearance of a message came of it.
+    /// Performs the action. Returns `false` if its only effect was to consume a message.
     pub fn perform(&mut self, action: &Action) -> bool {
         match *action {
-            Action::Deliver { message, who, stays } => return self.deliver(message, who, stays),
+            Action::Deliver { message, which, is_duplicated } => {
+                return self.deliver(message, which, is_duplicated);
+            }
             Action::Accept { shard } => self.accept(shard),
-            Action::Doubt { shard } => self.doubt(shard),
+            Action::ReportUnknown { shard } => self.report_unknown(shard),
             Action::Drop { shard } => {
                 self.shards[shard].leader.pending.remove(0);
             }
-            Action::Result { shard, who } => self.result(shard, who),
+            Action::Result { shard, which } => self.result(shard, which),
             Action::Crash { shard, surviving } => {
                 self.budget.crashes -= 1;
                 self.succeed(shard, surviving, None);
             }
-            Action::Supplant { shard, surviving } => {
-                self.budget.ghosts -= 1;
-                let ghost = self.succeed(shard, surviving, None);
-                self.shards[shard].ghost = Some(ghost);
+            Action::Depose { shard, surviving } => {
+                self.budget.stale_leaders -= 1;
+                let stale_leader = self.succeed(shard, surviving, None);
+                self.shards[shard].stale_leader = Some(stale_leader);
             }
-            Action::Relead { shard } => {
-                self.shards[shard].leader.wants_lead = false;
+            Action::ResumeLeadership { shard } => {
+                self.shards[shard].leader.awaits_leadership = false;
                 let leadership = self.shards[shard].leader.leadership;
-                self.step(shard, Who::Leader, Input::Gained(leadership));
+                self.step(shard, Which::Leader, Input::LeadershipGained(leadership));
             }
             Action::Drain { shard } => {
                 self.budget.transfers -= 1;
                 self.shards[shard].leader.is_transferring = true;
-                self.step(shard, Who::Leader, Input::Drain);
+                self.step(shard, Which::Leader, Input::Drain);
             }
             Action::TransferFails { shard } => {
                 self.shards[shard].leader.is_transferring = false;
-                self.step(shard, Who::Leader, Input::TransferEnded);
+                self.step(shard, Which::Leader, Input::TransferEnded);
             }
-            Action::Inherit { shard } => {
+            Action::ElectSuccessor { shard } => {
                 let handover = self.shards[shard].handover.take();
                 self.succeed(shard, 0, handover);
             }
@@ -396,22 +398,22 @@ impl World {
                 self.time += TIME_STEP;
                 self.start_due();
             }
-            Action::Tick { shard, who } => self.step(shard, who, Input::Tick),
+            Action::Tick { shard, which } => self.step(shard, which, Input::Tick),
             Action::Clock { shard, forward } => {
                 self.budget.clocks -= 1;
                 self.shards[shard].clock_offset += if forward { 4 } else { -4 };
             }
-            Action::Bump { shard, who, ahead } => {
-                self.budget.bumps -= 1;
-                self.bump(shard, who, Timestamp(self.time + ahead));
+            Action::CloseTimestamp { shard, which, ahead } => {
+                self.budget.closes -= 1;
+                self.close_timestamp(shard, which, Timestamp(self.time + ahead));
             }
-            Action::Ahead { shard, who, lead } => {
-                self.budget.aheads -= 1;
-                self.step(shard, who, Input::Ahead { token: 0, lead_nanos: lead });
+            Action::Push { shard, which, lead } => {
+                self.budget.pushes -= 1;
+                self.step(shard, which, Input::PushClosedTimestamp { token: 0, lead_nanos: lead });
             }
-            Action::Seen => {
-                self.budget.seen -= 1;
-                self.seen();
+            Action::ReportDelivery => {
+                self.budget.deliveries -= 1;
+                self.report_delivery();
             }
             Action::Timeout { transaction } => {
                 self.budget.timeouts -= 1;
@@ -421,23 +423,23 @@ impl World {
         true
     }
 
-    fn instances(&self, shard: usize) -> impl Iterator<Item = Who> + use<> {
-        let ghost = self.shards[shard].ghost.is_some();
-        [Some(Who::Leader), ghost.then_some(Who::Ghost)].into_iter().flatten()
+    fn instances(&self, shard: usize) -> impl Iterator<Item = Which> + use<> {
+        let stale_leader = self.shards[shard].stale_leader.is_some();
+        [Some(Which::Leader), stale_leader.then_some(Which::Stale)].into_iter().flatten()
     }
 
-    fn instance(&self, shard: usize, who: Who) -> &Instance {
+    fn instance(&self, shard: usize, which: Which) -> &Instance {
         let state = &self.shards[shard];
-        match (who, &state.ghost) {
-            (Who::Ghost, Some(ghost)) => ghost,
+        match (which, &state.stale_leader) {
+            (Which::Stale, Some(stale_leader)) => stale_leader,
             _ => &state.leader,
         }
     }
 
-    fn instance_mut(&mut self, shard: usize, who: Who) -> &mut Instance {
+    fn instance_mut(&mut self, shard: usize, which: Which) -> &mut Instance {
         let state = &mut self.shards[shard];
-        match (who, &mut state.ghost) {
-            (Who::Ghost, Some(ghost)) => ghost,
+        match (which, &mut state.stale_leader) {
+            (Which::Stale, Some(stale_leader)) => stale_leader,
             _ => &mut state.leader,
         }
     }
@@ -450,74 +452,83 @@ impl World {
         }
     }
 
-    // ----- how it happens -----
+    // ----- transitions -----
 
-    fn deliver(&mut self, message: usize, who: Who, stays: bool) -> bool {
-        let letter = self.network[message].clone();
-        let shard = letter.to.0 as usize;
-        if stays {
+    fn deliver(&mut self, message: usize, which: Which, is_duplicated: bool) -> bool {
+        let envelope = self.network[message].clone();
+        let shard = envelope.to.0 as usize;
+        if is_duplicated {
             self.budget.duplicates -= 1;
-            self.copied |= match &letter.message {
+            self.has_duplicate |= match &envelope.message {
                 ShardMessage::Commit(_) => true,
-                ShardMessage::Prepare(prepare) => prepare.lead.is_some(),
+                ShardMessage::Prepare(prepare) => prepare.deciding_part.is_some(),
                 _ => false,
             };
         } else {
             self.network.remove(message);
         }
-        let before = self.instance(shard, who).fingerprint;
-        let letters = self.network.len();
+        let before = self.instance(shard, which).fingerprint;
+        let envelopes = self.network.len();
         let replies: usize = self.transactions.iter().map(|one| one.replied.len()).sum();
-        self.step(shard, who, Input::Message(letter.message.clone()));
-        self.instance(shard, who).fingerprint != before
-            || self.network.len() != letters
+        self.step(shard, which, Input::Message(envelope.message.clone()));
+        self.instance(shard, which).fingerprint != before
+            || self.network.len() != envelopes
             || self.transactions.iter().map(|one| one.replied.len()).sum::<usize>() != replies
     }
 
-    /// Steps an adjudicator, flushes it, and does what it says.
-    fn step(&mut self, shard: usize, who: Who, input: Input) {
+    /// Steps an adjudicator, flushes it, and performs its outputs.
+    fn step(&mut self, shard: usize, which: Which, input: Input) {
         let now = self.reading(shard);
         let mut outputs = std::mem::take(&mut self.outputs);
-        let instance = self.instance_mut(shard, who);
+        let instance = self.instance_mut(shard, which);
         let machine = Arc::make_mut(&mut instance.machine);
         machine.step(now, input, &mut outputs);
         machine.step(now, Input::Flush, &mut outputs);
         instance.refresh();
         for output in outputs.drain(..) {
-            self.obey(shard, who, output);
+            self.perform_output(shard, which, output);
         }
         self.outputs = outputs;
     }
 
-    fn obey(&mut self, shard: usize, who: Who, output: Output) {
+    fn perform_output(&mut self, shard: usize, which: Which, output: Output) {
         match output {
-            Output::Append { number, entry } => match who {
-                Who::Leader => self.shards[shard].leader.pending.push((number, entry, false)),
-                // The journal takes nothing from a deposed leader (F1 rests on Raft).
-                Who::Ghost => {
+            Output::Append { number, entry } => match which {
+                Which::Leader => self.shards[shard].leader.pending.push((number, entry, false)),
+                // Raft rejects appends from a deposed leader, which F1 relies on.
+                Which::Stale => {
                     let result = Err(JournalError::NotLeader { leader: None });
-                    self.instance_mut(shard, who).results.push((number, result));
+                    self.instance_mut(shard, which).results.push((number, result));
                 }
             },
             Output::Reply { id, outcome } => self.replied(id, outcome),
             Output::Send { to, message } => self.post(to, message),
-            Output::Promised { answer: Ok(promise), .. } => {
-                let term = self.instance(shard, who).term;
-                self.promises.push(Heard { term, promise, over: Timestamp::ZERO });
+            Output::Closed { answer: Ok(closed), .. } => {
+                let term = self.instance(shard, which).term;
+                self.closed_timestamps.push(HeldClosedTimestamp {
+                    term,
+                    closed,
+                    in_flight_up_to: Timestamp::ZERO,
+                });
             }
-            Output::Promised { answer: Err(_), .. } => {}
-            Output::Ahead { promise: Some(PromiseAhead { promise, over }), .. } => {
-                let term = self.instance(shard, who).term;
-                self.promises.push(Heard { term, promise, over });
+            Output::Closed { answer: Err(_), .. } => {}
+            Output::Pushed {
+                closed: Some(PushedClosedTimestamp { closed, in_flight_up_to }),
+                ..
+            } => {
+                let term = self.instance(shard, which).term;
+                self.closed_timestamps.push(HeldClosedTimestamp { term, closed, in_flight_up_to });
             }
-            Output::Ahead { promise: None, .. } => {}
+            Output::Pushed { closed: None, .. } => {}
             Output::Status { id, status } => {
                 if let Some(transaction) = self.transaction(id) {
                     self.coordinate(transaction, Event::Status(status));
                 }
             }
             Output::Handover(handover) => self.shards[shard].handover = Some(handover),
-            Output::Relead => self.instance_mut(shard, who).wants_lead = who == Who::Leader,
+            Output::AwaitLeadership => {
+                self.instance_mut(shard, which).awaits_leadership = which == Which::Leader
+            }
         }
     }
 
@@ -539,9 +550,9 @@ impl World {
         let mut hasher = Digest::default();
         (to, &message).hash(&mut hasher);
         let hash = hasher.finish();
-        // The same message twice on its way is the fault of duplication, which has its own action.
-        if self.network.iter().all(|letter| letter.hash != hash) {
-            self.network.push(Arc::new(Letter { hash, to, message }));
+        // Keep one copy of equal messages. Duplication has its own action.
+        if self.network.iter().all(|envelope| envelope.hash != hash) {
+            self.network.push(Arc::new(Envelope { hash, to, message }));
         }
     }
 
@@ -569,41 +580,41 @@ impl World {
                 coordinator::Action::Send { to, message } => self.post(to, message),
                 coordinator::Action::Wait { .. } => {}
                 coordinator::Action::Done(outcome) => {
-                    self.transactions[transaction].told = Some(outcome);
+                    self.transactions[transaction].reported = Some(outcome);
                 }
             }
         }
     }
 
-    fn bump(&mut self, shard: usize, who: Who, at_least: Timestamp) {
-        self.step(shard, who, Input::Bump { token: at_least.0, at_least });
+    fn close_timestamp(&mut self, shard: usize, which: Which, at_least: Timestamp) {
+        self.step(shard, which, Input::CloseTimestamp { token: at_least.0, at_least });
     }
 
     fn accept(&mut self, shard: usize) {
         let state = &mut self.shards[shard];
-        let (number, entry, doubted) = state.leader.pending.remove(0);
+        let (number, entry, is_unknown) = state.leader.pending.remove(0);
         state.journal.push(Durable::new(state.leader.term, entry));
         let position = Position(state.journal.len() as u64);
-        if !doubted {
+        if !is_unknown {
             state.leader.results.push((number, Ok(position)));
         }
     }
 
-    fn doubt(&mut self, shard: usize) {
-        self.budget.doubts -= 1;
+    fn report_unknown(&mut self, shard: usize) {
+        self.budget.unknown_results -= 1;
         let leader = &mut self.shards[shard].leader;
         leader.pending[0].2 = true;
-        let result = Err(JournalError::Unknown { reason: "doubt".to_owned() });
+        let result = Err(JournalError::Unknown { reason: "injected".to_owned() });
         leader.results.push((leader.pending[0].0, result));
     }
 
-    fn result(&mut self, shard: usize, who: Who) {
-        let (number, result) = self.instance_mut(shard, who).results.remove(0);
-        self.step(shard, who, Input::Appended { number, result });
+    fn result(&mut self, shard: usize, which: Which) {
+        let (number, result) = self.instance_mut(shard, which).results.remove(0);
+        self.step(shard, which, Input::Appended { number, result });
     }
 
-    /// A successor takes over; `surviving` of the appends under way are in the journal before it does. Returns the
-    /// predecessor.
+    /// Elects a successor after the first `surviving` pending appends have become durable. Returns
+    /// the predecessor.
     fn succeed(
         &mut self,
         shard: usize,
@@ -640,8 +651,8 @@ impl World {
             self.config.clone(),
         );
         let mut old = std::mem::replace(&mut state.leader, successor);
-        for (number, _, doubted) in std::mem::take(&mut old.pending) {
-            if !doubted {
+        for (number, _, is_unknown) in std::mem::take(&mut old.pending) {
+            if !is_unknown {
                 let reason = "leadership moved".to_owned();
                 old.results.push((number, Err(JournalError::Unknown { reason })));
             }
@@ -649,7 +660,7 @@ impl World {
         old
     }
 
-    /// Up to where a reader would believe the merged history to be complete.
+    /// The watermark that a crossbar would compute from the journals and the closed timestamps.
     fn watermark(&self) -> Timestamp {
         let complete = self.shards.iter().enumerate().map(|(shard, state)| {
             let entries =
@@ -657,22 +668,22 @@ impl World {
                     JournalEntry::Transactions(all) => all.last().map(|one| one.tau_commit),
                     JournalEntry::Ceiling(_) => None,
                 });
-            let promised = self
-                .promises
+            let closed_up_to = self
+                .closed_timestamps
                 .iter()
-                .filter(|Heard { promise, over, .. }| {
-                    promise.journal.0 as usize == shard
-                        && promise.after.0 as usize <= state.journal.len()
-                        && *over <= entries.unwrap_or_default()
+                .filter(|HeldClosedTimestamp { closed, in_flight_up_to, .. }| {
+                    closed.journal.0 as usize == shard
+                        && closed.after.0 as usize <= state.journal.len()
+                        && *in_flight_up_to <= entries.unwrap_or_default()
                 })
-                .map(|heard| heard.promise.up_to)
+                .map(|held| held.closed.up_to)
                 .max();
-            entries.max(promised).unwrap_or_default()
+            entries.max(closed_up_to).unwrap_or_default()
         });
         complete.min().unwrap_or_default()
     }
 
-    fn seen(&mut self) {
+    fn report_delivery(&mut self) {
         let (after, up_to) = (self.delivered, self.watermark());
         self.delivered = up_to;
         let committed: Vec<(TransactionId, Timestamp)> = self
@@ -681,9 +692,9 @@ impl World {
             .map(|(_, one)| (one.id, one.tau_commit))
             .collect();
         for shard in 0..self.shards.len() {
-            for who in self.instances(shard) {
+            for which in self.instances(shard) {
                 let committed = committed.clone();
-                self.step(shard, who, Input::Seen { after, up_to, committed });
+                self.step(shard, which, Input::Delivered { after, up_to, committed });
             }
         }
     }
@@ -704,15 +715,15 @@ impl World {
         })
     }
 
-    /// Tells states apart.
+    /// A hash that identifies the state.
     pub fn fingerprint(&self) -> u128 {
         let mut hasher = Digest::default();
-        (self.time, self.delivered, self.copied, self.budget).hash(&mut hasher);
+        (self.time, self.delivered, self.has_duplicate, self.budget).hash(&mut hasher);
         for shard in &self.shards {
             shard.leader.hash_into(&mut hasher);
-            shard.ghost.is_some().hash(&mut hasher);
-            if let Some(ghost) = &shard.ghost {
-                ghost.hash_into(&mut hasher);
+            shard.stale_leader.is_some().hash(&mut hasher);
+            if let Some(stale_leader) = &shard.stale_leader {
+                stale_leader.hash_into(&mut hasher);
             }
             (shard.clock_offset, &shard.handover).hash(&mut hasher);
             for durable in &shard.journal {
@@ -721,10 +732,11 @@ impl World {
         }
         for one in &self.transactions {
             one.coordinator.fingerprint(&mut hasher);
-            (one.started, &one.told).hash(&mut hasher);
+            (one.started, &one.reported).hash(&mut hasher);
         }
-        self.promises.hash(&mut hasher);
-        let network = self.network.iter().fold(0u64, |sum, letter| sum.wrapping_add(letter.hash));
+        self.closed_timestamps.hash(&mut hasher);
+        let network =
+            self.network.iter().fold(0u64, |sum, envelope| sum.wrapping_add(envelope.hash));
         network.hash(&mut hasher);
         hasher.wide()
     }
@@ -750,15 +762,15 @@ impl Instance {
         let mut machine = Adjudicator::new(shard, config);
         let now = ClockReading::exact(Timestamp(START));
         if let Some(handover) = handover {
-            machine.step(now, Input::Offered(handover), &mut Vec::new());
+            machine.step(now, Input::HandoverReceived(handover), &mut Vec::new());
         }
-        machine.step(now, Input::Gained(leadership), &mut Vec::new());
+        machine.step(now, Input::LeadershipGained(leadership), &mut Vec::new());
         let mut instance = Instance {
             machine: Arc::new(machine),
             fingerprint: 0,
             term,
             leadership,
-            wants_lead: false,
+            awaits_leadership: false,
             is_transferring: false,
             pending: Vec::new(),
             results: Vec::new(),
@@ -774,7 +786,8 @@ impl Instance {
     }
 
     fn hash_into(&self, hasher: &mut impl Hasher) {
-        (self.fingerprint, self.term, self.wants_lead, &self.pending, &self.results).hash(hasher);
+        (self.fingerprint, self.term, self.awaits_leadership, &self.pending, &self.results)
+            .hash(hasher);
         self.is_transferring.hash(hasher);
     }
 }

@@ -23,7 +23,7 @@ use planner::plan::{
 };
 use protocol::TableId;
 use protocol::storage::{Direction, Filtered, ReadError, ScanCursor, StoredRow};
-use protocol::transaction::{Addition, Check, ConflictClass, Gap, Write};
+use protocol::transaction::{Check, ConflictClass, Gap, RowDelta, Write};
 use types::formats::Formats;
 use types::{Datum, Oid, Row, SqlResult, SqlType, compare, oid};
 
@@ -186,9 +186,9 @@ impl Environment for MemoryEnv {
         Ok(())
     }
 
-    fn add(&self, addition: Addition, value: Bytes) -> SqlResult<()> {
+    fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
         let class = Some(ConflictClass::Delta);
-        self.write(Write { key: addition.key, value: Some(value), class })
+        self.write(Write { key: row_delta.key, value: Some(value), class })
     }
 
     fn guard(&self, _: Gap) -> SqlResult<()> {

@@ -1,5 +1,8 @@
-//! The checker against the crate `adya`, an independent reading of Elle, on the same random histories as against brute
-//! force, and on the corpus. `CHECKER_HISTORIES=100000 cargo test -p checkers --test checkers adya -- --nocapture` for more.
+//! Compares the checker with the crate `adya`, an independent implementation of Elle, on random
+//! histories and on the corpus.
+//!
+//! For a longer run: `CHECKER_HISTORIES=100000 cargo test -p checkers --test checkers adya --
+//! --nocapture`
 
 use crate::generator::history;
 use checkers::{History, Level, Operation, Status, check};
@@ -11,12 +14,12 @@ const LEVELS: [(Level, &str); 4] = [
     (Level::StrictSerializable, "strict-serializable"),
 ];
 
-/// The history as adya reads it: an event a line.
+/// The history in adya's format: one JSON event per line.
 fn as_json(history: &History) -> String {
     let mut events: Vec<(u32, String)> = Vec::new();
     for (number, one) in history.transactions.iter().enumerate() {
-        // adya knows a transaction by its completion: what never completed ends in the end, unknown, and its process
-        // does nothing else.
+        // adya needs a completion for every transaction. One that never completed gets an unknown
+        // outcome at the end, and a process of its own.
         let process = if one.completed.is_some() { one.process as usize } else { 1_000 + number };
         let event = |kind: &str, shown: bool| {
             let steps: Vec<String> =
@@ -44,7 +47,8 @@ fn operation(step: &Operation, shown: bool) -> String {
     }
 }
 
-/// Whether the two agree. A history in which nobody depends on anybody is valid, and adya says that it does not know.
+/// Returns the shared verdict, or describes the disagreement. adya reports a history without
+/// dependencies as unknown, which counts as valid.
 fn agree(history: &History, level: Level, name: &str) -> Result<bool, String> {
     let theirs = adya::History::from_json(&as_json(history)).expect("a history that adya reads");
     let options = adya::Opts { models: vec![name.to_owned()], ..adya::Opts::default() };
@@ -61,7 +65,7 @@ fn agree(history: &History, level: Level, name: &str) -> Result<bool, String> {
 
 /// Checks: I1, I3, L1
 #[test]
-fn verdicts_on_random_histories_are_those_of_adya() {
+fn verdicts_match_adya_on_random_histories() {
     let wanted = std::env::var("CHECKER_HISTORIES").ok().and_then(|text| text.parse().ok());
     let histories: u64 = wanted.unwrap_or(3_000);
     let (mut valid, mut invalid, mut different) = (0_u64, 0_u64, Vec::new());
@@ -83,12 +87,12 @@ fn verdicts_on_random_histories_are_those_of_adya() {
     assert!(valid > histories && invalid > histories / 4, "{valid} valid, {invalid} invalid");
 }
 
-/// Known histories on which adya says something else, and why.
+/// Corpus histories on which adya's verdict differs, with the reason.
 const DIFFERENT: [(&str, &str); 1] =
-    [("bad-garbage-read", "a value that nobody wrote has no writer, so Elle and adya lay no edge")];
+    [("bad-garbage-read", "a garbage value has no writer, so Elle and adya add no edge")];
 
 #[test]
-fn verdicts_on_the_corpus_are_those_of_adya_but_for_explained_ones() {
+fn verdicts_match_adya_on_the_corpus_except_for_known_differences() {
     let text = include_str!("../../corpus/corpus.jsonl");
     let mut different = Vec::new();
     for line in text.lines() {

@@ -1,4 +1,4 @@
-//! The known good and known bad histories: every verdict as expected, and every bad one for the reason expected.
+//! The corpus of known histories: each must get the expected verdict, with the expected anomalies.
 
 use std::collections::BTreeSet;
 
@@ -34,20 +34,21 @@ fn names(report: &Report) -> BTreeSet<String> {
     report.findings.iter().map(|finding| finding.name()).collect()
 }
 
-/// Our real-time order contains the order of processes, so what Elle calls a cycle of processes is one of real time here.
-/// A read that misses what was acknowledged is a cycle for Elle and a lost append here, or both.
+/// Our real-time order includes process order, so Elle's process cycles are real-time cycles here.
+/// A read that misses an acknowledged append is a cycle for Elle; here it is a lost append, a
+/// cycle, or both.
 fn covers(found: &BTreeSet<String>, expected: &str) -> bool {
     let expected = expected.replace("-process", "-realtime");
     found.contains(&expected)
         || found.iter().any(|name| name.strip_suffix("-realtime") == Some(&expected))
-        // A shorter circle through real time tells the same story.
+        // A shorter cycle through real time proves the same anomaly.
         || (expected == "G-single-realtime"
             && ["G-nonadjacent", "G0-realtime"].iter().any(|other| found.contains(*other)))
 }
 
 /// Checks: L1, I1
 #[test]
-fn all_55_verdicts_are_as_expected() {
+fn corpus_verdicts_match_the_expected_ones() {
     let cases = cases();
     assert_eq!(cases.len(), 55);
     let mut wrong = Vec::new();
@@ -68,10 +69,10 @@ fn all_55_verdicts_are_as_expected() {
 }
 
 #[test]
-fn write_skew_is_seen_and_refused_under_serializability_only() {
+fn write_skew_is_counted_and_violates_only_serializability() {
     for case in cases().iter().filter(|case| case.valid && case.classes == ["G2-item"]) {
         if case.name == "ok-read-only-anomaly-fekete" {
-            // Its writer of the other account is left out, so there is nothing that a serial order could not explain.
+            // This history omits the writer of the other account, so it has a serial order.
             continue;
         }
         let snapshot = check(&case.history, Level::StrongSnapshot);
@@ -82,7 +83,7 @@ fn write_skew_is_seen_and_refused_under_serializability_only() {
 }
 
 #[test]
-fn a_witness_reads_as_a_circle_in_english() {
+fn witness_explains_the_cycle_in_prose() {
     let cases = cases();
     let case = cases.iter().find(|case| case.name == "bad-Gsingle-read-skew").expect("a case");
     let report = check(&case.history, Level::Snapshot);
@@ -91,12 +92,12 @@ fn a_witness_reads_as_a_circle_in_english() {
         finding.witness,
         "T0 did not see what T1 appended to key 0, so T0 began before T1 committed; \
          T0 read what T1 appended to key 1, so T1 committed before T0 began: \
-         a circle, so no order of beginnings and commits explains it"
+         a cycle, so no order of begins and commits explains it"
     );
 }
 
 #[test]
-fn without_real_time_a_stale_read_is_legal() {
+fn stale_read_is_legal_without_real_time_order() {
     for case in cases().iter().filter(|case| case.classes == ["G-single-realtime"]) {
         assert!(!check(&case.history, Level::StrongSnapshot).is_valid(), "{}", case.name);
         let plain = check(&case.history, Level::Snapshot);

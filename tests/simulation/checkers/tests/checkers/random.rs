@@ -1,5 +1,7 @@
-//! The checker against trying every order, on random small histories of a database that is right or broken in a random
-//! way. `CHECKER_HISTORIES=100000 cargo test -p checkers --test checkers random --release` for more.
+//! Compares the checker with brute force on small random histories.
+//!
+//! For a longer run: `CHECKER_HISTORIES=100000 cargo test -p checkers --test checkers random
+//! --release`
 
 use std::collections::BTreeMap;
 
@@ -9,8 +11,9 @@ use rand::{Rng, SeedableRng};
 
 use crate::generator::{Flaw, history};
 
-/// Appends that were acknowledged and never read have no place in the order, so the checker may miss a conflict of two.
-fn has_unplaced(history: &History) -> bool {
+/// Whether an acknowledged append was never read. Such appends cannot be ordered, so the checker
+/// may miss a conflict between two of them.
+fn has_unordered_appends(history: &History) -> bool {
     let seen = |wanted: u64| {
         history.transactions.iter().any(|one| {
             one.status == Status::Committed
@@ -28,7 +31,7 @@ fn has_unplaced(history: &History) -> bool {
 
 /// Checks: I1, I3, L1
 #[test]
-fn verdicts_agree_with_trying_every_order() {
+fn verdicts_match_brute_force() {
     let wanted = std::env::var("CHECKER_HISTORIES").ok().and_then(|text| text.parse().ok());
     let histories: u64 = wanted.unwrap_or(3_000);
     let levels = [
@@ -38,14 +41,14 @@ fn verdicts_agree_with_trying_every_order() {
         Level::Serializable,
         Level::StrictSerializable,
     ];
-    let (mut valid, mut invalid, mut unplaced) = (0u64, 0u64, 0u64);
+    let (mut valid, mut invalid, mut unordered) = (0u64, 0u64, 0u64);
     for seed in 0..histories {
         let (history, flaw) = history(seed);
         for level in levels {
             let report = check(&history, level);
             let explainable = brute::explainable(&history, level);
-            if report.is_valid() && !explainable && has_unplaced(&history) {
-                unplaced += 1;
+            if report.is_valid() && !explainable && has_unordered_appends(&history) {
+                unordered += 1;
                 continue;
             }
             assert_eq!(
@@ -56,11 +59,11 @@ fn verdicts_agree_with_trying_every_order() {
             );
             *(if explainable { &mut valid } else { &mut invalid }) += 1;
             if flaw == Flaw::None && !level_is_serial(level) {
-                assert!(explainable, "seed {seed}, {level:?}: a right database was refused");
+                assert!(explainable, "seed {seed}, {level:?}: a correct database was rejected");
             }
         }
     }
-    eprintln!("{histories} histories: {valid} valid, {invalid} invalid, {unplaced} without order");
+    eprintln!("{histories} histories: {valid} valid, {invalid} invalid, {unordered} without order");
     assert!(valid > histories && invalid > histories / 2, "{valid} valid, {invalid} invalid");
 }
 
@@ -68,10 +71,12 @@ fn level_is_serial(level: Level) -> bool {
     matches!(level, Level::Serializable | Level::StrictSerializable)
 }
 
-/// The figure of the test plan: a million transactions in a minute.
-/// `CHECKER_TRANSACTIONS=1000000 cargo test -p checkers --test checkers --release -- --nocapture million`
+/// Prints the time to check a large valid history. For a million transactions:
+///
+/// `CHECKER_TRANSACTIONS=1000000 cargo test -p checkers --test checkers --release -- --nocapture
+/// million`
 #[test]
-fn a_million_transactions_take_time_in_proportion() {
+fn checker_scales_to_a_million_transactions() {
     let wanted = std::env::var("CHECKER_TRANSACTIONS").ok().and_then(|text| text.parse().ok());
     let count: u64 = wanted.unwrap_or(20_000);
     let mut random = StdRng::seed_from_u64(7);
@@ -79,7 +84,7 @@ fn a_million_transactions_take_time_in_proportion() {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut value = 0;
     for index in 0..count {
-        // Keys retire, so that lists stay short.
+        // Move on to new keys regularly, so that lists stay short.
         let operations: Vec<Operation> = (0..4)
             .map(|_| {
                 let key = index / 64 * 8 + random.random_range(0..8);

@@ -1,4 +1,4 @@
-//! Rows that are committed ahead: every interleaving, and that each rule is needed.
+//! Rows that are committed ahead: all interleavings are correct, and each rule is needed.
 
 use model::ahead::{Model, Mutation, Violation};
 

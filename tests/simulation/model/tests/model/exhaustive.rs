@@ -1,17 +1,19 @@
-//! Every interleaving of every scenario, with the adjudicator as it is.
+//! Explores every interleaving of every scenario, without mutations.
 //!
-//! `MODEL_STATES=20000000 cargo test -p model --profile simulation --test model exhaustive -- --nocapture` goes on to the scenarios with
-//! all faults at once, up to that many states of each.
+//! To search the scenarios with all faults further, up to a number of states each:
+//!
+//! `MODEL_STATES=20000000 cargo test -p model --profile simulation --test model exhaustive --
+//! --nocapture`
 #![allow(clippy::print_stdout)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use model::{explore, scenarios};
 
-/// More states than any scenario has; a scenario that grows beyond is to be cut in two.
+/// More states than any scenario has. Split a scenario that outgrows it.
 const MAX_STATES: usize = 1_500_000;
 
-/// Searches that run at the same time.
+/// Searches that run in parallel.
 const WORKERS: usize = 3;
 
 /// Checks: I1, I2, D1, D2, F1, F2, A1

@@ -11,7 +11,7 @@ fn check(plans: &[Plan], faults: usize, mutation: Option<Mutation>) -> Result<u6
 
 /// Checks: I1
 #[test]
-fn no_update_is_lost_and_only_a_fault_or_an_optimistic_commit_refuses_a_holder() {
+fn row_locks_lose_no_update_and_cause_no_needless_abort() {
     for (plans, faults) in [(&LOCKING[..], 0), (&LOCKING[..2], 2), (&MIXED[..], 1)] {
         let runs = check(plans, faults, None).expect("no violation");
         assert!(runs > 1_000, "{runs} interleavings of {plans:?}");
@@ -19,7 +19,7 @@ fn no_update_is_lost_and_only_a_fault_or_an_optimistic_commit_refuses_a_holder()
 }
 
 #[test]
-fn locks_alone_are_safe_until_one_is_lost_or_ignored() {
+fn row_locks_without_validation_lose_updates_after_faults() {
     let trusts = Some(Mutation::TrustLocks);
     assert!(check(&LOCKING[..2], 0, trusts).is_ok());
     assert_eq!(check(&LOCKING[..2], 1, trusts), Err(Violation::LostUpdate));

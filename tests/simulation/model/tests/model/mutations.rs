@@ -1,5 +1,5 @@
-//! A checker that does not notice a broken adjudicator is not a checker: each rule is left out once, and the property
-//! that it upholds must be seen to fail.
+//! Tests the model checker itself: each adjudicator rule is disabled in turn, and the property that
+//! depends on it must fail.
 #![allow(clippy::print_stdout)]
 
 use adjudicator::Mutation;
@@ -7,7 +7,7 @@ use model::{Property, explore, scenarios};
 
 const MAX_STATES: usize = 1_500_000;
 
-/// Searches the scenarios whose names begin so until one of them breaks.
+/// Searches the scenarios whose names start with `name` until one shows an expected violation.
 fn caught_in(name: &str, mutation: Mutation, expected: &[Property]) {
     for scenario in scenarios::all().into_iter().filter(|one| one.name.starts_with(name)) {
         let report = explore(&scenario.world(Some(mutation)), MAX_STATES);
@@ -22,7 +22,7 @@ fn caught_in(name: &str, mutation: Mutation, expected: &[Property]) {
             return;
         }
     }
-    panic!("{mutation:?} was not noticed");
+    panic!("{mutation:?} was not detected");
 }
 
 #[test]
@@ -50,13 +50,13 @@ fn acknowledgement_before_durable_is_caught() {
 }
 
 #[test]
-fn trusted_lost_go_ahead_is_caught_as_lost_update() {
-    caught_in("ring, time", Mutation::TrustLostGoAhead, &[Property::I1]);
+fn abort_on_lost_decision_is_caught_as_lost_update() {
+    caught_in("ring, time", Mutation::AbortOnLostDecision, &[Property::I1]);
 }
 
 #[test]
 fn reused_timestamp_is_caught() {
-    caught_in("ring, bump", Mutation::ReuseTimestamp, &[Property::I1, Property::I2, Property::F2]);
+    caught_in("ring, close", Mutation::ReuseTimestamp, &[Property::I1, Property::I2, Property::F2]);
 }
 
 #[test]
@@ -65,13 +65,13 @@ fn skipped_write_check_is_caught_as_lost_update() {
 }
 
 #[test]
-fn promise_above_the_ceiling_is_caught_when_a_successor_breaks_it() {
-    caught_in("late, crash", Mutation::PromiseAboveCeiling, &[Property::F2]);
+fn closing_above_the_ceiling_is_caught_after_a_failover() {
+    caught_in("late, crash", Mutation::CloseAboveCeiling, &[Property::F2]);
 }
 
 #[test]
-fn promise_over_entries_in_flight_is_caught() {
-    caught_in("ring, bump", Mutation::PromiseOverInFlight, &[Property::I2]);
+fn closing_over_appends_in_flight_is_caught() {
+    caught_in("ring, close", Mutation::CloseOverInFlight, &[Property::I2]);
 }
 
 #[test]
@@ -83,14 +83,14 @@ fn forgotten_outcomes_are_caught_as_double_commit() {
     );
 }
 
-/// The counter-example to the multi-shard commit as it was first written: a successor that refuses a repeated request because it is
-/// below its floor must not take down the fences of a transaction that its predecessor has committed.
+/// A successor that refuses a repeated request as below its floor must not release the
+/// participants' fences, because its predecessor may have committed the transaction.
 #[test]
-fn abandonment_without_authority_is_caught_as_lost_update() {
-    caught_in("pair, retry", Mutation::AbandonWithoutAuthority, &[Property::I1]);
+fn abort_without_authority_is_caught_as_lost_update() {
+    caught_in("pair, retry", Mutation::AbortWithoutAuthority, &[Property::I1]);
 }
 
 #[test]
-fn commits_below_what_was_promised_ahead_of_time_are_caught() {
-    caught_in("pair, ahead", Mutation::ForgetPromisedAhead, &[Property::I2, Property::F2]);
+fn commit_below_a_pushed_closed_timestamp_is_caught() {
+    caught_in("pair, push", Mutation::ForgetPushedTimestamp, &[Property::I2, Property::F2]);
 }

@@ -1,10 +1,10 @@
-//! The rules by which READ COMMITTED validates in storage, and that each is needed.
+//! Validation of READ COMMITTED in storage: the rules are correct, and each is needed.
 
 use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
 /// Checks: I1
 #[test]
-fn an_undone_change_loses_an_update_only_if_two_values_are_compared() {
+fn comparing_only_the_first_value_loses_an_update() {
     for rule in [KeyRule::Versions, KeyRule::ValuesAtEachClaim] {
         assert!(check_counter(rule).expect("no lost update") > 500);
     }
@@ -13,7 +13,7 @@ fn an_undone_change_loses_an_update_only_if_two_values_are_compared() {
 
 /// Checks: I1
 #[test]
-fn a_gap_may_lose_its_neighbour_only_if_it_grows() {
+fn exclusion_gap_must_grow_when_its_neighbour_is_deleted() {
     assert!(check_exclusion(true).expect("no overlap") > 1_000);
     assert!(check_exclusion(false).is_err());
 }

@@ -1,4 +1,4 @@
-//! Large transactions and revalidation: every interleaving, and that each rule is needed.
+//! Large transactions and revalidation: all interleavings are correct, and each rule is needed.
 
 use model::staged::{Model, Mutation, Plan, Violation};
 

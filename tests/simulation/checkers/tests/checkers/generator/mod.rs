@@ -1,4 +1,4 @@
-//! Random small histories of a database that is right or broken in a random way.
+//! Generates small random histories from a model database that is correct or has a random flaw.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use checkers::{History, Operation, Recorder, Status};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// How the database is broken.
+/// The bug that the model database has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     None,
     /// Each read takes a snapshot of its own.
     ReadCommitted,
-    /// Conflicts are not looked for.
+    /// Write conflicts are not detected.
     NoCheck,
     /// Snapshots may be old.
     Stale,
@@ -20,7 +20,7 @@ pub enum Flaw {
     Torn,
     /// Some writes of a commit are dropped.
     Lossy,
-    /// What failed is applied nevertheless.
+    /// Failed transactions may be applied.
     AppliedFailure,
 }
 
@@ -35,7 +35,7 @@ struct Open {
 struct Database {
     flaw: Flaw,
     random: StdRng,
-    /// Of each key: value, visible from, committed at.
+    /// Each key's values, with the time from which they are visible.
     versions: BTreeMap<u64, Vec<(u64, u64)>>,
     clock: u64,
     values: u64,
@@ -68,7 +68,7 @@ impl Database {
         steps.collect()
     }
 
-    /// Whether a key that it writes was written since it began.
+    /// Whether a key that the transaction writes has changed since its snapshot.
     fn conflicts(&self, open: &Open) -> bool {
         open.operations.iter().any(|step| match step {
             Operation::Append { key, .. } => self
@@ -143,7 +143,7 @@ pub fn history(seed: u64) -> (History, Flaw) {
         finish(&mut database, &mut recorder, &mut one);
         assert!(one.began <= database.clock);
     }
-    // All keys are read in the end, so that every version has its place.
+    // Finally read all keys, so that every version can be ordered.
     database.clock += 5;
     let reads: Vec<Operation> = (0..keys)
         .map(|key| Operation::Read { key, list: database.list(key, database.clock).into() })

@@ -96,7 +96,7 @@ pub async fn write(node: Arc<Node>, id: u64) {
         id: TransactionId(Uuid::from_u128(id.into())),
         tau_start,
         writes: vec![put(HEAD, id), put(id, head.as_deref().map_or(HEAD, number))],
-        additions: Vec::new(),
+        row_deltas: Vec::new(),
         checks: Vec::new(),
         ranges: Vec::new(),
         schema: Vec::new(),

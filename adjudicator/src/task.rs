@@ -1,8 +1,8 @@
-//! One shard's task: feeds the state machine and does what it says.
+//! The task of one shard: feeds inputs to the state machine and performs its outputs.
 //!
-//! The task takes whatever is in the inbox, steps through all of it, and then flushes: what a batch has decided is one
-//! journal entry. Appends are started in order and may be in flight at the same time; their results are polled here and
-//! fed back as inputs. The only timer is the state machine's own deadline, so an idle shard never wakes.
+//! The task steps through all requests in its inbox and then flushes, so the commits of one batch
+//! become one journal entry. Appends start in order and may overlap; their results are fed back as
+//! inputs. The only timer is the state machine's next deadline, so an idle shard never wakes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use protocol::adjudication::{BumpError, Promise, PromiseAhead, ShardMessage, ShardStatus};
+use protocol::adjudication::{
+    CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
+};
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp, TransactionId};
@@ -20,31 +22,44 @@ use runtime::Clock;
 use runtime::mischief::{Mark, Site, fires, reached};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::adjudicator::{Adjudicator, Input, Output};
-use crate::cluster::Peers;
 use crate::handover::Handover;
-use crate::lead::Quantile;
-use crate::measure::Measure;
+use crate::machine::{Adjudicator, Input, Output};
+use crate::metrics::Metrics;
+use crate::remote::ShardState;
+use crate::timestamp_lead::Quantile;
 
-/// Requests that wait for a shard's task.
+/// The capacity of a shard's inbox.
 pub(crate) const INBOX: usize = 8_192;
-/// Inputs taken in one batch.
+/// The most requests in one batch.
 const BATCH: usize = 1_024;
-/// How long to wait before asking for leadership again after the journal refused to say.
+/// The delay before waiting for leadership again, after the journal returned an error.
 const LEAD_RETRY: Duration = Duration::from_millis(100);
-/// How long to wait before asking again after an append was refused. A leader that a majority does not hear still counts as
-/// the leader and takes no appends: without a pause it would be asked and refused as fast as the processor goes.
-const RELEAD_PAUSE: Duration = Duration::from_millis(20);
-/// A wait for a timestamp reads the clock again this often, because the clock may step forward.
+/// The delay before waiting for leadership again, after a rejected append. A leader that has lost
+/// its quorum still reports itself as leader but rejects appends, so the task would spin without
+/// this delay.
+const REJECTED_APPEND_PAUSE: Duration = Duration::from_millis(20);
+/// A wait for a timestamp rereads the clock this often, because the clock may step forward.
 const CLOCK_RECHECK: Duration = Duration::from_millis(250);
-/// A timestamp further ahead is not closed early: the commits of other shards would have to wait until it has passed.
+/// A timestamp further ahead is not closed early, because commits on the other shards would then
+/// have to wait for it.
 const CLOSE_EARLY_NANOS: u64 = 2_000_000;
-/// Of an outcome that is late on purpose.
-const LATE: Duration = Duration::from_millis(50);
+/// The delay of an outcome under fault injection.
+const INJECTED_DELAY: Duration = Duration::from_millis(50);
 
-/// What can be asked of a shard.
+/// Carries messages between shards.
+///
+/// Contract: a message arrives at most once, in any order, or never.
+pub(crate) trait Peers: Send + Sync {
+    fn send(&self, from: ShardId, to: ShardId, message: ShardMessage);
+
+    /// Asks the other shards that this node leads to close `tau`, without waiting for their
+    /// answers.
+    fn close_others(&self, from: ShardId, tau: Timestamp);
+}
+
+/// A request in a shard's inbox.
 pub(crate) enum Request {
-    /// From a coordinator that wants to know the outcome.
+    /// A commit, or the deciding shard's prepare, from a coordinator that awaits the outcome.
     Commit {
         message: ShardMessage,
         id: TransactionId,
@@ -55,23 +70,23 @@ pub(crate) enum Request {
         id: TransactionId,
         reply: oneshot::Sender<ShardStatus>,
     },
-    /// From another shard, or a part of a transaction that another shard leads.
+    /// A one-way message: a vote, a decision, or a prepare for a participant.
     Message(ShardMessage),
-    Bump {
+    CloseTimestamp {
         at_least: Timestamp,
-        reply: oneshot::Sender<Result<Promise, BumpError>>,
+        reply: oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>,
     },
-    /// A promise ahead of time, and from now on commits as far ahead.
-    Ahead {
+    /// See [`Input::PushClosedTimestamp`].
+    PushClosedTimestamp {
         lead_nanos: u64,
-        reply: oneshot::Sender<Option<PromiseAhead>>,
+        reply: oneshot::Sender<Option<PushedClosedTimestamp>>,
     },
-    Seen {
+    Delivered {
         after: Timestamp,
         up_to: Timestamp,
         committed: Arc<Vec<(TransactionId, Timestamp)>>,
     },
-    /// Begins a planned transfer, which lasts until the sender of `ended` is dropped.
+    /// Starts a planned transfer, which lasts until the sender of `ended` is dropped.
     Drain {
         reply: oneshot::Sender<Arc<Handover>>,
         ended: oneshot::Receiver<()>,
@@ -80,38 +95,26 @@ pub(crate) enum Request {
         handover: Arc<Handover>,
         taken: oneshot::Sender<()>,
     },
-    /// How things stand.
-    Standing {
-        reply: oneshot::Sender<Standing>,
+    State {
+        reply: oneshot::Sender<ShardState>,
     },
 }
 
-/// How a shard stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Standing {
-    pub leading: bool,
-    /// `tau_start` below this is refused.
-    pub floor: Timestamp,
-    pub ceiling: Timestamp,
-    /// Keys in the conflict memory.
-    pub keys: usize,
-}
-
-/// What others read of a shard without asking it.
+/// State that the task publishes, for reading without a request.
 #[derive(Default)]
-pub(crate) struct Visible {
-    /// Votes that are not settled, for whoever feeds the shard with what was delivered.
-    pub unsettled: AtomicUsize,
-    /// The furthest promise so far. A promise stays true for ever, so it answers every request up to it.
-    pub promise: Mutex<Option<Promise>>,
-    /// See [`Quantile::of_appends`].
+pub(crate) struct Published {
+    /// The number of unresolved votes. Deliveries reach the shard only while this is not zero.
+    pub open_votes: AtomicUsize,
+    /// The highest closed timestamp so far. It holds forever, so it answers every request up to it.
+    pub closed: Mutex<Option<ClosedTimestamp>>,
+    /// See [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
 }
 
-/// The number, what came of it, and after how long.
+/// An append's number, result and latency.
 type AppendResult = (u64, Result<Position, JournalError>, Duration);
 
-pub(crate) struct Service {
+pub(crate) struct ShardTask {
     machine: Adjudicator,
     shard: ShardId,
     journal: Arc<dyn Journal>,
@@ -121,21 +124,21 @@ pub(crate) struct Service {
     appends: FuturesUnordered<BoxFuture<AppendResult>>,
     leading: Option<BoxFuture<Result<Leadership, JournalError>>>,
     commits: HashMap<TransactionId, Vec<oneshot::Sender<Outcome>>>,
-    questions: HashMap<TransactionId, Vec<oneshot::Sender<ShardStatus>>>,
-    bumps: HashMap<u64, oneshot::Sender<Result<Promise, BumpError>>>,
-    aheads: HashMap<u64, oneshot::Sender<Option<PromiseAhead>>>,
+    status_queries: HashMap<TransactionId, Vec<oneshot::Sender<ShardStatus>>>,
+    close_requests: HashMap<u64, oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>>,
+    push_requests: HashMap<u64, oneshot::Sender<Option<PushedClosedTimestamp>>>,
     next_token: u64,
     handover: Option<oneshot::Sender<Arc<Handover>>>,
     transfer_ended: Option<oneshot::Receiver<()>>,
-    /// The last append was refused because another node leads or the journal is closed.
+    /// The last append failed because another node leads or the journal is closed.
     deposed: bool,
     append_time: Quantile,
-    shared: Arc<Visible>,
+    published: Arc<Published>,
     outputs: Vec<Output>,
-    measure: Measure,
+    metrics: Metrics,
 }
 
-impl Service {
+impl ShardTask {
     pub fn new(
         machine: Adjudicator,
         shard: ShardId,
@@ -143,10 +146,10 @@ impl Service {
         clock: Arc<dyn Clock>,
         peers: Arc<dyn Peers>,
         inbox: mpsc::Receiver<Request>,
-        shared: Arc<Visible>,
-    ) -> Service {
+        published: Arc<Published>,
+    ) -> ShardTask {
         let leading = Some(journal.lead());
-        Service {
+        ShardTask {
             machine,
             shard,
             journal,
@@ -156,21 +159,21 @@ impl Service {
             appends: FuturesUnordered::new(),
             leading,
             commits: HashMap::new(),
-            questions: HashMap::new(),
-            bumps: HashMap::new(),
-            aheads: HashMap::new(),
+            status_queries: HashMap::new(),
+            close_requests: HashMap::new(),
+            push_requests: HashMap::new(),
             next_token: 0,
             handover: None,
             transfer_ended: None,
             deposed: false,
             append_time: Quantile::new(8),
-            shared,
+            published,
             outputs: Vec::new(),
-            measure: Measure::new(shard),
+            metrics: Metrics::new(shard),
         }
     }
 
-    /// Works until everybody who could ask is gone.
+    /// Runs until all senders of the inbox are dropped.
     pub async fn run(mut self) {
         let mut requests = Vec::with_capacity(BATCH);
         loop {
@@ -179,15 +182,15 @@ impl Service {
             tokio::select! {
                 biased;
                 Some(appended) = self.appends.next(), if !self.appends.is_empty() => {
-                    self.take_append(appended);
-                    self.take_ready_appends();
+                    self.on_appended(appended);
+                    self.drain_ready_appends();
                 }
                 _ = resolved(&mut self.transfer_ended), if self.transfer_ended.is_some() => {
                     self.transfer_ended = None;
                     self.step(Input::TransferEnded);
                 }
                 leadership = resolved(&mut self.leading), if self.leading.is_some() => {
-                    self.take_leadership(leadership);
+                    self.on_leadership(leadership);
                 }
                 count = self.inbox.recv_many(&mut requests, BATCH) => {
                     if count == 0 {
@@ -197,59 +200,61 @@ impl Service {
                 () = pause(sleep), if sleep.is_some() => self.step(Input::Tick),
             }
             if requests.iter().any(|request| matches!(request, Request::Commit { .. })) {
-                // A task that is woken runs before those that wait already: let them bring their commits into the same entry.
+                // Tokio runs a woken task ahead of the queued ones. Yield, so that they can add
+                // their commits to the same entry.
                 tokio::task::yield_now().await;
                 let room = BATCH - requests.len();
                 requests.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room));
             }
             for request in requests.drain(..) {
-                self.take(request);
+                self.handle(request);
             }
             self.step(Input::Flush);
-            self.measure.sizes(self.machine.sizes());
+            self.metrics.sizes(self.machine.sizes());
         }
     }
 
-    /// The machine acts when the clock is certainly past `at`.
+    /// The time to sleep until the clock is certainly past `at`.
     fn until(&self, at: Timestamp) -> Duration {
         let now = self.clock.now();
         let left = Duration::from_nanos(at.nanos_since(now.earliest).saturating_add(1));
-        // During a step `latest` moves first, and `earliest` is about to follow.
+        // While the clock steps forward, `latest` moves first and `earliest` follows soon.
         left.min(Duration::from_nanos(at.nanos_since(now.latest)) + CLOCK_RECHECK)
     }
 
-    /// Results that are there already, so that one batch follows many appends.
-    fn take_ready_appends(&mut self) {
+    /// Handles the append results that are ready, so that one flush follows many of them.
+    fn drain_ready_appends(&mut self) {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         for _ in 0..BATCH {
             match self.appends.poll_next_unpin(&mut context) {
-                std::task::Poll::Ready(Some(appended)) => self.take_append(appended),
+                std::task::Poll::Ready(Some(appended)) => self.on_appended(appended),
                 _ => return,
             }
         }
     }
 
-    fn take_append(&mut self, (number, result, took): AppendResult) {
+    fn on_appended(&mut self, (number, result, took): AppendResult) {
         if result.is_ok() {
-            self.append_time.take(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
-            let nanos = self.append_time.of_appends();
-            *self.shared.append_nanos.lock() = nanos;
-            self.machine.appends_take(nanos.unwrap_or_default());
+            self.append_time.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+            let nanos = self.append_time.append_latency();
+            *self.published.append_nanos.lock() = nanos;
+            self.machine.set_append_latency(nanos.unwrap_or_default());
         }
         self.step(Input::Appended { number, result });
     }
 
-    fn take_leadership(&mut self, leadership: Result<Leadership, JournalError>) {
+    fn on_leadership(&mut self, leadership: Result<Leadership, JournalError>) {
         self.leading = None;
         match leadership {
             Ok(_) if fires(Site::LeadAgain) => self.lead_after(LEAD_RETRY),
             Ok(leadership) => {
-                self.step(Input::Gained(leadership));
+                self.step(Input::LeadershipGained(leadership));
                 if self.machine.has_adopted() {
                     metrics::counter!("quorate_adjudicator_handovers_total").increment(1);
                 }
             }
-            // A journal that has stopped for good ends the shard's work; requests get their answer.
+            // The journal has stopped permanently. The shard never leads again, and refuses all
+            // requests.
             Err(JournalError::Closed { .. }) => {}
             Err(_) => self.lead_after(LEAD_RETRY),
         }
@@ -263,56 +268,56 @@ impl Service {
         }));
     }
 
-    fn take(&mut self, request: Request) {
+    fn handle(&mut self, request: Request) {
         match request {
             Request::Commit { message, id, reply } => {
                 self.commits.entry(id).or_default().push(reply);
                 self.step(Input::Message(message));
             }
             Request::Status { message, id, reply } => {
-                self.questions.entry(id).or_default().push(reply);
+                self.status_queries.entry(id).or_default().push(reply);
                 self.step(Input::Message(message));
             }
             Request::Message(message) => self.step(Input::Message(message)),
-            Request::Bump { reply, .. } if fires(Site::PromiseRefused) => {
-                let reason = "refused on purpose".to_owned();
-                // Who does not wait any more needs no answer.
-                let _ = reply.send(Err(BumpError::Unavailable { reason }));
+            Request::CloseTimestamp { reply, .. } if fires(Site::PromiseRefused) => {
+                let reason = "injected failure".to_owned();
+                // A send fails only if the caller has stopped waiting.
+                let _ = reply.send(Err(CloseTimestampError::Unavailable { reason }));
             }
-            Request::Bump { at_least, reply } => {
+            Request::CloseTimestamp { at_least, reply } => {
                 self.next_token += 1;
                 let token = self.next_token;
-                self.bumps.insert(token, reply);
-                self.step(Input::Bump { token, at_least });
+                self.close_requests.insert(token, reply);
+                self.step(Input::CloseTimestamp { token, at_least });
             }
-            Request::Ahead { lead_nanos, reply } => {
+            Request::PushClosedTimestamp { lead_nanos, reply } => {
                 self.next_token += 1;
                 let token = self.next_token;
-                self.aheads.insert(token, reply);
-                self.measure.lead(lead_nanos);
-                self.step(Input::Ahead { token, lead_nanos });
+                self.push_requests.insert(token, reply);
+                self.metrics.lead(lead_nanos);
+                self.step(Input::PushClosedTimestamp { token, lead_nanos });
             }
-            Request::Seen { after, up_to, committed } => {
+            Request::Delivered { after, up_to, committed } => {
                 let committed = committed.as_ref().clone();
-                self.step(Input::Seen { after, up_to, committed });
+                self.step(Input::Delivered { after, up_to, committed });
             }
             Request::Drain { reply, ended } => {
                 (self.handover, self.transfer_ended) = (Some(reply), Some(ended));
                 self.step(Input::Drain);
             }
             Request::Offer { handover, taken } => {
-                self.step(Input::Offered(handover));
+                self.step(Input::HandoverReceived(handover));
                 let _ = taken.send(());
             }
-            Request::Standing { reply } => {
-                let standing = Standing {
+            Request::State { reply } => {
+                let state = ShardState {
                     leading: self.machine.is_established(),
                     floor: self.machine.floor(),
                     ceiling: self.machine.ceiling(),
                     keys: self.machine.sizes().keys,
                 };
-                // Who does not wait any more needs no answer; so with all replies here.
-                let _ = reply.send(standing);
+                // Here and below, a send fails only if the caller has stopped waiting.
+                let _ = reply.send(state);
             }
         }
     }
@@ -324,8 +329,9 @@ impl Service {
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.machine.step(self.clock.now(), input, &mut outputs);
-        // Before a vote leaves: whoever delivers the decision must know that somebody waits for it.
-        self.shared.unsettled.store(self.machine.unsettled_votes(), Ordering::SeqCst);
+        // Publish the count before a vote is sent, so that the delivery of its decision is not
+        // skipped.
+        self.published.open_votes.store(self.machine.open_votes(), Ordering::SeqCst);
         for output in outputs.drain(..) {
             self.perform(output);
         }
@@ -338,7 +344,7 @@ impl Service {
     fn perform(&mut self, output: Output) {
         match output {
             Output::Append { number, entry } => {
-                self.measure.entry();
+                self.metrics.entry();
                 self.close_early(&entry);
                 let append = self.journal.append(entry);
                 let begun = tokio::time::Instant::now();
@@ -349,26 +355,26 @@ impl Service {
             }
             Output::Reply { id, outcome } => self.reply(id, outcome),
             Output::Send { to, message } => self.peers.send(self.shard, to, message),
-            Output::Promised { token, answer } => {
-                self.measure.promise();
-                if let Ok(promise) = &answer {
-                    let mut furthest = self.shared.promise.lock();
-                    if furthest.is_none_or(|known| known.up_to < promise.up_to) {
-                        *furthest = Some(*promise);
+            Output::Closed { token, answer } => {
+                self.metrics.closed_timestamp();
+                if let Ok(closed) = &answer {
+                    let mut furthest = self.published.closed.lock();
+                    if furthest.is_none_or(|known| known.up_to < closed.up_to) {
+                        *furthest = Some(*closed);
                     }
                 }
-                if let Some(reply) = self.bumps.remove(&token) {
+                if let Some(reply) = self.close_requests.remove(&token) {
                     let _ = reply.send(answer);
                 }
             }
-            Output::Ahead { token, promise } => {
-                self.measure.promise();
-                if let Some(reply) = self.aheads.remove(&token) {
-                    let _ = reply.send(promise);
+            Output::Pushed { token, closed } => {
+                self.metrics.closed_timestamp();
+                if let Some(reply) = self.push_requests.remove(&token) {
+                    let _ = reply.send(closed);
                 }
             }
             Output::Status { id, status } => {
-                for reply in self.questions.remove(&id).unwrap_or_default() {
+                for reply in self.status_queries.remove(&id).unwrap_or_default() {
                     let _ = reply.send(status);
                 }
             }
@@ -377,13 +383,14 @@ impl Service {
                     let _ = reply.send(handover);
                 }
             }
-            Output::Relead if self.deposed => self.lead_after(RELEAD_PAUSE),
-            Output::Relead => self.leading = Some(self.journal.lead()),
+            Output::AwaitLeadership if self.deposed => self.lead_after(REJECTED_APPEND_PAUSE),
+            Output::AwaitLeadership => self.leading = Some(self.journal.lead()),
         }
     }
 
-    /// A commit becomes visible when all journals have closed its timestamp. For a lone commit, the other shards of this node do
-    /// that during the append, so that the crossbar finds their answers ready. Under load, its own requests serve many commits.
+    /// A commit becomes visible when all journals have closed its timestamp. For a lone commit, the
+    /// other shards of this node do that during the append, so that the crossbar finds their
+    /// answers ready. Under load, each of the crossbar's own requests serves many commits.
     fn close_early(&self, entry: &JournalEntry) {
         if let JournalEntry::Transactions(all) = entry
             && let [only] = &all[..]
@@ -394,16 +401,16 @@ impl Service {
         }
     }
 
-    /// Tells a commit only when its timestamp is certainly in the past (`docs/internals/commit-protocol.md`), so that whoever begins afterwards
-    /// anywhere begins above it.
+    /// Replies to the coordinator. A commit first waits until its timestamp is certainly in the
+    /// past, so that every transaction that starts afterwards, on any node, has a later snapshot.
     fn reply(&mut self, id: TransactionId, outcome: Outcome) {
-        self.measure.outcome(&outcome);
+        self.metrics.outcome(&outcome);
         let Some(replies) = self.commits.remove(&id) else { return };
         let tau = match &outcome {
             Outcome::Committed { tau_commit } => *tau_commit,
             _ => Timestamp::ZERO,
         };
-        let late = if fires(Site::OutcomeLate) { LATE } else { Duration::ZERO };
+        let late = if fires(Site::OutcomeLate) { INJECTED_DELAY } else { Duration::ZERO };
         let is_past = self.clock.now().until_past(tau).is_zero();
         if !is_past {
             reached(Mark::CommitWaits);
@@ -419,7 +426,7 @@ impl Service {
             if !late.is_zero() {
                 tokio::time::sleep(late).await;
             }
-            until_past(clock.as_ref(), tau).await;
+            sleep_until_past(clock.as_ref(), tau).await;
             for reply in replies {
                 let _ = reply.send(outcome.clone());
             }
@@ -427,8 +434,8 @@ impl Service {
     }
 }
 
-/// Waits until a timestamp is certainly past.
-pub(crate) async fn until_past(clock: &dyn Clock, tau: Timestamp) {
+/// Sleeps until `tau` is certainly in the past.
+pub(crate) async fn sleep_until_past(clock: &dyn Clock, tau: Timestamp) {
     loop {
         match clock.now().until_past(tau) {
             Duration::ZERO => return,

@@ -1,4 +1,5 @@
-//! Each shard's own copy of when tables' definitions and rows changed last (`docs/internals/commit-protocol.md`).
+//! The schema history: when each table's definition and rows last changed. Every shard has its own
+//! copy.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,10 @@ struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableHistory(TableId, Changes);
 
-/// How `mine` relates to `other` on the same table, when the other was committed, or voted for, since my `tau_start`.
+/// How `mine` is affected by `other`, which has committed or been voted for since my `tau_start`.
 ///
-/// Writing rows relates to a later change of the definition as reading relates to writing: the change may come, but
-/// only after.
+/// A schema change relates to a row write as a write relates to a read: it may commit, but only
+/// with a later timestamp.
 pub fn relation(mine: SchemaUse, other: SchemaUse) -> Relation {
     use SchemaUse::{Definition, DefinitionAndRows, Rows};
     match (mine, other) {
@@ -33,16 +34,16 @@ pub fn relation(mine: SchemaUse, other: SchemaUse) -> Relation {
     }
 }
 
-/// Last changes per table.
+/// The last changes of a bounded number of tables.
 #[derive(Clone, Debug, Hash)]
-pub struct SchemaMemory {
+pub struct SchemaHistory {
     tables: BTreeMap<TableId, Changes>,
     maximum: usize,
 }
 
-impl SchemaMemory {
-    pub fn new(maximum: usize) -> SchemaMemory {
-        SchemaMemory { tables: BTreeMap::new(), maximum }
+impl SchemaHistory {
+    pub fn new(maximum: usize) -> SchemaHistory {
+        SchemaHistory { tables: BTreeMap::new(), maximum }
     }
 
     pub fn clear(&mut self) {
@@ -53,7 +54,7 @@ impl SchemaMemory {
         self.tables.iter().map(|(table, changes)| TableHistory(*table, *changes)).collect()
     }
 
-    /// Replaces the contents. Returns the floor that what did not fit demands.
+    /// Replaces the contents. Returns the floor that covers the tables that did not fit.
     pub fn restore(&mut self, history: Vec<TableHistory>) -> Timestamp {
         self.clear();
         let mut floor = None;
@@ -64,7 +65,7 @@ impl SchemaMemory {
         floor.unwrap_or_default()
     }
 
-    /// Whether something committed after `tau_start` conflicts with `mine`.
+    /// Whether a commit after `tau_start` conflicts with `mine`.
     pub fn conflicts(&self, mine: SchemaUse, tau_start: Timestamp) -> bool {
         let Some(changes) = self.tables.get(&mine.table()) else {
             return false;
@@ -73,7 +74,7 @@ impl SchemaMemory {
         rows || changes.definition > tau_start
     }
 
-    /// Remembers a commit; returns the floor that what had to be forgotten demands.
+    /// Records a commit. If that evicts a table, returns the floor that covers it.
     pub fn record(&mut self, used: SchemaUse, tau_commit: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
         if self.tables.len() >= self.maximum && !self.tables.contains_key(&used.table()) {
@@ -103,31 +104,31 @@ mod tests {
     const T: TableId = TableId(1_000);
 
     #[test]
-    fn definitions_conflict_with_users_of_the_same_table_only() {
-        let mut memory = SchemaMemory::new(8);
-        memory.record(Definition(T), Timestamp(10));
+    fn schema_change_conflicts_only_within_its_table() {
+        let mut history = SchemaHistory::new(8);
+        history.record(Definition(T), Timestamp(10));
         for mine in [Rows(T), Definition(T), DefinitionAndRows(T)] {
-            assert!(memory.conflicts(mine, Timestamp(9)));
-            assert!(!memory.conflicts(mine, Timestamp(10)));
+            assert!(history.conflicts(mine, Timestamp(9)));
+            assert!(!history.conflicts(mine, Timestamp(10)));
         }
-        assert!(!memory.conflicts(Rows(TableId(7)), Timestamp(0)));
+        assert!(!history.conflicts(Rows(TableId(7)), Timestamp(0)));
     }
 
     #[test]
-    fn rows_conflict_only_with_what_depends_on_rows() {
-        let mut memory = SchemaMemory::new(8);
-        memory.record(Rows(T), Timestamp(10));
-        assert!(!memory.conflicts(Rows(T), Timestamp(1)));
-        assert!(!memory.conflicts(Definition(T), Timestamp(1)));
-        assert!(memory.conflicts(DefinitionAndRows(T), Timestamp(9)));
+    fn row_writes_conflict_only_with_row_dependent_ddl() {
+        let mut history = SchemaHistory::new(8);
+        history.record(Rows(T), Timestamp(10));
+        assert!(!history.conflicts(Rows(T), Timestamp(1)));
+        assert!(!history.conflicts(Definition(T), Timestamp(1)));
+        assert!(history.conflicts(DefinitionAndRows(T), Timestamp(9)));
         assert_eq!(relation(Definition(T), Rows(T)), Relation::Later);
     }
 
     #[test]
-    fn forgetting_a_table_raises_the_floor_to_its_last_change() {
-        let mut memory = SchemaMemory::new(2);
-        assert_eq!(memory.record(Rows(TableId(1)), Timestamp(5)), None);
-        assert_eq!(memory.record(Rows(TableId(2)), Timestamp(6)), None);
-        assert_eq!(memory.record(Rows(TableId(3)), Timestamp(7)), Some(Timestamp(5)));
+    fn evicting_a_table_raises_the_floor_to_its_last_change() {
+        let mut history = SchemaHistory::new(2);
+        assert_eq!(history.record(Rows(TableId(1)), Timestamp(5)), None);
+        assert_eq!(history.record(Rows(TableId(2)), Timestamp(6)), None);
+        assert_eq!(history.record(Rows(TableId(3)), Timestamp(7)), Some(Timestamp(5)));
     }
 }

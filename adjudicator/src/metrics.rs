@@ -4,10 +4,10 @@ use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use protocol::ShardId;
 use protocol::transaction::{Outcome, Refusal};
 
-use crate::adjudicator::Sizes;
+use crate::machine::Sizes;
 
-/// Handles, made once.
-pub(crate) struct Measure {
+/// Metric handles, registered once per shard.
+pub(crate) struct Metrics {
     commits: Counter,
     unknown: Counter,
     data: Counter,
@@ -16,7 +16,7 @@ pub(crate) struct Measure {
     fenced: Counter,
     expired: Counter,
     unavailable: Counter,
-    promises: Counter,
+    closed_timestamps: Counter,
     entries: Counter,
     keys: Gauge,
     outcomes: Gauge,
@@ -25,8 +25,8 @@ pub(crate) struct Measure {
     lead: Gauge,
 }
 
-impl Measure {
-    pub fn new(shard: ShardId) -> Measure {
+impl Metrics {
+    pub fn new(shard: ShardId) -> Metrics {
         describe_counter!("quorate_adjudicator_commits_total", "Commits made durable");
         describe_counter!("quorate_adjudicator_refusals_total", "Commits refused, by reason");
         describe_counter!("quorate_adjudicator_unknown_total", "Commits whose outcome is unknown");
@@ -42,7 +42,7 @@ impl Measure {
         );
         let shard = shard.to_string();
         let refusals = |reason: &'static str| counter!("quorate_adjudicator_refusals_total", "shard" => shard.clone(), "reason" => reason);
-        Measure {
+        Metrics {
             commits: counter!("quorate_adjudicator_commits_total", "shard" => shard.clone()),
             unknown: counter!("quorate_adjudicator_unknown_total", "shard" => shard.clone()),
             data: refusals("data"),
@@ -51,7 +51,7 @@ impl Measure {
             fenced: refusals("fenced"),
             expired: refusals("expired"),
             unavailable: refusals("unavailable"),
-            promises: counter!("quorate_adjudicator_promises_total", "shard" => shard.clone()),
+            closed_timestamps: counter!("quorate_adjudicator_promises_total", "shard" => shard.clone()),
             entries: counter!("quorate_adjudicator_entries_total", "shard" => shard.clone()),
             keys: gauge!("quorate_adjudicator_memory_keys", "shard" => shard.clone()),
             outcomes: gauge!("quorate_adjudicator_outcomes", "shard" => shard.clone()),
@@ -77,8 +77,8 @@ impl Measure {
         counter.increment(1);
     }
 
-    pub fn promise(&self) {
-        self.promises.increment(1);
+    pub fn closed_timestamp(&self) {
+        self.closed_timestamps.increment(1);
     }
 
     pub fn entry(&self) {

@@ -1,13 +1,13 @@
-//! Which keys were committed last, and when: the conflict memory.
+//! The conflict history: the latest commit timestamps of recently committed keys.
 //!
-//! A check is one probe of an open-addressing table (linear probing, 32 bits of the hash beside each index, deletion by
-//! shifting back) and one comparison of the key. Entries live in a slab and form a list from the one that was touched
-//! longest ago to the latest; when there is no room the oldest goes, and whoever owns the memory raises its floor to
-//! that entry's last commit. So the memory may forget but never lie.
+//! A check is one lookup in an open-addressing hash table (linear probing, a 32-bit tag beside each
+//! index, backward-shift deletion) and one key comparison. Entries live in a slab and form an LRU
+//! list. Evicting an entry returns its last commit timestamp, and the adjudicator raises its floor
+//! to that. So eviction can refuse an old snapshot, but never hides a conflict.
 //!
-//! Checks of ranges need order. A sorted index is built from the slab at the first of them, kept up to date from then
-//! on, and dropped when nobody has asked for long, so that a database without `SERIALIZABLE` never pays for it.
-//! Nor is it needed for a range in a table that has no later commit at all.
+//! Range checks need ordered keys. The first one builds a sorted index, which is maintained until
+//! no range has been checked for a long time. A database that does not use `SERIALIZABLE` never
+//! pays for it, and neither does a range in a table without later commits.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -18,15 +18,15 @@ use protocol::transaction::ConflictClass;
 use protocol::{Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
-use crate::classes::{REMEMBERED, conflicting, remembered};
+use crate::classes::{TRACKED_CLASSES, conflicting, tracked_index};
 
-const NOBODY: u32 = u32::MAX;
+const NONE: u32 = u32::MAX;
 const FIRST_SLOTS: usize = 64;
-/// Records without a range check after which the sorted index is dropped.
-const ORDERED_PATIENCE: u64 = 200_000;
-/// Old entries that one record may push out on top of its own.
-const AGE_STEP: usize = 4;
-/// Tables share this many records of their last commit.
+/// The sorted index is dropped after this many recorded keys without a range check.
+const SORTED_INDEX_IDLE_RECORDS: u64 = 200_000;
+/// The most expired entries that one call to `record` evicts.
+const MAX_EXPIRED_PER_RECORD: usize = 4;
+/// Tables are hashed into this many groups, each with one last-commit timestamp.
 const TABLE_GROUPS: usize = 61;
 
 #[derive(Clone, Copy, Debug)]
@@ -35,14 +35,14 @@ struct Slot {
     entry: u32,
 }
 
-const EMPTY: Slot = Slot { tag: 0, entry: NOBODY };
+const EMPTY: Slot = Slot { tag: 0, entry: NONE };
 
 #[derive(Clone, Debug)]
 struct Entry {
     key: Box<[u8]>,
     hash: u64,
-    /// Last commit per remembered class.
-    taus: [Timestamp; REMEMBERED],
+    /// The last commit for each tracked class.
+    taus: [Timestamp; TRACKED_CLASSES],
     writer: TransactionId,
     older: u32,
     newer: u32,
@@ -54,24 +54,24 @@ impl Entry {
     }
 }
 
-/// An entry in a handover.
+/// A history entry in a handover.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct KeyHistory {
     key: Bytes,
-    taus: [Timestamp; REMEMBERED],
+    taus: [Timestamp; TRACKED_CLASSES],
     writer: TransactionId,
 }
 
-/// A commit that stands in the way.
+/// A conflicting commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct ConflictingCommit {
     pub tau_commit: Timestamp,
     pub writer: TransactionId,
 }
 
-/// The conflict memory of one shard.
+/// The conflict history of one shard.
 #[derive(Clone, Debug)]
-pub struct ConflictMemory {
+pub struct ConflictHistory {
     slots: Vec<Slot>,
     entries: Vec<Entry>,
     free: Vec<u32>,
@@ -80,25 +80,25 @@ pub struct ConflictMemory {
     newest: u32,
     maximum: usize,
     seed: u64,
-    ordered: Option<BTreeMap<Box<[u8]>, u32>>,
+    sorted_index: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
-    /// The last commit in each group of tables; empty before the first.
+    /// The last commit in each group of tables; empty until the first commit.
     table_commits: Vec<Timestamp>,
 }
 
-impl ConflictMemory {
-    pub fn new(maximum: usize, seed: u64) -> ConflictMemory {
-        assert!(maximum > 0 && maximum < NOBODY as usize, "the memory holds some keys");
-        ConflictMemory {
+impl ConflictHistory {
+    pub fn new(maximum: usize, seed: u64) -> ConflictHistory {
+        assert!(maximum > 0 && maximum < NONE as usize, "the capacity is out of range");
+        ConflictHistory {
             slots: Vec::new(),
             entries: Vec::new(),
             free: Vec::new(),
             count: 0,
-            oldest: NOBODY,
-            newest: NOBODY,
+            oldest: NONE,
+            newest: NONE,
             maximum,
             seed,
-            ordered: None,
+            sorted_index: None,
             records_since_range: 0,
             table_commits: Vec::new(),
         }
@@ -112,16 +112,17 @@ impl ConflictMemory {
         self.count == 0
     }
 
-    /// Forgets everything; the owner's floor must cover it.
+    /// Drops all entries. The caller's floor must cover them.
     pub fn clear(&mut self) {
-        *self = ConflictMemory::new(self.maximum, self.seed);
+        *self = ConflictHistory::new(self.maximum, self.seed);
     }
 
-    /// The entries that were touched last and fit into `bytes`, oldest first, and the floor that the others demand.
+    /// Returns the most recent entries that fit into `bytes`, oldest first, and the floor that
+    /// covers the rest.
     pub(crate) fn newest(&self, bytes: usize) -> (Vec<KeyHistory>, Timestamp) {
         let (mut kept, mut floor, mut used) = (Vec::new(), Timestamp::ZERO, 0);
         let mut at = self.newest;
-        while at != NOBODY {
+        while at != NONE {
             let entry = &self.entries[at as usize];
             used += entry.key.len() + size_of_val(&entry.taus) + size_of::<TransactionId>();
             if used <= bytes {
@@ -136,15 +137,17 @@ impl ConflictMemory {
         (kept, floor)
     }
 
-    /// Replaces the contents with what [`ConflictMemory::newest`] gave. Returns the floor that what did not fit demands.
+    /// Replaces the contents with the result of [`ConflictHistory::newest`]. Returns the floor that
+    /// covers the entries that did not fit.
     pub(crate) fn restore(&mut self, history: Vec<KeyHistory>) -> Timestamp {
         use ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpdate};
         self.clear();
         let mut floor = None;
         for KeyHistory { key, taus, writer } in history {
-            let classes: [ConflictClass; REMEMBERED] = [Exclusive, NonKeyUpdate, Delta, KeyShare];
+            let classes: [ConflictClass; TRACKED_CLASSES] =
+                [Exclusive, NonKeyUpdate, Delta, KeyShare];
             for class in classes {
-                let tau = remembered(class).map_or(Timestamp::ZERO, |place| taus[place]);
+                let tau = tracked_index(class).map_or(Timestamp::ZERO, |place| taus[place]);
                 if tau > Timestamp::ZERO {
                     floor = floor.max(self.record(&key, class, tau, writer, Timestamp::ZERO));
                 }
@@ -155,7 +158,12 @@ impl ConflictMemory {
 
     /// The latest commit after `tau_start` that conflicts with `class` on `key`.
     #[inline]
-    pub fn check(&self, key: &[u8], class: ConflictClass, tau_start: Timestamp) -> Option<Found> {
+    pub fn check(
+        &self,
+        key: &[u8],
+        class: ConflictClass,
+        tau_start: Timestamp,
+    ) -> Option<ConflictingCommit> {
         if self.count == 0 {
             return None;
         }
@@ -163,32 +171,32 @@ impl ConflictMemory {
         conflict(entry, class, tau_start)
     }
 
-    /// A key in `start..end` that was committed after `tau_start` so that a read of it conflicts.
+    /// A key in `start..end` whose commit after `tau_start` conflicts with a read.
     pub fn check_range(
         &mut self,
         start: &[u8],
         end: &[u8],
         tau_start: Timestamp,
-    ) -> Option<(Box<[u8]>, Found)> {
+    ) -> Option<(Box<[u8]>, ConflictingCommit)> {
         let is_one_table = table_of(start).is_some_and(|table| table_of(end) == Some(table));
         let last_commit = self.table_commits.get(table_group(start));
         if start >= end || is_one_table && last_commit.is_none_or(|last| *last <= tau_start) {
             return None;
         }
         self.records_since_range = 0;
-        if self.ordered.is_none() {
+        if self.sorted_index.is_none() {
             let mut sorted = BTreeMap::new();
             let mut at = self.oldest;
-            while at != NOBODY {
+            while at != NONE {
                 let entry = &self.entries[at as usize];
                 sorted.insert(entry.key.clone(), at);
                 at = entry.newer;
             }
-            self.ordered = Some(sorted);
+            self.sorted_index = Some(sorted);
         }
-        let ordered = self.ordered.as_ref()?;
+        let sorted_index = self.sorted_index.as_ref()?;
         let bounds = (std::ops::Bound::Included(start), std::ops::Bound::Excluded(end));
-        for (key, index) in ordered.range::<[u8], _>(bounds) {
+        for (key, index) in sorted_index.range::<[u8], _>(bounds) {
             let entry = &self.entries[*index as usize];
             if let Some(found) = conflict(entry, ConflictClass::Read, tau_start) {
                 return Some((key.clone(), found));
@@ -197,18 +205,18 @@ impl ConflictMemory {
         None
     }
 
-    /// Remembers that `key` was committed. Returns the floor that what had to be forgotten demands: nothing at or below
-    /// `old` is kept longer than there is work to push it out.
+    /// Records a commit of `key`. Evicts the oldest entry if the history is full, and a few entries
+    /// older than `cutoff`. Returns the floor that covers the evicted entries.
     pub fn record(
         &mut self,
         key: &[u8],
         class: ConflictClass,
         tau_commit: Timestamp,
         writer: TransactionId,
-        old: Timestamp,
+        cutoff: Timestamp,
     ) -> Option<Timestamp> {
-        let place = remembered(class)?;
-        self.forget_ordered_if_unused();
+        let place = tracked_index(class)?;
+        self.drop_sorted_index_if_unused();
         self.table_commits.resize(TABLE_GROUPS, Timestamp::ZERO);
         let last_commit = &mut self.table_commits[table_group(key)];
         *last_commit = tau_commit.max(*last_commit);
@@ -221,14 +229,14 @@ impl ConflictMemory {
             entry.taus[place] = entry.taus[place].max(tau_commit);
             self.unlink(index);
             self.link_newest(index);
-            return self.forget_old(old);
+            return self.evict_expired(cutoff);
         }
         let mut floor = None;
         if self.count >= self.maximum {
-            floor = self.forget_oldest();
+            floor = self.evict_oldest();
         }
         self.insert(key, hash, place, tau_commit, writer);
-        floor.max(self.forget_old(old))
+        floor.max(self.evict_expired(cutoff))
     }
 
     fn insert(
@@ -242,9 +250,9 @@ impl ConflictMemory {
         if (self.count + 1) * 2 > self.slots.len() {
             self.grow();
         }
-        let mut taus = [Timestamp::ZERO; REMEMBERED];
+        let mut taus = [Timestamp::ZERO; TRACKED_CLASSES];
         taus[place] = tau_commit;
-        let entry = Entry { key: key.into(), hash, taus, writer, older: NOBODY, newer: NOBODY };
+        let entry = Entry { key: key.into(), hash, taus, writer, older: NONE, newer: NONE };
         let index = match self.free.pop() {
             Some(index) => {
                 self.entries[index as usize] = entry;
@@ -255,47 +263,47 @@ impl ConflictMemory {
                 u32::try_from(self.entries.len() - 1).expect("bounded by the maximum")
             }
         };
-        self.place(hash, index);
+        self.insert_slot(hash, index);
         self.link_newest(index);
         self.count += 1;
-        if let Some(ordered) = &mut self.ordered {
-            ordered.insert(key.into(), index);
+        if let Some(sorted_index) = &mut self.sorted_index {
+            sorted_index.insert(key.into(), index);
         }
     }
 
-    fn forget_ordered_if_unused(&mut self) {
-        if self.ordered.is_some() {
+    fn drop_sorted_index_if_unused(&mut self) {
+        if self.sorted_index.is_some() {
             self.records_since_range += 1;
-            if self.records_since_range > ORDERED_PATIENCE {
-                self.ordered = None;
+            if self.records_since_range > SORTED_INDEX_IDLE_RECORDS {
+                self.sorted_index = None;
             }
         }
     }
 
-    /// Pushes out a few entries that are older than anybody may ask for.
-    fn forget_old(&mut self, old: Timestamp) -> Option<Timestamp> {
+    /// Evicts a few entries whose last commit is before `cutoff`.
+    fn evict_expired(&mut self, cutoff: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
-        for _ in 0..AGE_STEP {
-            if self.oldest == NOBODY || self.entries[self.oldest as usize].latest() >= old {
+        for _ in 0..MAX_EXPIRED_PER_RECORD {
+            if self.oldest == NONE || self.entries[self.oldest as usize].latest() >= cutoff {
                 break;
             }
-            floor = floor.max(self.forget_oldest());
+            floor = floor.max(self.evict_oldest());
         }
         floor
     }
 
-    fn forget_oldest(&mut self) -> Option<Timestamp> {
+    fn evict_oldest(&mut self) -> Option<Timestamp> {
         let index = self.oldest;
-        if index == NOBODY {
+        if index == NONE {
             return None;
         }
         self.unlink(index);
-        self.displace(index);
+        self.remove_slot(index);
         let entry = &mut self.entries[index as usize];
         let latest = entry.latest();
         let key = std::mem::take(&mut entry.key);
-        if let Some(ordered) = &mut self.ordered {
-            ordered.remove(&key);
+        if let Some(sorted_index) = &mut self.sorted_index {
+            sorted_index.remove(&key);
         }
         self.free.push(index);
         self.count -= 1;
@@ -332,7 +340,7 @@ impl ConflictMemory {
         let mut at = hash as usize & mask;
         loop {
             let slot = self.slots[at];
-            if slot.entry == NOBODY {
+            if slot.entry == NONE {
                 return None;
             }
             if slot.tag == tag && *self.entries[slot.entry as usize].key == *key {
@@ -342,17 +350,17 @@ impl ConflictMemory {
         }
     }
 
-    fn place(&mut self, hash: u64, entry: u32) {
+    fn insert_slot(&mut self, hash: u64, entry: u32) {
         let mask = self.slots.len() - 1;
         let mut at = hash as usize & mask;
-        while self.slots[at].entry != NOBODY {
+        while self.slots[at].entry != NONE {
             at = (at + 1) & mask;
         }
         self.slots[at] = Slot { tag: (hash >> 32) as u32, entry };
     }
 
-    /// Takes the entry out of the table and moves those behind it back, so that no probe meets a gap.
-    fn displace(&mut self, entry: u32) {
+    /// Removes the entry from the hash table, and shifts later slots back to close the gap.
+    fn remove_slot(&mut self, entry: u32) {
         let mask = self.slots.len() - 1;
         let mut gap = self.entries[entry as usize].hash as usize & mask;
         while self.slots[gap].entry != entry {
@@ -362,11 +370,11 @@ impl ConflictMemory {
         loop {
             at = (at + 1) & mask;
             let slot = self.slots[at];
-            if slot.entry == NOBODY {
+            if slot.entry == NONE {
                 break;
             }
             let home = self.entries[slot.entry as usize].hash as usize & mask;
-            // It may move back if its home is not between the gap and where it stands.
+            // A slot may move back unless its home position lies between the gap and the slot.
             if (at.wrapping_sub(home) & mask) >= (at.wrapping_sub(gap) & mask) {
                 self.slots[gap] = slot;
                 gap = at;
@@ -379,12 +387,12 @@ impl ConflictMemory {
         let size = (self.slots.len() * 2).max(FIRST_SLOTS);
         self.slots = vec![EMPTY; size];
         let mut at = self.oldest;
-        while at != NOBODY {
+        while at != NONE {
             let (hash, newer) = {
                 let entry = &self.entries[at as usize];
                 (entry.hash, entry.newer)
             };
-            self.place(hash, at);
+            self.insert_slot(hash, at);
             at = newer;
         }
     }
@@ -395,11 +403,11 @@ impl ConflictMemory {
             (entry.older, entry.newer)
         };
         match older {
-            NOBODY => self.oldest = newer,
+            NONE => self.oldest = newer,
             other => self.entries[other as usize].newer = newer,
         }
         match newer {
-            NOBODY => self.newest = older,
+            NONE => self.newest = older,
             other => self.entries[other as usize].older = older,
         }
     }
@@ -408,19 +416,19 @@ impl ConflictMemory {
         let newest = self.newest;
         let entry = &mut self.entries[index as usize];
         entry.older = newest;
-        entry.newer = NOBODY;
+        entry.newer = NONE;
         match newest {
-            NOBODY => self.oldest = index,
+            NONE => self.oldest = index,
             other => self.entries[other as usize].newer = index,
         }
         self.newest = index;
     }
 
-    /// Feeds what matters, in an order that does not depend on the past.
+    /// Hashes the entries in key order, so that the LRU order does not matter.
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
         let mut all = BTreeMap::new();
         let mut at = self.oldest;
-        while at != NOBODY {
+        while at != NONE {
             let entry = &self.entries[at as usize];
             all.insert(&entry.key, (entry.taus, entry.writer));
             at = entry.newer;
@@ -434,14 +442,18 @@ fn table_group(key: &[u8]) -> usize {
 }
 
 #[inline]
-fn conflict(entry: &Entry, class: ConflictClass, tau_start: Timestamp) -> Option<Found> {
+fn conflict(
+    entry: &Entry,
+    class: ConflictClass,
+    tau_start: Timestamp,
+) -> Option<ConflictingCommit> {
     let mut tau_commit = Timestamp::ZERO;
-    for (place, counts) in conflicting(class).into_iter().enumerate() {
-        if counts {
+    for (place, is_conflicting) in conflicting(class).into_iter().enumerate() {
+        if is_conflicting {
             tau_commit = tau_commit.max(entry.taus[place]);
         }
     }
-    (tau_commit > tau_start).then_some(Found { tau_commit, writer: entry.writer })
+    (tau_commit > tau_start).then_some(ConflictingCommit { tau_commit, writer: entry.writer })
 }
 
 #[cfg(test)]
@@ -458,31 +470,31 @@ mod tests {
         ConflictClass::Read,
     ];
 
-    fn somebody(number: u128) -> TransactionId {
+    fn writer_id(number: u128) -> TransactionId {
         TransactionId(uuid::Uuid::from_u128(number))
     }
 
-    /// Against a list of everything that was ever recorded: the memory never misses a conflict above the floor that it
-    /// asked for, and never invents one.
+    /// Compares with a list of all commits: for snapshots at or above the returned floor, the
+    /// history neither misses nor invents a conflict.
     #[test]
-    fn memory_agrees_with_a_list_of_all_commits() {
+    fn conflict_history_matches_a_list_of_all_commits() {
         let mut random = StdRng::seed_from_u64(7);
         for maximum in [1, 3, 50, 1_000] {
-            let mut memory = ConflictMemory::new(maximum, random.random());
+            let mut history = ConflictHistory::new(maximum, random.random());
             let mut all: Vec<(Vec<u8>, ConflictClass, Timestamp)> = Vec::new();
             let mut floor = Timestamp::ZERO;
             for tau in 1..3_000u64 {
                 let mut key = vec![0u8; random.random_range(0..12)];
                 key.push(random.random_range(0..40));
                 let class = CLASSES[random.random_range(0..5)];
-                let old = Timestamp(tau.saturating_sub(500));
+                let cutoff = Timestamp(tau.saturating_sub(500));
                 floor = floor.max(
-                    memory
-                        .record(&key, class, Timestamp(tau), somebody(1), old)
+                    history
+                        .record(&key, class, Timestamp(tau), writer_id(1), cutoff)
                         .unwrap_or_default(),
                 );
                 all.push((key, class, Timestamp(tau)));
-                assert!(memory.len() <= maximum);
+                assert!(history.len() <= maximum);
                 let start = Timestamp(random.random_range(0..=tau)).max(floor);
                 let (key, mine) = (
                     all[random.random_range(0..all.len())].0.clone(),
@@ -494,7 +506,7 @@ mod tests {
                         && crate::classes::relation(mine, *theirs)
                             == crate::classes::Relation::Conflict
                 });
-                assert_eq!(memory.check(&key, mine, start).is_some(), wanted);
+                assert_eq!(history.check(&key, mine, start).is_some(), wanted);
                 if tau % 7 == 0 {
                     let end = all[random.random_range(0..all.len())].0.clone();
                     let wanted = all.iter().any(|(other, theirs, at)| {
@@ -504,27 +516,27 @@ mod tests {
                             && crate::classes::relation(ConflictClass::Read, *theirs)
                                 == crate::classes::Relation::Conflict
                     });
-                    assert_eq!(memory.check_range(&key, &end, start).is_some(), wanted);
+                    assert_eq!(history.check_range(&key, &end, start).is_some(), wanted);
                 }
             }
         }
     }
 
     #[test]
-    fn sorted_index_is_dropped_when_nobody_asks() {
-        let mut memory = ConflictMemory::new(8, 1);
-        memory.record(b"a", ConflictClass::Exclusive, Timestamp(5), somebody(1), Timestamp::ZERO);
-        assert!(memory.check_range(b"a", b"b", Timestamp(4)).is_some());
-        for _ in 0..=ORDERED_PATIENCE {
-            memory.record(
+    fn sorted_index_is_dropped_without_range_checks() {
+        let mut history = ConflictHistory::new(8, 1);
+        history.record(b"a", ConflictClass::Exclusive, Timestamp(5), writer_id(1), Timestamp::ZERO);
+        assert!(history.check_range(b"a", b"b", Timestamp(4)).is_some());
+        for _ in 0..=SORTED_INDEX_IDLE_RECORDS {
+            history.record(
                 b"b",
                 ConflictClass::Exclusive,
                 Timestamp(6),
-                somebody(1),
+                writer_id(1),
                 Timestamp::ZERO,
             );
         }
-        assert!(memory.ordered.is_none());
-        assert!(memory.check_range(b"b", b"c", Timestamp(5)).is_some());
+        assert!(history.sorted_index.is_none());
+        assert!(history.check_range(b"b", b"c", Timestamp(5)).is_some());
     }
 }

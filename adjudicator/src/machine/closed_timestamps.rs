@@ -1,0 +1,187 @@
+//! Closed timestamps, and the durable ceiling that bounds them.
+//!
+//! Closing H at position P guarantees that every entry after P has only commits above H.
+//!
+//! | rule | excludes a commit at or below H by |
+//! | --- | --- |
+//! | closing raises `highest_used` to H | this leader, in the future |
+//! | the answer waits until all commits up to H are durable, and so at or before P | this leader, in the past |
+//! | H is at most the durable ceiling, which becomes the successor's floor | any later leader |
+//!
+//! A request raises `highest_used` at once, even if its answer has to wait. Otherwise a stream of
+//! new commits could delay the answer forever.
+//!
+//! The ceiling is raised on demand: when a closed timestamp or a vote does not fit under it, and
+//! early when a closed timestamp comes near it, so that steady traffic never waits. An idle
+//! adjudicator appends nothing.
+//!
+//! A request from a distant node costs a round trip. So while there are readers, commit timestamps
+//! run ahead of the clock by the *timestamp lead*, and the timestamps below them are closed and
+//! pushed unasked. `timestamp_lead` chooses the lead, and `push` sends the results.
+//!
+//! # A crash, step by step
+//!
+//! Leader A has a durable ceiling of 1.6 s. It closes 1.3 s, which needs no append, and crashes.
+//! Its successor B does not know about 1.3 s. But B reads the ceiling from the journal and commits
+//! only above 1.6 s, so a reader at 1.3 s has missed nothing.
+//!
+//! Upholds: I2, F2
+
+use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp};
+use protocol::journal::JournalEntry;
+use protocol::transaction::Unavailability;
+use protocol::{ClockReading, Timestamp};
+
+use super::events::Output;
+use super::{Adjudicator, PendingAppend};
+use crate::config::{CLOSING_STRIDE_NANOS, Mutation};
+
+impl Adjudicator {
+    pub(super) fn close_timestamp(
+        &mut self,
+        now: ClockReading,
+        token: u64,
+        at_least: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        let at_most = now.latest.plus_nanos(self.config.max_ahead_nanos).max(self.ceiling);
+        let error = if !self.leading {
+            Some(unavailable(&Unavailability::NotLeader.to_string()))
+        } else if at_least > at_most {
+            Some(CloseTimestampError::TooFarAhead { at_most })
+        } else if self.close_requests.len() >= self.config.max_close_requests {
+            Some(unavailable("too many closed timestamp requests"))
+        } else {
+            None
+        };
+        if let Some(error) = error {
+            return outputs.push(Output::Closed { token, answer: Err(error) });
+        }
+        if !self.config.is_mutated(Mutation::CloseOverInFlight) {
+            self.highest_used = self.highest_used.max(at_least);
+        }
+        self.close_requests.push((token, at_least));
+        self.answer_close_requests(now, outputs);
+    }
+
+    /// Answers every waiting close request whose conditions now hold.
+    pub(super) fn answer_close_requests(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
+        if self.close_requests.is_empty() {
+            return;
+        }
+        let mut first_not_durable = self.first_not_durable();
+        if self.config.is_mutated(Mutation::CloseOverInFlight) {
+            first_not_durable = None;
+        }
+        let ignores_ceiling = self.config.is_mutated(Mutation::CloseAboveCeiling);
+        let mut needed = None;
+        let mut still_waiting = Vec::new();
+        for (token, at_least) in std::mem::take(&mut self.close_requests) {
+            if at_least > self.ceiling && !ignores_ceiling {
+                needed = needed.max(Some(at_least));
+                still_waiting.push((token, at_least));
+                continue;
+            }
+            if first_not_durable.is_some_and(|first| first <= at_least) {
+                still_waiting.push((token, at_least));
+                continue;
+            }
+            // Close more than was requested: no new commit would get a timestamp this low anyway.
+            let closable = now.earliest.plus_nanos(self.lead_nanos).previous();
+            let mut up_to = at_least.max(closable.min(self.ceiling));
+            if let Some(first) = first_not_durable {
+                up_to = up_to.min(first.previous());
+            }
+            self.highest_used = self.highest_used.max(up_to);
+            let closed =
+                ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position };
+            outputs.push(Output::Closed { token, answer: Ok(closed) });
+            if self.is_near_ceiling(up_to) {
+                needed = needed.max(Some(up_to));
+            }
+        }
+        self.close_requests = still_waiting;
+        if let Some(needed) = needed {
+            self.raise_ceiling_by(self.closing_stride(), now, needed, outputs);
+        }
+    }
+
+    /// Closes the highest timestamp that delays no commit, without waiting for appends. The result
+    /// names the last commit in flight below it, and the receiver waits for that commit.
+    pub(super) fn close_for_push(
+        &mut self,
+        now: ClockReading,
+        token: u64,
+        lead_nanos: u64,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.lead_nanos = lead_nanos;
+        if !self.leading {
+            return outputs.push(Output::Pushed { token, closed: None });
+        }
+        let closable = now.earliest.plus_nanos(lead_nanos).previous();
+        let ignores_ceiling = self.config.is_mutated(Mutation::CloseAboveCeiling);
+        let up_to = if ignores_ceiling { closable } else { closable.min(self.ceiling) };
+        let in_flight_up_to = match self.config.is_mutated(Mutation::CloseOverInFlight) {
+            true => Timestamp::ZERO,
+            false => self.last_not_durable(up_to),
+        };
+        // Needed because a later lead may be shorter, or a later clock reading earlier.
+        if !self.config.is_mutated(Mutation::ForgetPushedTimestamp) {
+            self.highest_used = self.highest_used.max(up_to);
+        }
+        let closed = ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position };
+        outputs.push(Output::Pushed {
+            token,
+            closed: Some(PushedClosedTimestamp { closed, in_flight_up_to }),
+        });
+        if self.is_near_ceiling(closable) {
+            self.raise_ceiling_by(self.closing_stride(), now, closable, outputs);
+        }
+    }
+
+    fn closing_stride(&self) -> u64 {
+        self.config.stride_nanos.min(CLOSING_STRIDE_NANOS)
+    }
+
+    fn is_near_ceiling(&self, closed: Timestamp) -> bool {
+        let room = (self.config.stride_nanos / 2).min(CLOSING_STRIDE_NANOS / 3 * 2);
+        closed.plus_nanos(room) > self.ceiling
+    }
+
+    /// Appends a ceiling one stride above `needed`. Only one such append is in flight at a time;
+    /// waiters that find the new ceiling too low raise it again.
+    pub(super) fn raise_ceiling(
+        &mut self,
+        now: ClockReading,
+        needed: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.raise_ceiling_by(self.config.stride_nanos, now, needed, outputs);
+    }
+
+    fn raise_ceiling_by(
+        &mut self,
+        stride_nanos: u64,
+        now: ClockReading,
+        needed: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        if self.is_raising_ceiling {
+            return;
+        }
+        self.is_raising_ceiling = true;
+        let ceiling = needed.max(now.latest).plus_nanos(stride_nanos).max(self.ceiling);
+        self.append(JournalEntry::Ceiling(ceiling), PendingAppend::Ceiling(ceiling), outputs);
+    }
+
+    pub(super) fn fail_close_requests(&mut self, reason: &str, outputs: &mut Vec<Output>) {
+        for (token, _) in std::mem::take(&mut self.close_requests) {
+            outputs.push(Output::Closed { token, answer: Err(unavailable(reason)) });
+        }
+    }
+}
+
+fn unavailable(reason: &str) -> CloseTimestampError {
+    CloseTimestampError::Unavailable { reason: reason.to_owned() }
+}

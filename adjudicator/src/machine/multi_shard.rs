@@ -1,0 +1,494 @@
+//! Multi-shard commits: prepare, vote and decision, and recovery from the loss of any of them.
+//!
+//! # Rules
+//!
+//! A *participant* validates its keys, fences them, and votes yes for every `tau_commit` in
+//! `minimum..=tau_max`.
+//!
+//! - `minimum` is above every timestamp that the participant has used. So a writer commits after
+//!   each reader that this shard has accepted (`Relation::Later`).
+//! - The fence blocks every transaction whose validation depends on the outcome. It is released
+//!   only when the outcome is recorded, or when the keys are assumed written at `tau_max`. That
+//!   assumption is always safe: a snapshot at or after `tau_max` includes the transaction, and an
+//!   earlier snapshot is refused.
+//! - `tau_max` is at most the participant's durable ceiling, which becomes its successor's floor.
+//!   So a crash has the same effect as that assumption, although the successor knows nothing of the
+//!   vote.
+//! - A vote does not limit the participant's closed timestamps, because the transaction goes into
+//!   another journal.
+//!
+//! The *deciding shard* chooses `tau_commit` above all timestamps that it has closed. From then on
+//! the transaction counts as in flight, so no timestamp at or above `tau_commit` is closed until
+//! the entry is durable ([`Adjudicator::first_not_durable`]). Before the decision it may close any
+//! timestamp; if it closes the lowest `tau_max`, the transaction aborts. A reader waits for a
+//! closed timestamp from every journal, so it does not matter which journal holds the transaction.
+//!
+//! An *abort* releases fences without a durable record, so it must be final: no other leader of the
+//! deciding shard may ever commit the transaction.
+//!
+//! - `floor <= tau_start` rules out predecessors, which committed nothing above the floor. Below
+//!   the floor, the deciding shard replies *too old* and sends nothing to the participants, which
+//!   may be waiting for its predecessor's decision.
+//! - `tau_start < ceiling` rules out successors, whose floor is at least the ceiling. If the
+//!   ceiling is too low, the leader raises it first, which a deposed leader cannot do.
+//!
+//! The same two conditions apply to refusals of single-shard commits, because clients rely on them.
+//!
+//! The decision is sent together with the append, not after it. If the append is then lost,
+//! participants record writes that never happened, which can only cause extra aborts. Status
+//! queries therefore go to the deciding shard.
+//!
+//! # A crash, step by step
+//!
+//! Shard 0 decides T, which writes key a on shard 0 and key b on shard 1. Shard 1 votes yes up to
+//! 1.9 s and crashes. Its successor reads the ceiling, 1.9 s, from the journal and takes it as its
+//! floor. Shard 0 commits T at 1.2 s.
+//!
+//! U, with a snapshot at 1.0 s, writes b and is refused, because it is below the floor. V, with a
+//! snapshot at 2.0 s, has seen T. Had T been allowed to commit at 2.1 s, above `tau_max`, then V
+//! could have overwritten b without seeing T's write.
+//!
+//! Upholds: I1, I2, D2, F1, F2
+
+use protocol::adjudication::{
+    DecidingPart, Decision, Prepare, ShardMessage, Verdict, Vote, VoteAnswer,
+};
+use protocol::transaction::{DecidedTransaction, Outcome, Refusal, Unavailability};
+use protocol::{ClockReading, ShardId, Timestamp, TransactionId};
+
+use super::events::{Output, reply};
+use super::validation::{Footprint, Scope, Validation, check_keys};
+use super::{Adjudicator, WaitFor, Waiter};
+use crate::config::Mutation;
+use crate::fences::{FenceMode, Phase, Prepared, VoteTally};
+use crate::outcomes::Record;
+
+impl Adjudicator {
+    pub(super) fn on_prepare(
+        &mut self,
+        now: ClockReading,
+        prepare: Prepare,
+        outputs: &mut Vec<Output>,
+    ) {
+        if self.answer_duplicate_prepare(&prepare, outputs) {
+            return;
+        }
+        if self.is_draining() && prepare.deciding_part.is_some() {
+            // Not an abort: the coordinator sends the same request to the successor.
+            return reply(outputs, prepare.id, Outcome::Refused(Refusal::NOT_LEADER));
+        }
+        let has_room = self.fences.len() < self.config.max_prepared;
+        let admitted = match self.admit(now, prepare.tau_start) {
+            Ok(()) if !has_room => Err(Refusal::unavailable("too many transactions are prepared")),
+            other => other,
+        };
+        if let Err(refusal) = admitted {
+            return self.answer_prepare(&prepare, VoteAnswer::No(refusal), outputs);
+        }
+        self.outcomes.begin(prepare.id);
+        self.try_prepare(now, prepare, outputs);
+    }
+
+    /// Handles a repeated prepare. Returns `false` if the transaction is new.
+    fn answer_duplicate_prepare(&mut self, prepare: &Prepare, outputs: &mut Vec<Output>) -> bool {
+        if prepare.deciding_part.is_some() {
+            return self.answer_duplicate(&prepare.id, outputs);
+        }
+        let answer = match self.outcomes.get(&prepare.id) {
+            None => return false,
+            Some(Record::Refused(refusal)) => VoteAnswer::No((**refusal).clone()),
+            Some(Record::Running) => match self.fences.get(&prepare.id) {
+                Some(prepared) => {
+                    VoteAnswer::Yes { minimum: prepared.minimum, tau_max: prepared.tau_max }
+                }
+                None => return true,
+            },
+            Some(_) => return true,
+        };
+        self.answer_prepare(prepare, answer, outputs);
+        true
+    }
+
+    /// Sends this shard's vote to the deciding shard. If this shard decides, a no vote ends the
+    /// transaction.
+    pub(super) fn answer_prepare(
+        &mut self,
+        prepare: &Prepare,
+        answer: VoteAnswer,
+        outputs: &mut Vec<Output>,
+    ) {
+        match (&prepare.deciding_part, answer) {
+            (Some(part), VoteAnswer::No(refusal)) => {
+                if self.has_abort_authority(prepare.tau_start)
+                    || self.config.is_mutated(Mutation::AbortWithoutAuthority)
+                {
+                    let record = Record::Refused(Box::new(refusal.clone()));
+                    self.record_outcome(prepare.id, record, prepare.tau_start.next());
+                    send_decision(&part.participants, prepare.id, Verdict::Aborted, outputs);
+                }
+                self.early_votes.remove(&prepare.id);
+                reply(outputs, prepare.id, Outcome::Refused(refusal));
+            }
+            (Some(_), VoteAnswer::Yes { .. }) => {}
+            (None, answer) => {
+                let vote = Vote { id: prepare.id, from: self.shard, answer };
+                let message = ShardMessage::Vote(vote);
+                outputs.push(Output::Send { to: prepare.deciding_shard, message });
+            }
+        }
+    }
+
+    /// Validates an admitted prepare, and then votes on it or makes it wait.
+    pub(super) fn try_prepare(
+        &mut self,
+        now: ClockReading,
+        prepare: Prepare,
+        outputs: &mut Vec<Output>,
+    ) {
+        let footprint = Footprint {
+            id: prepare.id,
+            tau_start: prepare.tau_start,
+            ranges: &prepare.part.ranges,
+            schema: &prepare.part.schema,
+            scope: Scope::MultiShard,
+        };
+        match self.validate(&footprint, check_keys(&prepare.part.keys)) {
+            Validation::Refuse(refusal) => {
+                if prepare.deciding_part.is_some()
+                    && self.must_raise_ceiling_to_abort(prepare.tau_start, &refusal)
+                {
+                    let needed = now.latest.max(prepare.tau_start.next());
+                    self.waiting.push_back((WaitFor::Ceiling, Waiter::Prepare(prepare)));
+                    return self.raise_ceiling(now, needed, outputs);
+                }
+                let record = Record::Refused(Box::new(refusal.clone()));
+                self.record_outcome(prepare.id, record, prepare.tau_start.next());
+                self.answer_prepare(&prepare, VoteAnswer::No(refusal), outputs);
+            }
+            Validation::Wait(holder) => {
+                self.waiting.push_back((WaitFor::Fence(holder), Waiter::Prepare(prepare)));
+            }
+            Validation::Pass => {
+                let minimum =
+                    now.earliest.max(prepare.tau_start.next()).max(self.highest_used.next());
+                // Leave room for the deciding shard's timestamp lead, assuming that it equals this
+                // shard's.
+                let needed = now.latest.plus_nanos(self.lead_nanos).max(minimum);
+                if self.ceiling < needed.plus_nanos(self.config.minimum_room_nanos) {
+                    self.waiting.push_back((WaitFor::Ceiling, Waiter::Prepare(prepare)));
+                    return self.raise_ceiling(now, needed, outputs);
+                }
+                self.vote_yes(now, prepare, minimum, outputs);
+            }
+        }
+    }
+
+    fn vote_yes(
+        &mut self,
+        now: ClockReading,
+        prepare: Prepare,
+        minimum: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (id, tau_max) = (prepare.id, self.ceiling);
+        let mode = if self.config.is_mutated(Mutation::DropFence) {
+            FenceMode::VoteOnly
+        } else {
+            FenceMode::Keys
+        };
+        self.answer_prepare(&prepare, VoteAnswer::Yes { minimum, tau_max }, outputs);
+        let tally = prepare.deciding_part.map(|part| VoteTally {
+            part,
+            votes: [(self.shard, (minimum, tau_max))].into_iter().collect(),
+        });
+        let is_deciding = tally.is_some();
+        let prepared = Prepared {
+            id,
+            tau_start: prepare.tau_start,
+            deciding_shard: prepare.deciding_shard,
+            part: prepare.part,
+            minimum,
+            tau_max,
+            phase: Phase::Held,
+            tally,
+        };
+        self.fences.place(prepared, mode);
+        if is_deciding {
+            for vote in self.early_votes.remove(&id).unwrap_or_default() {
+                self.on_vote(now, vote, outputs);
+            }
+            self.decide_if_complete(now, id, outputs);
+        }
+    }
+
+    // ----- the deciding shard -----
+
+    pub(super) fn on_vote(&mut self, now: ClockReading, vote: Vote, outputs: &mut Vec<Output>) {
+        if !self.leading {
+            return;
+        }
+        let deciding = self
+            .fences
+            .get_mut(&vote.id)
+            .and_then(|prepared| prepared.tally.as_mut().map(|tally| (prepared.tau_start, tally)));
+        let Some((tau_start, tally)) = deciding else {
+            return self.vote_without_prepare(vote, outputs);
+        };
+        if !tally.part.participants.contains(&vote.from) {
+            return;
+        }
+        match vote.answer {
+            VoteAnswer::Yes { minimum, tau_max } => {
+                tally.votes.entry(vote.from).or_insert((minimum, tau_max));
+                self.decide_if_complete(now, vote.id, outputs);
+            }
+            VoteAnswer::No(refusal) => {
+                // The abort is recorded here, so the coordinator must not treat it as a
+                // wrong address and resend the request.
+                let refusal = if refusal == Refusal::NOT_LEADER {
+                    Refusal::Unavailable { reason: Unavailability::LeadershipLost }
+                } else {
+                    refusal
+                };
+                self.abort(now, vote.id, tau_start, refusal, outputs);
+            }
+        }
+    }
+
+    /// Handles a vote for a transaction that is not collecting votes: either the vote has arrived
+    /// before the prepare, or the voter has missed the decision.
+    fn vote_without_prepare(&mut self, vote: Vote, outputs: &mut Vec<Output>) {
+        let verdict = match self.outcomes.get(&vote.id) {
+            Some(Record::Appending { tau_commit } | Record::Committed { tau_commit }) => {
+                Verdict::Committed { tau_commit: *tau_commit }
+            }
+            // A predecessor may have committed a transaction that is below the floor.
+            Some(Record::Refused(refusal)) if matches!(**refusal, Refusal::TooOld { .. }) => return,
+            Some(Record::Refused(_)) => Verdict::Aborted,
+            Some(Record::Unknown { .. } | Record::OtherShardDecides { .. }) => return,
+            Some(Record::Running) | None => {
+                let known = self.early_votes.contains_key(&vote.id);
+                if !known && self.early_votes.len() >= self.config.max_early_votes {
+                    self.early_votes.pop_first();
+                }
+                let votes = self.early_votes.entry(vote.id).or_default();
+                if votes.iter().all(|other| other.from != vote.from) {
+                    votes.push(vote);
+                }
+                return;
+            }
+        };
+        send_decision(&[vote.from], vote.id, verdict, outputs);
+    }
+
+    /// Once all participants have voted yes, commits at a timestamp within all their ranges, or
+    /// aborts if there is none.
+    fn decide_if_complete(
+        &mut self,
+        now: ClockReading,
+        id: TransactionId,
+        outputs: &mut Vec<Output>,
+    ) {
+        let Some(prepared) = self.fences.get(&id) else { return };
+        let Some(tally) = &prepared.tally else { return };
+        if tally.votes.len() <= tally.part.participants.len() {
+            return;
+        }
+        let tau_start = prepared.tau_start;
+        let minimum = tally.votes.values().map(|(minimum, _)| *minimum).max().unwrap_or_default();
+        let limit = tally.votes.values().map(|(_, tau_max)| *tau_max).min().unwrap_or_default();
+        let before = self.highest_used;
+        let tau_commit = self.issue_timestamp(now, tau_start, minimum);
+        if tau_commit > limit && !self.config.is_mutated(Mutation::IgnoreTauMax) {
+            self.highest_used = before;
+            return self.abort(now, id, tau_start, Refusal::Expired, outputs);
+        }
+        let Some(prepared) = self.fences.remove(&id) else { return };
+        self.record_part(now, &prepared, tau_commit);
+        let Some(tally) = prepared.tally else { return };
+        let verdict = Verdict::Committed { tau_commit };
+        send_decision(&tally.part.participants, id, verdict, outputs);
+        let DecidingPart { writes, row_deltas, .. } = tally.part;
+        self.add_to_batch(
+            DecidedTransaction { id, tau_start, tau_commit, writes, row_deltas },
+            outputs,
+        );
+        self.retry_waiters(now, WaitFor::Fence(id), outputs);
+    }
+
+    fn abort(
+        &mut self,
+        now: ClockReading,
+        id: TransactionId,
+        tau_start: Timestamp,
+        refusal: Refusal,
+        outputs: &mut Vec<Output>,
+    ) {
+        if let Some(tally) = self.fences.remove(&id).and_then(|prepared| prepared.tally) {
+            send_decision(&tally.part.participants, id, Verdict::Aborted, outputs);
+        }
+        self.refuse(id, tau_start, refusal, outputs);
+        self.retry_waiters(now, WaitFor::Fence(id), outputs);
+    }
+
+    /// On stepping down, aborts the transactions that this shard decides. The successor's floor
+    /// replaces the fences of the others.
+    pub(super) fn abort_prepared(&mut self, refusal: &Refusal, outputs: &mut Vec<Output>) {
+        for prepared in self.fences.clear() {
+            match prepared.tally {
+                Some(tally) => {
+                    send_decision(&tally.part.participants, prepared.id, Verdict::Aborted, outputs);
+                    self.refuse(prepared.id, prepared.tau_start, refusal.clone(), outputs);
+                }
+                None => {
+                    let record =
+                        Record::OtherShardDecides { deciding_shard: prepared.deciding_shard };
+                    self.record_outcome(prepared.id, record, Timestamp::ZERO);
+                }
+            }
+        }
+    }
+
+    // ----- the participant -----
+
+    pub(super) fn on_decision(
+        &mut self,
+        now: ClockReading,
+        decision: Decision,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !self.leading {
+            return;
+        }
+        match self.fences.get(&decision.id) {
+            Some(prepared) if prepared.tally.is_some() => {}
+            Some(_) => self.resolve_vote(now, decision.id, decision.verdict, outputs),
+            None if decision.verdict == Verdict::Aborted => self.abort_before_vote(decision.id),
+            None => {}
+        }
+    }
+
+    /// Records an abort that arrives before this shard has voted: the prepare is waiting here, or
+    /// has yet to arrive.
+    fn abort_before_vote(&mut self, id: TransactionId) {
+        let waiting = self.waiting.iter().position(|(_, waiter)| match waiter {
+            Waiter::Prepare(prepare) => prepare.id == id && prepare.deciding_part.is_none(),
+            Waiter::Commit(_) => false,
+        });
+        if let Some(index) = waiting {
+            self.waiting.remove(index);
+        } else if self.outcomes.get(&id).is_some() {
+            return;
+        }
+        let record = Record::Refused(Box::new(Refusal::Expired));
+        self.record_outcome(id, record, Timestamp::ZERO);
+    }
+
+    /// Applies the outcome of a transaction that this shard voted for, and releases its fences.
+    fn resolve_vote(
+        &mut self,
+        now: ClockReading,
+        id: TransactionId,
+        verdict: Verdict,
+        outputs: &mut Vec<Output>,
+    ) {
+        let Some(prepared) = self.fences.remove(&id) else { return };
+        let record = match verdict {
+            Verdict::Committed { tau_commit } => {
+                self.highest_used = self.highest_used.max(tau_commit);
+                self.record_part(now, &prepared, tau_commit);
+                Record::OtherShardDecides { deciding_shard: prepared.deciding_shard }
+            }
+            Verdict::Aborted => Record::Refused(Box::new(Refusal::Expired)),
+        };
+        self.record_outcome(id, record, prepared.tau_start.next());
+        self.retry_waiters(now, WaitFor::Fence(id), outputs);
+    }
+
+    fn record_part(&mut self, now: ClockReading, prepared: &Prepared, tau_commit: Timestamp) {
+        let cutoff = self.history_cutoff(now);
+        for check in &prepared.part.keys {
+            let floor =
+                self.history.record(&check.key, check.class, tau_commit, prepared.id, cutoff);
+            self.floor = self.floor.max(floor.unwrap_or_default());
+        }
+        self.record_schema(&prepared.part.schema, tau_commit);
+    }
+
+    /// Handles expired votes. The deciding shard aborts; a participant assumes that the keys were
+    /// written at `tau_max`.
+    pub(super) fn expire_votes(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
+        while let Some(id) = self.fences.overdue(now.earliest) {
+            let Some(prepared) = self.fences.get(&id) else { return };
+            let (tau_start, tau_max) = (prepared.tau_start, prepared.tau_max);
+            if prepared.tally.is_some() {
+                self.abort(now, id, tau_start, Refusal::Expired, outputs);
+            } else if self.config.is_mutated(Mutation::AbortOnLostDecision) {
+                self.resolve_vote(now, id, Verdict::Aborted, outputs);
+            } else if prepared.phase == Phase::Held {
+                let keep_until = tau_max.plus_nanos(self.config.assumed_keep_nanos);
+                self.fences.postpone(id, tau_max, keep_until);
+                if let Some(prepared) = self.fences.get_mut(&id) {
+                    prepared.phase = Phase::Assumed;
+                }
+                self.highest_used = self.highest_used.max(tau_max);
+                self.retry_waiters(now, WaitFor::Fence(id), outputs);
+            } else {
+                // Neither a decision nor a delivery has arrived, so the assumption becomes final.
+                self.resolve_vote(now, id, Verdict::Committed { tau_commit: tau_max }, outputs);
+            }
+        }
+    }
+
+    /// Resolves votes from the crossbar's deliveries, in case their decisions were lost.
+    ///
+    /// Deliveries are skipped while no vote is open. So a transaction counts as aborted only if a
+    /// gapless run of deliveries covers every timestamp that it could have.
+    pub(super) fn on_delivered(
+        &mut self,
+        now: ClockReading,
+        after: Timestamp,
+        up_to: Timestamp,
+        committed: Vec<(TransactionId, Timestamp)>,
+        outputs: &mut Vec<Output>,
+    ) {
+        for (id, tau_commit) in committed {
+            self.resolve_unknown(id, tau_commit);
+            if self.fences.get(&id).is_some_and(|prepared| prepared.tally.is_none()) {
+                self.resolve_vote(now, id, Verdict::Committed { tau_commit }, outputs);
+            }
+        }
+        if after > self.delivered_up_to || up_to < self.delivered_after {
+            self.delivered_after = after;
+            self.delivered_up_to = up_to;
+        } else {
+            self.delivered_after = self.delivered_after.min(after);
+            self.delivered_up_to = self.delivered_up_to.max(up_to);
+        }
+        let absent: Vec<TransactionId> = self
+            .fences
+            .all()
+            .filter(|prepared| {
+                prepared.tally.is_none()
+                    && self.delivered_after < prepared.minimum
+                    && self.delivered_up_to >= prepared.tau_max
+            })
+            .map(|prepared| prepared.id)
+            .collect();
+        for id in absent {
+            self.resolve_vote(now, id, Verdict::Aborted, outputs);
+        }
+    }
+}
+
+fn send_decision(
+    participants: &[ShardId],
+    id: TransactionId,
+    verdict: Verdict,
+    outputs: &mut Vec<Output>,
+) {
+    for to in participants {
+        let message = ShardMessage::Decision(Decision { id, verdict });
+        outputs.push(Output::Send { to: *to, message });
+    }
+}

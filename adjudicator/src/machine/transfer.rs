@@ -1,0 +1,119 @@
+//! The steps of a planned leader transfer. [`crate::handover`] states the rules.
+
+use std::sync::Arc;
+
+use protocol::journal::Leadership;
+use protocol::transaction::Unavailability;
+use protocol::{ClockReading, Timestamp};
+
+use super::Adjudicator;
+use super::events::Output;
+use crate::config::Mutation;
+use crate::handover::{Handover, Stage, Transfer};
+use crate::outcomes::{Finished, Outcomes};
+
+impl Adjudicator {
+    pub fn is_draining(&self) -> bool {
+        self.transfer.stage == Stage::Draining
+    }
+
+    /// Whether the latest leadership began with the predecessor's handover.
+    pub fn has_adopted(&self) -> bool {
+        self.transfer.has_adopted
+    }
+
+    /// Whether this adjudicator leads and no successor can have a lower floor. After a failed
+    /// transfer, a successor can until an append has invalidated the handover.
+    pub fn is_established(&self) -> bool {
+        self.leading && !self.is_revoking()
+    }
+
+    fn is_revoking(&self) -> bool {
+        self.transfer.given_in == Some(self.last_term) && self.ceiling == Timestamp::ZERO
+    }
+
+    pub(super) fn drain(&mut self) {
+        if self.leading {
+            self.transfer.stage = Stage::Draining;
+        }
+    }
+
+    pub(super) fn hand_over_if_drained(&mut self, outputs: &mut Vec<Output>) {
+        let is_drained = self.is_draining()
+            && self.batch.is_empty()
+            && self.in_flight.is_empty()
+            && self.waiting.is_empty()
+            && (self.fences.is_empty() || self.config.is_mutated(Mutation::HandOverOpenVotes));
+        if !is_drained {
+            return;
+        }
+        let (keys, keys_floor) = self.history.newest(self.config.max_handover_key_bytes);
+        let (outcomes, outcomes_floor) =
+            self.outcomes.newest(self.config.max_handover_outcome_bytes);
+        let handover = Handover {
+            term: self.last_term,
+            position: self.last_position,
+            floor: self.floor.max(keys_floor).max(outcomes_floor),
+            highest_used: self.highest_used,
+            keys,
+            tables: self.schema.history(),
+            outcomes,
+        };
+        self.step_down(&Unavailability::LeadershipLost, outputs);
+        self.transfer.stage = Stage::SteppedDown;
+        self.transfer.given_in = Some(self.last_term);
+        outputs.push(Output::Handover(Arc::new(handover)));
+    }
+
+    pub(super) fn on_transfer_ended(&mut self, outputs: &mut Vec<Output>) {
+        if std::mem::take(&mut self.transfer.stage) == Stage::SteppedDown {
+            outputs.push(Output::AwaitLeadership);
+        }
+    }
+
+    pub(super) fn on_handover(&mut self, handover: Arc<Handover>, outputs: &mut Vec<Output>) {
+        if handover.term > self.last_term {
+            // An idle leader may not have noticed that it was deposed.
+            self.on_leadership_lost(&Unavailability::LeadershipLost, outputs);
+            self.transfer.offered = Some(handover);
+        }
+    }
+
+    /// Adopts the predecessor's handover if it covers everything before this leadership. Returns
+    /// whether it did.
+    pub(super) fn adopt(&mut self, leadership: Leadership) -> bool {
+        let Transfer { offered, has_answered_unknown, given_in, .. } =
+            std::mem::take(&mut self.transfer);
+        self.transfer.given_in = given_in;
+        let is_current = |handover: &Arc<Handover>| {
+            let is_next_term = leadership.term.checked_sub(1) == Some(handover.term)
+                || self.config.is_mutated(Mutation::AdoptFromAnyTerm);
+            let is_last_position = leadership.position == handover.position
+                || self.config.is_mutated(Mutation::AdoptAtAnyPosition);
+            is_next_term && is_last_position
+        };
+        let Some(handover) = offered.filter(is_current) else { return false };
+        let Handover { floor, highest_used, keys, tables, outcomes, .. } =
+            Arc::unwrap_or_clone(handover);
+        self.floor =
+            self.floor.max(if has_answered_unknown { floor.max(highest_used) } else { floor });
+        self.floor = self.floor.max(self.history.restore(keys)).max(self.schema.restore(tables));
+        // Drop this node's outcomes from earlier terms. They were valid only together with the
+        // higher floor of a failover.
+        self.outcomes = Outcomes::new(self.config.max_outcomes);
+        for Finished { id, record, floor } in outcomes {
+            self.record_outcome(id, record, floor);
+        }
+        self.highest_used = highest_used.max(self.floor);
+        self.transfer.has_adopted = true;
+        true
+    }
+
+    /// After a failed transfer, invalidates the handover with an immediate append. Status queries
+    /// would otherwise wait until other work appends.
+    pub(super) fn revoke_handover(&mut self, now: ClockReading, outputs: &mut Vec<Output>) {
+        if self.leading && self.is_revoking() {
+            self.raise_ceiling(now, self.floor, outputs);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Conflict detection: whether a transaction may commit on this shard.
+//!
+//! | order | check | result |
+//! | --- | --- | --- |
+//! | 1 | `tau_start` is below the floor | refuse as *too old* |
+//! | 2 | a key, table or range has a conflicting commit since `tau_start` | refuse |
+//! | 3 | a key, table or range is fenced by an undecided transaction | wait if older, else refuse |
+//!
+//! Upholds: I1, I3
+
+use bytes::Bytes;
+use protocol::key::table_of;
+use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
+use protocol::{TableId, Timestamp, TransactionId};
+
+use super::Adjudicator;
+use crate::classes::Relation;
+use crate::config::Mutation;
+use crate::fences::{Blocker, Phase};
+
+/// The result of validating a transaction.
+pub(super) enum Validation {
+    Pass,
+    Refuse(Refusal),
+    Wait(TransactionId),
+}
+
+/// Whether a transaction may hold fences on other shards while it waits on this one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    SingleShard,
+    MultiShard,
+}
+
+/// The inputs of validation, apart from the transaction's keys.
+pub(super) struct Footprint<'a> {
+    pub id: TransactionId,
+    pub tau_start: Timestamp,
+    pub ranges: &'a [RangeCheck],
+    pub schema: &'a [SchemaUse],
+    pub scope: Scope,
+}
+
+impl Adjudicator {
+    /// Checks a transaction against the floor, the commits since its snapshot, and the fences.
+    pub(super) fn validate<'a>(
+        &mut self,
+        footprint: &Footprint<'_>,
+        keys: impl Iterator<Item = (&'a Bytes, ConflictClass)> + Clone,
+    ) -> Validation {
+        if footprint.tau_start < self.floor {
+            return Validation::Refuse(Refusal::TooOld { floor: self.floor });
+        }
+        let skip = self.config.is_mutated(Mutation::SkipWriteCheck);
+        for (key, class) in keys.clone() {
+            if skip && class != ConflictClass::Read {
+                continue;
+            }
+            if let Some(found) = self.history.check(key, class, footprint.tau_start) {
+                return Validation::Refuse(data_conflict(key.clone(), Some(found.writer)));
+            }
+        }
+        for used in footprint.schema {
+            if self.schema.conflicts(*used, footprint.tau_start) {
+                return Validation::Refuse(Refusal::Schema { table: used.table() });
+            }
+        }
+        for range in footprint.ranges {
+            let found = self.history.check_range(&range.start, &range.end, footprint.tau_start);
+            if let Some((key, found)) = found {
+                return Validation::Refuse(data_conflict(key.into(), Some(found.writer)));
+            }
+        }
+        if self.fences.is_empty() {
+            return Validation::Pass;
+        }
+        self.check_fences(footprint, keys)
+    }
+
+    fn check_fences<'a>(
+        &self,
+        footprint: &Footprint<'_>,
+        keys: impl Iterator<Item = (&'a Bytes, ConflictClass)>,
+    ) -> Validation {
+        let mut found = Vec::new();
+        keys.for_each(|(key, class)| self.fences.find_key_blockers(key, class, &mut found));
+        footprint
+            .ranges
+            .iter()
+            .for_each(|range| self.fences.find_range_blockers(range, &mut found));
+        footprint
+            .schema
+            .iter()
+            .for_each(|used| self.fences.find_schema_blockers(*used, &mut found));
+        let mut wait = Validation::Pass;
+        for blocker in found {
+            match self.wait_or_die(footprint, &blocker) {
+                Validation::Pass => {}
+                Validation::Wait(holder) => wait = Validation::Wait(holder),
+                refuse => return refuse,
+            }
+        }
+        wait
+    }
+
+    /// Applies wait-die: an older transaction waits for the fence, and a younger one aborts.
+    fn wait_or_die(&self, footprint: &Footprint<'_>, blocker: &Blocker) -> Validation {
+        let Some(holder) = self.fences.get(&blocker.holder) else {
+            return Validation::Pass;
+        };
+        if footprint.tau_start >= holder.tau_max || holder.id == footprint.id {
+            return Validation::Pass;
+        }
+        let older = (footprint.tau_start, footprint.id) < (holder.tau_start, holder.id);
+        match (holder.phase, blocker.relation) {
+            (_, Relation::Free) => Validation::Pass,
+            // The key counts as written at `tau_max`, and every new timestamp is already above
+            // that.
+            (Phase::Assumed, Relation::Later) => Validation::Pass,
+            (Phase::Held, _) if older => Validation::Wait(holder.id),
+            // A single-shard transaction holds no fences while it waits, so it cannot deadlock.
+            (Phase::Held, Relation::Later) if footprint.scope == Scope::SingleShard => {
+                Validation::Wait(holder.id)
+            }
+            _ => Validation::Refuse(Refusal::Fenced {
+                table: table_of(&blocker.key).unwrap_or(TableId(0)),
+                key: blocker.key.clone(),
+                holder: holder.id,
+            }),
+        }
+    }
+
+    /// Whether an abort by this adjudicator is final: neither a predecessor nor a successor can
+    /// commit a transaction with this `tau_start`.
+    pub(super) fn has_abort_authority(&self, tau_start: Timestamp) -> bool {
+        self.leading && self.floor <= tau_start && tau_start < self.ceiling
+    }
+
+    /// Whether the refusal must wait for a higher ceiling. Otherwise a successor could commit
+    /// another copy of the refused request.
+    pub(super) fn must_raise_ceiling_to_abort(
+        &self,
+        tau_start: Timestamp,
+        refusal: &Refusal,
+    ) -> bool {
+        !matches!(refusal, Refusal::TooOld { .. }) && tau_start >= self.ceiling
+    }
+}
+
+pub(super) fn request_keys(
+    request: &CommitRequest,
+) -> impl Iterator<Item = (&Bytes, ConflictClass)> + Clone {
+    let written =
+        request.writes.iter().filter_map(|write| write.class.map(|class| (&write.key, class)));
+    let added = request.row_deltas.iter().map(|one| (&one.key, ConflictClass::Delta));
+    written.chain(added).chain(check_keys(&request.checks))
+}
+
+pub(super) fn check_keys(
+    checks: &[Check],
+) -> impl Iterator<Item = (&Bytes, ConflictClass)> + Clone {
+    checks.iter().map(|check| (&check.key, check.class))
+}
+
+fn data_conflict(key: Bytes, winner: Option<TransactionId>) -> Refusal {
+    Refusal::Data { table: table_of(&key).unwrap_or(TableId(0)), key, winner }
+}

@@ -1,0 +1,316 @@
+//! Pushes closed timestamps from the journals' leaders to the nodes that have readers.
+//!
+//! ```text
+//!   reader's node ──Subscribe: measured delay──▶ leader's node    every second, while it has readers
+//!         │      ◀──Closed: one per journal────────┘            every few milliseconds, for three seconds
+//!         ▼
+//!   crossbar: the watermark runs ahead of the clock, so new snapshots do not wait
+//! ```
+//!
+//! An idle cluster sends nothing: a node stops subscribing shortly after its last transaction
+//! began, and a leader stops pushing shortly after the last subscription. A lost message is
+//! superseded by the next one. Only latency depends on this module: a reader that finds the
+//! watermark too low still requests a closed timestamp.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use parking_lot::Mutex;
+use protocol::adjudication::{ClosedTimestampSink, PushedClosedTimestamp};
+use protocol::{ClockReading, ServiceId, Timestamp};
+use runtime::Clock;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use transport::{Caller, Class, Route, Service, Transport};
+
+use crate::cluster::Cluster;
+use crate::remote::ShardLeader;
+use crate::timestamp_lead::{Quantile, Readers};
+
+const WIRE_VERSION: u8 = 1;
+/// How often a node with readers renews its subscription.
+const RENEWAL: Duration = Duration::from_secs(1);
+/// The number of renewal intervals without a new transaction after which a node stops subscribing.
+const IDLE_RENEWALS: u32 = 4;
+/// How long a subscription lasts.
+const SUBSCRIPTION_MS: u64 = 3_000;
+/// The delay estimate covers this many of the last 16 pushes.
+const DELAY_QUANTILE: usize = 14;
+/// A watermark less than this far ahead of the clock is about to expire. Renewing it takes about as
+/// long on a busy node.
+const EXPIRY_NANOS: u64 = 500_000;
+
+/// A one-way message between nodes. The variant order is part of the wire format.
+#[derive(Debug, Serialize, Deserialize)]
+enum PushMessage {
+    /// The sender has readers. Includes the measured delay of the receiver's pushes, if known.
+    Subscribe { delay_nanos: Option<u64> },
+    /// Closed timestamps, with the sender's `earliest` clock reading from just before it closed
+    /// them.
+    Closed { closed_at: Timestamp, closed: Vec<PushedClosedTimestamp> },
+}
+
+fn encode(notice: &PushMessage) -> Option<Bytes> {
+    let mut bytes = Vec::with_capacity(128);
+    bytes.put_u8(WIRE_VERSION);
+    postcard::to_extend(notice, bytes).ok().map(Bytes::from)
+}
+
+fn decode(bytes: &Bytes) -> Option<PushMessage> {
+    let (version, rest) = bytes.split_first()?;
+    (*version == WIRE_VERSION).then(|| postcard::from_bytes(rest).ok()).flatten()
+}
+
+/// One node's side of pushing: it pushes for the shards that it leads, and subscribes to the
+/// others.
+pub struct ClosedTimestampPusher {
+    cluster: Cluster,
+    transport: Arc<dyn Transport>,
+    clock: Arc<dyn Clock>,
+    sink: Arc<dyn ClosedTimestampSink>,
+    readers: Mutex<Readers>,
+    push_now: Notify,
+    /// Whether any subscriber is distant.
+    has_distant_readers: watch::Sender<bool>,
+    /// The other nodes that are subscribed.
+    reading_nodes: watch::Sender<BTreeSet<u64>>,
+    /// The delay with which each leader's pushes arrive at this node.
+    delay: Mutex<BTreeMap<u64, Quantile>>,
+    /// Whether a transaction has begun since the last renewal.
+    has_new_readers: AtomicBool,
+    reader_started: Notify,
+    /// Signals the first delay measurement for a leader.
+    measured: Notify,
+    /// The last watermark that was about to expire.
+    expiring: AtomicU64,
+    renewal: Notify,
+    started: Instant,
+}
+
+impl ClosedTimestampPusher {
+    /// Starts the background tasks on the current runtime. Closed timestamps go to `sink`.
+    /// `has_distant_readers` and `reading_nodes` publish this node's subscribers. Register the
+    /// result as [`ServiceId::ClosedTimestampPush`].
+    pub fn start(
+        cluster: Cluster,
+        transport: Arc<dyn Transport>,
+        clock: Arc<dyn Clock>,
+        sink: Arc<dyn ClosedTimestampSink>,
+        has_distant_readers: watch::Sender<bool>,
+        reading_nodes: watch::Sender<BTreeSet<u64>>,
+    ) -> Arc<ClosedTimestampPusher> {
+        let pusher = Arc::new(ClosedTimestampPusher {
+            cluster,
+            transport,
+            clock,
+            sink,
+            readers: Mutex::default(),
+            push_now: Notify::new(),
+            has_distant_readers,
+            reading_nodes,
+            delay: Mutex::default(),
+            has_new_readers: AtomicBool::new(false),
+            reader_started: Notify::new(),
+            measured: Notify::new(),
+            expiring: AtomicU64::new(0),
+            renewal: Notify::new(),
+            started: Instant::now(),
+        });
+        tokio::spawn(Arc::clone(&pusher).push_loop());
+        tokio::spawn(Arc::clone(&pusher).subscribe_loop());
+        tokio::spawn(Arc::clone(&pusher).renew_locally());
+        pusher
+    }
+
+    /// Notes that a transaction starts on this node, which keeps the subscriptions alive. Returns
+    /// the lowest snapshot that is known to be able to commit.
+    pub fn reader_begins(&self) -> Timestamp {
+        if !self.has_new_readers.load(Ordering::Relaxed)
+            && !self.has_new_readers.swap(true, Ordering::AcqRel)
+        {
+            self.reader_started.notify_one();
+        }
+        self.cluster.known_floor()
+    }
+
+    /// Takes the watermark that a reader found. If the clock is about to pass it, a node that leads
+    /// all journals closes the next timestamps now, so that later readers do not wait.
+    pub fn renew_if_expiring(&self, watermark: Timestamp) {
+        let now = self.clock.now().latest;
+        if (now..now.plus_nanos(EXPIRY_NANOS)).contains(&watermark)
+            && self.expiring.fetch_max(watermark.0, Ordering::Relaxed) < watermark.0
+        {
+            self.renewal.notify_one();
+        }
+    }
+
+    async fn renew_locally(self: Arc<Self>) {
+        loop {
+            self.renewal.notified().await;
+            if self.cluster.leaders().all(|leader| leader == ShardLeader::Local) {
+                let readers = self.readers.lock().clone();
+                self.sink.push(self.cluster.close_for_push(&readers).await);
+            }
+        }
+    }
+
+    // ----- the reader's side -----
+
+    async fn subscribe_loop(self: Arc<Self>) {
+        loop {
+            self.reader_started.notified().await;
+            let mut idle = IDLE_RENEWALS;
+            loop {
+                idle =
+                    if self.has_new_readers.swap(false, Ordering::AcqRel) { 0 } else { idle + 1 };
+                if idle >= IDLE_RENEWALS {
+                    break;
+                }
+                self.subscribe_to_leaders();
+                // A first delay measurement ends the wait early, so that the leader learns of it.
+                let _ = tokio::time::timeout(RENEWAL, self.measured.notified()).await;
+            }
+        }
+    }
+
+    fn subscribe_to_leaders(&self) {
+        let mut leaders = BTreeSet::new();
+        let mut leads_here = false;
+        for leader in self.cluster.leaders() {
+            match leader {
+                ShardLeader::Remote(node) => drop(leaders.insert(node)),
+                ShardLeader::Local => leads_here = true,
+                ShardLeader::Unknown => {}
+            }
+        }
+        if leads_here && self.readers.lock().note_local_readers(self.elapsed_ms() + SUBSCRIPTION_MS)
+        {
+            self.push_now.notify_one();
+        }
+        for node in leaders {
+            let known = self.delay.lock().get(&node).and_then(Quantile::estimate);
+            self.notify(node, &PushMessage::Subscribe { delay_nanos: known });
+        }
+    }
+
+    fn on_push(&self, node: u64, closed_at: Timestamp, closed: Vec<PushedClosedTimestamp>) {
+        let ClockReading { latest, .. } = self.clock.now();
+        let mut delay = self.delay.lock();
+        let is_first = !delay.contains_key(&node);
+        let measured = delay.entry(node).or_insert_with(|| Quantile::new(DELAY_QUANTILE));
+        measured.add(latest.nanos_since(closed_at));
+        drop(delay);
+        self.sink.push(closed);
+        if is_first {
+            // The leader needs the measured delay to choose its push interval.
+            self.measured.notify_one();
+        }
+    }
+
+    // ----- the leader's side -----
+
+    /// Pushes at once after a commit on behalf of another node. That node needs closed timestamps
+    /// from all other journals before it can read its commit, so this saves it a round trip. With
+    /// distant readers, pushes are already frequent.
+    pub(crate) fn on_remote_commit(&self) {
+        if !*self.has_distant_readers.borrow() {
+            self.push_now.notify_one();
+        }
+    }
+
+    async fn push_loop(self: Arc<Self>) {
+        loop {
+            self.push_now.notified().await;
+            loop {
+                let now_ms = self.elapsed_ms();
+                let (nodes, readers) = {
+                    let mut readers = self.readers.lock();
+                    (readers.active_nodes(now_ms), readers.clone())
+                };
+                let has_distant_readers = readers.longest_delay().is_some();
+                self.has_distant_readers.send_if_modified(|known| {
+                    std::mem::replace(known, has_distant_readers) != has_distant_readers
+                });
+                self.reading_nodes.send_if_modified(|known| {
+                    let has_changed = !known.iter().eq(&nodes);
+                    if has_changed {
+                        *known = nodes.iter().copied().collect();
+                    }
+                    has_changed
+                });
+                let closed_at = self.clock.now().earliest;
+                // Runs without readers too, so that the shards reset their timestamp lead to zero.
+                let closed = self.cluster.close_for_push(&readers).await;
+                if readers.is_empty() {
+                    break;
+                }
+                if !closed.is_empty() && !nodes.is_empty() {
+                    self.notify_all(&nodes, &PushMessage::Closed { closed_at, closed });
+                }
+                let pause = Duration::from_nanos(readers.interval());
+                // A new subscriber ends the wait early.
+                let _ = tokio::time::timeout(pause, self.push_now.notified()).await;
+            }
+        }
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn notify(&self, node: u64, notice: &PushMessage) {
+        self.notify_all(&[node], notice);
+    }
+
+    fn notify_all(&self, nodes: &[u64], notice: &PushMessage) {
+        let Some(body) = encode(notice) else { return };
+        for node in nodes {
+            let route = Route {
+                node: *node,
+                class: Class::Control,
+                service: ServiceId::ClosedTimestampPush,
+            };
+            // A lost message is superseded by the next one.
+            let _ = self.transport.notify(route, body.clone());
+        }
+    }
+}
+
+impl Service for ClosedTimestampPusher {
+    fn notice(&self, caller: Caller, body: Bytes) {
+        match decode(&body) {
+            Some(PushMessage::Subscribe { delay_nanos }) => {
+                let until = self.elapsed_ms() + SUBSCRIPTION_MS;
+                let mut readers = self.readers.lock();
+                if readers.subscribe(caller.node, until, delay_nanos) {
+                    self.push_now.notify_one();
+                }
+            }
+            Some(PushMessage::Closed { closed_at, closed }) => {
+                self.on_push(caller.node, closed_at, closed);
+            }
+            None => {
+                tracing::debug!(node = caller.node, "could not decode a closed timestamp update")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn push_decode_rejects_truncated_and_newer_messages() {
+        let whole = encode(&PushMessage::Subscribe { delay_nanos: Some(7) }).expect("encodes");
+        assert!(matches!(decode(&whole), Some(PushMessage::Subscribe { delay_nanos: Some(7) })));
+        assert!((0..whole.len()).all(|length| decode(&whole.slice(..length)).is_none()));
+        let mut newer = whole.to_vec();
+        newer[0] += 1;
+        assert!(decode(&newer.into()).is_none());
+    }
+}

@@ -1,0 +1,150 @@
+//! Runs the [`Coordinator`] of one commit: performs its sends and timeouts, and feeds it the replies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::{Action, Coordinator, Event};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use protocol::adjudication::{ShardMessage, ShardStatus};
+use protocol::journal::BoxFuture;
+use protocol::transaction::{CommitRequest, Outcome, Refusal};
+use protocol::{ShardId, Timestamp, TransactionId};
+use tokio::sync::oneshot;
+
+use crate::routing::Router;
+use crate::task::{Request, sleep_until_past};
+
+/// Identifies a commit whose outcome may have to be looked up after a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InDoubtCommit {
+    pub id: TransactionId,
+    pub tau_start: Timestamp,
+    /// The shard whose journal holds the transaction if it has committed.
+    pub deciding_shard: ShardId,
+}
+
+/// A commit whose shards are chosen, with the coordinator that will run it.
+pub struct RoutedCommit {
+    router: Arc<Router>,
+    id: TransactionId,
+    tau_start: Timestamp,
+    coordinator: Coordinator,
+    answers: FuturesUnordered<BoxFuture<Event>>,
+    wait: Duration,
+}
+
+impl RoutedCommit {
+    pub(crate) fn new(router: Arc<Router>, request: CommitRequest) -> RoutedCommit {
+        let (id, tau_start) = (request.id, request.tau_start);
+        let coordinator = Coordinator::new(request, &router.map, None);
+        RoutedCommit {
+            router,
+            id,
+            tau_start,
+            coordinator,
+            answers: FuturesUnordered::new(),
+            wait: Duration::MAX,
+        }
+    }
+
+    /// The input for [`Cluster::resolve_in_doubt`](crate::Cluster::resolve_in_doubt); `None` for an
+    /// empty transaction.
+    pub fn in_doubt(&self) -> Option<InDoubtCommit> {
+        let deciding_shard = self.coordinator.deciding_shard()?;
+        Some(InDoubtCommit { id: self.id, tau_start: self.tau_start, deciding_shard })
+    }
+
+    /// Runs the coordinator in the caller's task. If the future is dropped, the shards still decide
+    /// the requests that they have received.
+    pub async fn run(mut self) -> Outcome {
+        let mut actions = Vec::new();
+        self.coordinator.start(&mut actions);
+        loop {
+            let mut prepares = self.prepares_in(&actions);
+            for action in actions.drain(..) {
+                match action {
+                    Action::Done(outcome) => {
+                        if let Outcome::Refused(Refusal::TooOld { floor }) = &outcome {
+                            self.router.note_floor(*floor);
+                        }
+                        return outcome;
+                    }
+                    Action::Wait { nanos } => self.wait = Duration::from_nanos(nanos),
+                    Action::Send { to, message } => self.send(to, message, &mut prepares).await,
+                }
+            }
+            let event = tokio::select! {
+                biased;
+                Some(event) = self.answers.next(), if !self.answers.is_empty() => event,
+                () = tokio::time::sleep(self.wait) => Event::Timeout,
+            };
+            self.coordinator.step(event, &mut actions);
+        }
+    }
+
+    /// Copies the prepares of the other participants, for resending if the deciding shard's leader
+    /// changes. Empty on a single node.
+    fn prepares_in(&self, actions: &[Action]) -> Vec<(ShardId, ShardMessage)> {
+        let can_move = self.router.remote.as_ref().is_some_and(|remote| remote.has_peers());
+        let prepares = actions.iter().filter_map(|action| match action {
+            Action::Send { to, message }
+                if can_move && self.coordinator.deciding_shard() != Some(*to) =>
+            {
+                Some((*to, message.clone()))
+            }
+            Action::Send { .. } | Action::Wait { .. } | Action::Done(_) => None,
+        });
+        prepares.collect()
+    }
+
+    async fn send(
+        &mut self,
+        to: ShardId,
+        message: ShardMessage,
+        prepares: &mut Vec<(ShardId, ShardMessage)>,
+    ) {
+        let (id, router) = (self.id, self.router.clone());
+        if let ShardMessage::Status(query) = message {
+            let answer = async move {
+                let status = router.query_status(to, query).await;
+                if let ShardStatus::Committed { tau_commit } = status {
+                    sleep_until_past(router.clock.as_ref(), tau_commit).await;
+                }
+                Event::Status(status)
+            };
+            self.answers.push(Box::pin(answer));
+        } else if self.coordinator.deciding_shard() != Some(to) {
+            if let Some(unsent) = router.try_send_prepare(to, message).await {
+                tokio::spawn(router.send_prepare_after_election(to, unsent));
+            }
+        } else if router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
+            let prepares = std::mem::take(prepares);
+            let answer =
+                async move { Event::Reply(router.decide(to, message, id, prepares).await) };
+            self.answers.push(Box::pin(answer));
+        } else {
+            self.send_local(to, message).await;
+        }
+    }
+
+    /// Queues the deciding shard's message at once, so that it arrives before the participants'
+    /// votes.
+    async fn send_local(&mut self, to: ShardId, message: ShardMessage) {
+        let stopped = || "the adjudicator has stopped".to_owned();
+        let Some(shard) = self.router.shards.get(to.0 as usize) else { return };
+        let (reply, answer) = oneshot::channel();
+        let id = self.id;
+        if shard.inbox.send(Request::Commit { message, id, reply }).await.is_err() {
+            let refusal = Refusal::unavailable(stopped());
+            let refused = Event::Reply(Outcome::Refused(refusal));
+            self.answers.push(Box::pin(std::future::ready(refused)));
+            return;
+        }
+        self.answers.push(Box::pin(async move {
+            // The task stopped after it had received the commit, so the outcome is unknown.
+            let lost = |_| Outcome::Unknown { reason: stopped() };
+            Event::Reply(answer.await.unwrap_or_else(lost))
+        }));
+    }
+}

@@ -1,0 +1,279 @@
+//! Sends a request to a shard's current leader: to its local task, or by RPC to another node.
+//!
+//! A request that certainly had no effect is retried until a leader takes it. A commit that may have
+//! arrived is never resent here: its outcome is *unknown*, and the coordinator decides what follows.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use protocol::adjudication::{ShardMessage, ShardStatus, StatusQuery};
+use protocol::key::ShardMap;
+use protocol::transaction::{Outcome, Refusal, TransactionStatus};
+use protocol::{ShardId, Timestamp, TransactionId};
+use runtime::Clock;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
+use crate::task::{Peers, Published, Request};
+
+/// How long a request waits for its shard to have a leader. The start of a transaction waits
+/// equally long.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval between leader lookups during that wait.
+const LEADER_POLL: Duration = Duration::from_millis(10);
+/// The number of lookups for which a prepare waits until a participant has a leader. The election
+/// of a planned transfer takes fewer.
+const ELECTION_POLLS: u32 = 50;
+/// How often a pending RPC checks whether the shard's leader has changed.
+const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
+
+/// Delivers messages between shards: to a local shard's inbox, or by RPC. A message to a full inbox
+/// is dropped, which the protocol allows; the transaction then times out.
+pub(crate) struct Inboxes {
+    pub local: Vec<mpsc::WeakSender<Request>>,
+    pub remote: Option<Arc<dyn RemoteShards>>,
+}
+
+impl Peers for Inboxes {
+    fn send(&self, _from: ShardId, to: ShardId, message: ShardMessage) {
+        if let Some(remote) = &self.remote {
+            match remote.leader(to) {
+                ShardLeader::Local => {}
+                ShardLeader::Remote(node) => return remote.send(node, to, message),
+                ShardLeader::Unknown => return,
+            }
+        }
+        let inbox = self.local.get(to.0 as usize).and_then(mpsc::WeakSender::upgrade);
+        if let Some(inbox) = inbox {
+            // A full or closed inbox drops the message.
+            let _ = inbox.try_send(Request::Message(message));
+        }
+    }
+
+    fn close_others(&self, from: ShardId, tau: Timestamp) {
+        for (shard, inbox) in (0..).map(ShardId).zip(&self.local) {
+            let is_local =
+                self.remote.as_ref().is_none_or(|all| all.leader(shard) == ShardLeader::Local);
+            if let Some(inbox) = inbox.upgrade().filter(|_| is_local && shard != from) {
+                // If this request is dropped, the crossbar sends its own.
+                let _ = inbox.try_send(Request::CloseTimestamp {
+                    at_least: tau,
+                    reply: oneshot::channel().0,
+                });
+            }
+        }
+    }
+}
+
+/// This node's task for a shard.
+pub(crate) struct LocalShard {
+    pub inbox: mpsc::Sender<Request>,
+    pub published: Arc<Published>,
+}
+
+/// Reaches the leader of each shard. Shared by the cluster handle and all commits in progress.
+pub(crate) struct Router {
+    pub shards: Vec<LocalShard>,
+    pub map: ShardMap,
+    pub remote: Option<Arc<dyn RemoteShards>>,
+    pub clock: Arc<dyn Clock>,
+    /// The watermark of the last delivery from the crossbar.
+    pub delivered: Mutex<Timestamp>,
+    /// The highest floor that any shard has reported to this node.
+    pub floor: AtomicU64,
+}
+
+impl Router {
+    pub fn note_floor(&self, floor: Timestamp) {
+        self.floor.fetch_max(floor.0, Ordering::Relaxed);
+    }
+
+    pub fn leader(&self, shard: ShardId) -> ShardLeader {
+        self.remote.as_ref().map_or(ShardLeader::Local, |remote| remote.leader(shard))
+    }
+
+    pub async fn call_node(
+        &self,
+        node: u64,
+        shard: ShardId,
+        request: ShardRequest,
+    ) -> Result<ShardResponse, RpcError> {
+        let Some(remote) = &self.remote else {
+            return Err(RpcError::NotSent { reason: "this node has no peers".to_owned() });
+        };
+        // Stop waiting for an unresponsive node once another node leads the shard.
+        let replaced = async {
+            loop {
+                tokio::time::sleep(LEADER_CHANGE_POLL).await;
+                if ![ShardLeader::Remote(node), ShardLeader::Unknown]
+                    .contains(&remote.leader(shard))
+                {
+                    // After a planned transfer, the old leader's response may be about to arrive.
+                    return tokio::time::sleep(LEADER_CHANGE_POLL).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = remote.call(node, shard, request) => answer,
+            () = replaced => Err(RpcError::Unknown { reason: format!("node {node} is no longer the leader") }),
+        }
+    }
+
+    pub async fn local_state(&self, shard: ShardId) -> Option<ShardState> {
+        let (reply, answer) = oneshot::channel();
+        let inbox = &self.shards.get(shard.0 as usize)?.inbox;
+        inbox.send(Request::State { reply }).await.ok()?;
+        answer.await.ok()
+    }
+
+    pub async fn decide_local(
+        &self,
+        shard: ShardId,
+        message: ShardMessage,
+        id: TransactionId,
+    ) -> Outcome {
+        let stopped = || "the adjudicator has stopped".to_owned();
+        let refused = || Outcome::Refused(Refusal::unavailable(stopped()));
+        let Some(shard) = self.shards.get(shard.0 as usize) else { return refused() };
+        let (reply, answer) = oneshot::channel();
+        if shard.inbox.send(Request::Commit { message, id, reply }).await.is_err() {
+            return refused();
+        }
+        // The task stopped after it had received the commit, so the outcome is unknown.
+        answer.await.unwrap_or_else(|_| Outcome::Unknown { reason: stopped() })
+    }
+
+    /// Sends a transaction to the leader of its deciding shard. Retries while the shard has no
+    /// leader, or the node replies *not leader*. The votes have gone to the same wrong node, so
+    /// each retry sends the `prepares` to the other participants again.
+    pub async fn decide(
+        &self,
+        shard: ShardId,
+        message: ShardMessage,
+        id: TransactionId,
+        prepares: Vec<(ShardId, ShardMessage)>,
+    ) -> Outcome {
+        let mut timeout = std::pin::pin!(tokio::time::sleep(LEADER_TIMEOUT));
+        loop {
+            let outcome = match self.leader(shard) {
+                ShardLeader::Local => self.decide_local(shard, message.clone(), id).await,
+                ShardLeader::Remote(node) => {
+                    let request = ShardRequest::Decide(message.clone());
+                    match self.call_node(node, shard, request).await {
+                        Ok(ShardResponse::Outcome(outcome)) => outcome,
+                        Ok(_) | Err(RpcError::NotSent { .. }) => {
+                            Outcome::Refused(Refusal::NOT_LEADER)
+                        }
+                        Err(RpcError::Unknown { reason }) => Outcome::Unknown { reason },
+                    }
+                }
+                ShardLeader::Unknown => Outcome::Refused(Refusal::NOT_LEADER),
+            };
+            if outcome != Outcome::Refused(Refusal::NOT_LEADER) {
+                return outcome;
+            }
+            tokio::select! {
+                biased;
+                () = &mut timeout => return outcome,
+                () = tokio::time::sleep(LEADER_POLL) => {}
+            }
+            if !prepares.is_empty() && self.leader(shard) != ShardLeader::Unknown {
+                for (to, prepare) in &prepares {
+                    self.try_send_prepare(*to, prepare.clone()).await;
+                }
+            }
+        }
+    }
+
+    /// Sends a prepare to a participant, or returns it if the shard has no leader.
+    pub async fn try_send_prepare(
+        &self,
+        to: ShardId,
+        message: ShardMessage,
+    ) -> Option<ShardMessage> {
+        match (self.leader(to), &self.remote) {
+            (ShardLeader::Remote(node), Some(remote)) => remote.send(node, to, message),
+            (ShardLeader::Unknown, _) => return Some(message),
+            _ => {
+                // A stopped participant cannot vote, so the deciding shard times out.
+                if let Some(shard) = self.shards.get(to.0 as usize) {
+                    let _ = shard.inbox.send(Request::Message(message)).await;
+                }
+            }
+        }
+        None
+    }
+
+    /// Sends a prepare once the participant has a leader again. Otherwise the transaction would
+    /// hold its fences on other shards until its votes expire.
+    pub async fn send_prepare_after_election(
+        self: Arc<Self>,
+        to: ShardId,
+        mut message: ShardMessage,
+    ) {
+        for _ in 0..ELECTION_POLLS {
+            tokio::time::sleep(LEADER_POLL).await;
+            match self.try_send_prepare(to, message).await {
+                Some(unsent) => message = unsent,
+                None => return,
+            }
+        }
+    }
+
+    /// Sends a status query to the shard's leader, retrying while there is none.
+    pub async fn query_status(&self, shard: ShardId, query: StatusQuery) -> ShardStatus {
+        let mut timeout = std::pin::pin!(tokio::time::sleep(LEADER_TIMEOUT));
+        loop {
+            match self.leader(shard) {
+                ShardLeader::Local => return self.query_local(shard, query).await,
+                ShardLeader::Remote(node) => {
+                    let asked = self.call_node(node, shard, ShardRequest::Status(query)).await;
+                    if let Ok(ShardResponse::Status(status)) = asked {
+                        return status;
+                    }
+                }
+                ShardLeader::Unknown => {}
+            }
+            tokio::select! {
+                biased;
+                () = &mut timeout => return ShardStatus::Unknown,
+                () = tokio::time::sleep(LEADER_POLL) => {}
+            }
+        }
+    }
+
+    pub async fn query_local(&self, shard: ShardId, query: StatusQuery) -> ShardStatus {
+        let (reply, answer) = oneshot::channel();
+        let request = Request::Status { message: ShardMessage::Status(query), id: query.id, reply };
+        let Some(shard) = self.shards.get(shard.0 as usize) else {
+            return ShardStatus::Unknown;
+        };
+        if shard.inbox.send(request).await.is_err() {
+            return ShardStatus::Unknown;
+        }
+        answer.await.unwrap_or(ShardStatus::Unknown)
+    }
+
+    /// Asks every shard, because any of them may have decided the transaction. After `Forgotten`,
+    /// the outcome table in storage may still have the answer.
+    pub async fn status(&self, id: TransactionId) -> TransactionStatus {
+        let query = StatusQuery { id, tau_start: None };
+        let mut found = TransactionStatus::Forgotten;
+        for shard in self.map.shards() {
+            match self.query_status(shard, query).await {
+                ShardStatus::Committed { tau_commit } => {
+                    return TransactionStatus::Committed { tau_commit };
+                }
+                ShardStatus::InProgress => found = TransactionStatus::InProgress,
+                ShardStatus::NotCommitted if found == TransactionStatus::Forgotten => {
+                    found = TransactionStatus::NotCommitted;
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,205 @@
+//! Chooses the timestamp lead and the push interval from measurements. No I/O and no clock.
+//!
+//! ```text
+//!   leader  ── at t: close t + lead ──┐             repeats every `interval`
+//!                                     │ `delay`
+//!   reader                            └──▶ at t + delay: the watermark is t + lead
+//! ```
+//!
+//! A new snapshot does not wait if `lead >= delay + interval`, plus a little for commits that wait
+//! for a disk. The lead is nevertheless only the journal's median append latency. The commit wait
+//! then overlaps with replication and costs nothing, while a longer lead would slow every commit.
+//! Within that time, pushes and entries travel as far as the quorum; a more distant reader waits
+//! for the difference.
+//!
+//! The reader measures the delay on its own clock, including the error of both clocks, and reports
+//! it to the leader. Nearby readers request closed timestamps on demand, which is quicker than a
+//! push. They still cause a lead: it keeps them from waiting for entries in flight, and lets one
+//! closed timestamp serve all transactions that start within it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+const MILLI: u64 = 1_000_000;
+/// If even the quickest append takes this long, the voters are distant or the disks are slow.
+const SLOW_NANOS: u64 = 4 * MILLI;
+/// A reader with a shorter delay counts as nearby, and requests closed timestamps on demand.
+const NEAR_NANOS: u64 = 2 * MILLI;
+/// Reported delays are capped at this. No working cluster has a larger one.
+const DELAY_MAX: u64 = 1_000 * MILLI;
+/// The push interval is the delay divided by this, within the two bounds below.
+const PUSHES_PER_DELAY: u64 = 4;
+const INTERVAL_MIN: u64 = 2 * MILLI;
+const INTERVAL_MAX: u64 = 10 * MILLI;
+/// The push interval while all readers are nearby: just often enough to keep measuring the delay.
+const INTERVAL_NEAR: u64 = 200 * MILLI;
+
+/// The size of the sample window. It is small, because latency changes abruptly when voters move.
+const SAMPLES: usize = 16;
+
+/// A quantile of the most recent samples.
+#[derive(Clone, Debug, Default)]
+pub struct Quantile {
+    samples: VecDeque<u64>,
+    below: usize,
+}
+
+impl Quantile {
+    /// The estimate is the value that `below` of 16 samples are below.
+    pub fn new(below: usize) -> Quantile {
+        Quantile { samples: VecDeque::with_capacity(SAMPLES), below }
+    }
+
+    pub fn add(&mut self, sample: u64) {
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+    }
+
+    /// The append latency to use as the timestamp lead: the estimate if all appends are slow, and
+    /// otherwise less than the quickest. Fast commits then never wait for a timer, whose
+    /// granularity would dominate their latency, and CPU contention is not mistaken for distance.
+    pub fn append_latency(&self) -> Option<u64> {
+        match self.samples.iter().copied().min()? {
+            SLOW_NANOS.. => self.estimate(),
+            quickest => Some(quickest / 4 * 3),
+        }
+    }
+
+    pub fn estimate(&self) -> Option<u64> {
+        let mut sorted: Vec<u64> = self.samples.iter().copied().collect();
+        sorted.sort_unstable();
+        sorted.get(sorted.len() * self.below / SAMPLES).or(sorted.last()).copied()
+    }
+}
+
+/// A node that subscribes to pushes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Subscriber {
+    /// The expiry of the subscription, in milliseconds on the caller's clock.
+    until_ms: u64,
+    /// The delay that the subscriber has measured; `None` before the first push.
+    delay: Option<u64>,
+}
+
+/// The nodes that currently have readers, including this one.
+#[derive(Clone, Debug, Default)]
+pub struct Readers {
+    by_node: BTreeMap<u64, Subscriber>,
+    /// Until when this node counts as having readers; zero if it has none.
+    local_until_ms: u64,
+}
+
+impl Readers {
+    /// Adds or renews a subscription. Returns `true` if the subscriber is new or reports its first
+    /// delay.
+    pub fn subscribe(&mut self, node: u64, until_ms: u64, delay: Option<u64>) -> bool {
+        let delay = delay.map(|nanos| nanos.min(DELAY_MAX));
+        let before = self.by_node.insert(node, Subscriber { until_ms, delay });
+        before.is_none_or(|before| before.delay.is_none() && delay.is_some())
+    }
+
+    /// Notes readers on this node, which need no messages. Returns `true` if it had none before.
+    pub fn note_local_readers(&mut self, until_ms: u64) -> bool {
+        std::mem::replace(&mut self.local_until_ms, until_ms) == 0
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_node.is_empty() && self.local_until_ms == 0
+    }
+
+    /// Drops expired subscriptions and returns the remaining remote nodes.
+    pub fn active_nodes(&mut self, now_ms: u64) -> Vec<u64> {
+        if self.local_until_ms <= now_ms {
+            self.local_until_ms = 0;
+        }
+        self.by_node.retain(|_, subscriber| subscriber.until_ms > now_ms);
+        self.by_node.keys().copied().collect()
+    }
+
+    /// The longest delay; `None` if all readers are nearby.
+    pub fn longest_delay(&self) -> Option<u64> {
+        let known = self.by_node.values().filter_map(|subscriber| subscriber.delay);
+        known.max().filter(|delay| *delay >= NEAR_NANOS)
+    }
+
+    /// The time until the next push, in nanoseconds.
+    pub fn interval(&self) -> u64 {
+        let is_new = self.by_node.values().any(|subscriber| subscriber.delay.is_none());
+        match self.longest_delay() {
+            Some(delay) => (delay / PUSHES_PER_DELAY).clamp(INTERVAL_MIN, INTERVAL_MAX),
+            None if is_new => INTERVAL_MAX,
+            None => INTERVAL_NEAR,
+        }
+    }
+
+    /// The timestamp lead for a journal with this append latency. Zero without a measurement or
+    /// without readers.
+    pub fn lead(&self, append: Option<u64>) -> u64 {
+        append.filter(|_| !self.is_empty()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimate_ignores_old_samples_and_outliers() {
+        let mut quantile = Quantile::new(8);
+        assert_eq!(quantile.estimate(), None);
+        (1..=16).for_each(|sample| quantile.add(sample));
+        assert_eq!(quantile.estimate(), Some(9));
+        quantile.add(1_000_000);
+        assert_eq!(quantile.estimate(), Some(10));
+        (0..16).for_each(|_| quantile.add(30));
+        assert_eq!(quantile.estimate(), Some(30));
+    }
+
+    #[test]
+    fn append_latency_uses_the_median_only_if_all_appends_are_slow() {
+        let mut appends = Quantile::new(8);
+        (30..45).for_each(|millis| appends.add(millis * MILLI));
+        assert_eq!(appends.append_latency(), Some(37 * MILLI));
+        appends.add(400);
+        assert_eq!(appends.append_latency(), Some(300));
+    }
+
+    #[test]
+    fn lead_equals_append_latency_and_interval_follows_the_longest_delay() {
+        let mut readers = Readers::default();
+        readers.subscribe(2, 1_000, Some(12 * MILLI));
+        assert_eq!(readers.interval(), 3 * MILLI);
+        readers.subscribe(3, 1_000, Some(60 * MILLI));
+        assert_eq!(readers.interval(), INTERVAL_MAX);
+        assert_eq!((readers.lead(Some(30 * MILLI)), readers.lead(None)), (30 * MILLI, 0));
+    }
+
+    #[test]
+    fn nearby_readers_cause_a_lead_and_subscriptions_expire() {
+        let mut readers = Readers::default();
+        readers.subscribe(2, 1_000, None);
+        assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_MAX, MILLI));
+        readers.subscribe(2, 1_000, Some(300_000));
+        readers.subscribe(3, 2_000, Some(20 * MILLI));
+        assert_eq!(readers.active_nodes(1_000), [3]);
+        assert_eq!(readers.lead(Some(30 * MILLI)), 30 * MILLI);
+        assert_eq!(readers.active_nodes(2_000), []);
+        readers.subscribe(2, 3_000, Some(300_000));
+        assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_NEAR, MILLI));
+        assert_eq!(readers.lead(Some(9 * MILLI)), 9 * MILLI);
+    }
+
+    #[test]
+    fn local_readers_cause_a_lead_until_they_expire() {
+        let mut readers = Readers::default();
+        assert_eq!((readers.is_empty(), readers.lead(Some(30 * MILLI))), (true, 0));
+        assert!(readers.note_local_readers(1_000));
+        assert!(!readers.note_local_readers(2_000));
+        assert_eq!(readers.active_nodes(1_000), []);
+        assert_eq!((readers.interval(), readers.lead(Some(MILLI))), (INTERVAL_NEAR, MILLI));
+        assert_eq!(readers.lead(Some(30 * MILLI)), 30 * MILLI);
+        assert_eq!(readers.active_nodes(2_000), []);
+        assert!(readers.is_empty());
+    }
+}

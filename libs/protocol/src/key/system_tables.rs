@@ -1,0 +1,160 @@
+//! The registry of system tables and of their secondary indexes.
+//!
+//! These numbers are part of every stored key: never change or reuse one. Each table's own rows are
+//! in its [`PRIMARY_INDEX`](super::PRIMARY_INDEX).
+
+use super::{PREFIX_BYTES, prefix};
+use crate::identity::TableId;
+
+/// Defines a constant for each table, and lists them all for the test.
+macro_rules! system_tables {
+    ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
+        $($(#[$doc])* pub const $name: TableId = TableId($number);)*
+
+        #[cfg(test)]
+        const ALL_TABLES: &[(&str, TableId)] = &[$((stringify!($name), $name)),*];
+    };
+}
+
+system_tables! {
+    /// The descriptors of catalog objects, one row each.
+    DESCRIPTOR_TABLE = 1;
+    /// Maps (parent, kind, name) to a descriptor.
+    NAME_TABLE = 2;
+    /// Maps a transaction id to its commit timestamp, for
+    /// [`OUTCOME_RETENTION_NANOS`](crate::transaction::OUTCOME_RETENTION_NANOS).
+    OUTCOME_TABLE = 3;
+    /// The next unallocated block of each sequence.
+    SEQUENCE_TABLE = 4;
+    /// Planner statistics of relations and columns.
+    STATISTICS_TABLE = 5;
+    /// Membership: the cluster's nodes and their addresses.
+    NODE_TABLE = 6;
+    /// The `NOTIFY` payloads of recent commits.
+    NOTIFICATION_TABLE = 7;
+    /// Background jobs: backfills, validations and table rewrites.
+    JOB_TABLE = 8;
+    /// Advisory locks, and the leases of the nodes that hold them.
+    LOCK_TABLE = 9;
+    /// Backup settings. `cluster/archive/src/source.rs` lists the tables that backups omit.
+    BACKUP_TABLE = 10;
+    /// The cluster's role in a global database, and a standby's checkpoint.
+    REPLICATION_TABLE = 11;
+    /// The event log of DDL and roles, which is archived and replicated. Since cluster version 3.
+    DEFINITION_EVENT_TABLE = 12;
+    /// The event log of the cluster's own nodes and journals. Since cluster version 3.
+    CLUSTER_EVENT_TABLE = 13;
+    /// Large transactions, from staging until their writes have reached their own tables.
+    STAGED_TABLE = 20;
+    /// Range tombstones: see [`range_deletion_key`](super::range_deletion_key). It never has rows.
+    RANGE_DELETION_TABLE = 21;
+}
+
+/// A secondary index of a system table. The discriminant combines the table and the index number,
+/// so the compiler rejects duplicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum SystemIndex {
+    /// The outcome of each `pg_current_xact_id()`. The primary index is storage's own list of
+    /// commits.
+    OutcomeRecords = index_of(OUTCOME_TABLE, 2),
+    /// Each table's counter for new index numbers. The first release never reads it.
+    IndexIdCounters = index_of(SEQUENCE_TABLE, 100),
+    /// A version stamp for each relation's statistics.
+    StatisticsStamps = index_of(STATISTICS_TABLE, 2),
+    /// The cluster-wide settings. Their row sorts after the node rows.
+    ClusterSettings = index_of(NODE_TABLE, 2),
+    /// The leases of table locks, per database. The first release never reads it.
+    TableLockLeases = index_of(LOCK_TABLE, 100),
+    /// The locks of recent commits. A commit writes to the bare prefix. Storage appends the commit
+    /// timestamp and the transaction id to the key, and removes the row with the versions of that
+    /// time.
+    LockLog = index_of(LOCK_TABLE, 101),
+    /// Keys on which garbage collection conflicts with a commit of the same rows.
+    Reclaim = index_of(LOCK_TABLE, 102),
+    /// The ids of the primary's commits that a standby has applied.
+    StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
+    /// The descriptors that a commit replaces, for the export of lost commits.
+    PreviousDefinitions = index_of(REPLICATION_TABLE, 0x20),
+    /// Marks the tables that a commit truncates, for the same export.
+    TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
+    /// Marks when a transaction first committed rows ahead, for the same export.
+    LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
+    /// The last cluster state for which events were recorded.
+    ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
+    /// The blocks of a large transaction. Sharding ignores an index number's high byte, so this
+    /// index and the next share their shard with the primary index.
+    StagedBlocks = index_of(STAGED_TABLE, 0x101),
+    /// The key that is locked to publish or abort a large transaction.
+    StagedDecisions = index_of(STAGED_TABLE, 0x201),
+}
+
+const fn index_of(table: TableId, number: u16) -> u32 {
+    (table.0 << u16::BITS) | number as u32
+}
+
+impl SystemIndex {
+    /// The index number within its table.
+    pub const fn number(self) -> u16 {
+        (self as u32 & 0xFFFF) as u16
+    }
+
+    /// The prefix of all keys of the index.
+    pub fn prefix(self) -> [u8; PREFIX_BYTES] {
+        prefix(TableId(self as u32 >> u16::BITS), self.number())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::FIRST_USER_TABLE;
+
+    #[test]
+    fn system_table_numbers_are_pinned_and_unique() {
+        let pinned = [
+            ("DESCRIPTOR_TABLE", 1),
+            ("NAME_TABLE", 2),
+            ("OUTCOME_TABLE", 3),
+            ("SEQUENCE_TABLE", 4),
+            ("STATISTICS_TABLE", 5),
+            ("NODE_TABLE", 6),
+            ("NOTIFICATION_TABLE", 7),
+            ("JOB_TABLE", 8),
+            ("LOCK_TABLE", 9),
+            ("BACKUP_TABLE", 10),
+            ("REPLICATION_TABLE", 11),
+            ("DEFINITION_EVENT_TABLE", 12),
+            ("CLUSTER_EVENT_TABLE", 13),
+            ("STAGED_TABLE", 20),
+            ("RANGE_DELETION_TABLE", 21),
+        ];
+        assert_eq!(ALL_TABLES, pinned.map(|(name, number)| (name, TableId(number))));
+        assert!(pinned.is_sorted_by(|one, next| one.1 < next.1));
+        assert!(pinned.iter().all(|(_, number)| *number < FIRST_USER_TABLE));
+    }
+
+    #[test]
+    fn system_index_prefixes_are_pinned_and_unique() {
+        let pinned = [
+            (SystemIndex::OutcomeRecords, [0, 0, 0, 3, 0, 2]),
+            (SystemIndex::IndexIdCounters, [0, 0, 0, 4, 0, 100]),
+            (SystemIndex::StatisticsStamps, [0, 0, 0, 5, 0, 2]),
+            (SystemIndex::ClusterSettings, [0, 0, 0, 6, 0, 2]),
+            (SystemIndex::TableLockLeases, [0, 0, 0, 9, 0, 100]),
+            (SystemIndex::LockLog, [0, 0, 0, 9, 0, 101]),
+            (SystemIndex::Reclaim, [0, 0, 0, 9, 0, 102]),
+            (SystemIndex::StandbyOutcomes, [0, 0, 0, 11, 0, 2]),
+            (SystemIndex::PreviousDefinitions, [0, 0, 0, 11, 0, 32]),
+            (SystemIndex::TruncatedMarkers, [0, 0, 0, 11, 0, 33]),
+            (SystemIndex::LoadedSinceMarkers, [0, 0, 0, 11, 0, 34]),
+            (SystemIndex::ClusterEventState, [0, 0, 0, 13, 0, 2]),
+            (SystemIndex::StagedBlocks, [0, 0, 0, 20, 1, 1]),
+            (SystemIndex::StagedDecisions, [0, 0, 0, 20, 2, 1]),
+        ];
+        for (index, bytes) in pinned {
+            assert_eq!(index.prefix(), bytes, "{index:?}");
+        }
+        assert!(pinned.is_sorted_by(|one, next| one.1 < next.1));
+    }
+}

@@ -1,0 +1,139 @@
+//! The reasons for refusing a commit, and their wire format.
+//!
+//! Released nodes send some reasons as the text of `Unavailable`. The `Serialize` and `Deserialize`
+//! implementations here are the only code that converts between those texts and the variants.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::identity::{TableId, TransactionId};
+use crate::time::Timestamp;
+
+/// Why a transaction was refused.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub enum Refusal {
+    /// A key has a conflicting commit since `tau_start`: 40001 (OC000).
+    Data { table: TableId, key: Bytes, winner: Option<TransactionId> },
+    /// A table's definition has changed since `tau_start`: 40001 (OC001).
+    Schema { table: TableId },
+    /// `tau_start` is below the adjudicator's floor: 40001 (OC000).
+    TooOld { floor: Timestamp },
+    /// An undecided transaction has fenced the key, and this one may not wait: 40001 (OC000).
+    Fenced { table: TableId, key: Bytes, holder: TransactionId },
+    /// The votes expired before the decision: 40001 (OC000).
+    Expired,
+    /// The commit cannot be processed now. The request had no effect, and the caller may retry.
+    Unavailable { reason: Unavailability },
+    /// A key is too long for storage: 54000. Raised by the submitting node, and never sent.
+    KeyTooLong { key_bytes: u64 },
+    /// The disk has no room for the commit: 53100.
+    DiskFull,
+    /// The cluster is not the primary: 25006. Raised by the submitting node, and never sent.
+    ReadOnly,
+}
+
+impl Refusal {
+    pub const NOT_LEADER: Refusal = Refusal::Unavailable { reason: Unavailability::NotLeader };
+
+    /// `Unavailable`, for a reason that only people read.
+    pub fn unavailable(reason: impl Into<String>) -> Refusal {
+        Refusal::Unavailable { reason: Unavailability::Other(reason.into()) }
+    }
+}
+
+/// The reason for [`Refusal::Unavailable`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Unavailability {
+    /// The node does not lead the shard and has recorded nothing. The same request may be sent to
+    /// the next leader.
+    NotLeader,
+    /// A shard lost its leader while it had the transaction. The refusal may be recorded, so a
+    /// retry needs a new transaction id.
+    LeadershipLost,
+    /// Any other reason, such as overload. No code depends on the text.
+    Other(String),
+}
+
+// These texts are part of the wire format.
+const NOT_LEADER_TEXT: &str = "this node does not lead the journal";
+const LEADERSHIP_LOST_TEXT: &str = "a journal lost its leader before it accepted the transaction";
+/// Cluster version 1 has no [`Refusal::DiskFull`], so it is sent as `Unavailable` with this code.
+const DISK_FULL_CODE: &str = "(53100)";
+
+impl fmt::Display for Unavailability {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Unavailability::NotLeader => NOT_LEADER_TEXT,
+            Unavailability::LeadershipLost => LEADERSHIP_LOST_TEXT,
+            Unavailability::Other(text) => text,
+        })
+    }
+}
+
+impl Serialize for Unavailability {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_string())
+    }
+}
+
+impl<'de> Deserialize<'de> for Unavailability {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Unavailability, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        Ok(match text.as_str() {
+            NOT_LEADER_TEXT => Unavailability::NotLeader,
+            LEADERSHIP_LOST_TEXT => Unavailability::LeadershipLost,
+            _ => Unavailability::Other(text),
+        })
+    }
+}
+
+impl Serialize for Refusal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Refusal::DiskFull => {
+                let sent = Refusal::unavailable(format!("the disk is full {DISK_FULL_CODE}"));
+                Refusal::serialize(&sent, serializer)
+            }
+            other => Refusal::serialize(other, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Refusal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Refusal, D::Error> {
+        Ok(match Refusal::deserialize(deserializer)? {
+            Refusal::Unavailable { reason: Unavailability::Other(text) }
+                if text.contains(DISK_FULL_CODE) =>
+            {
+                Refusal::DiskFull
+            }
+            other => other,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_variants_are_sent_as_the_released_texts() {
+        const UNAVAILABLE_TAG: u8 = 5;
+        for (refusal, text) in [
+            (Refusal::NOT_LEADER, "this node does not lead the journal"),
+            (
+                Refusal::Unavailable { reason: Unavailability::LeadershipLost },
+                "a journal lost its leader before it accepted the transaction",
+            ),
+            (Refusal::DiskFull, "the disk is full (53100)"),
+            (Refusal::unavailable("too many commits"), "too many commits"),
+        ] {
+            let released = [&[UNAVAILABLE_TAG, text.len() as u8], text.as_bytes()].concat();
+            assert_eq!(postcard::to_stdvec(&refusal).expect("encodes"), released);
+            assert_eq!(postcard::from_bytes(&released), Ok(refusal));
+        }
+    }
+}

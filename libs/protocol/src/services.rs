@@ -1,0 +1,111 @@
+//! The registry of RPC services between nodes.
+
+/// The number by which the transport dispatches a message to a service.
+///
+/// Numbers are part of the wire format: never change or reuse one. The compiler rejects duplicates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[repr(u16)]
+pub enum ServiceId {
+    /// Join requests. A node without a cluster id reaches no other service.
+    Join = 0,
+    /// Raft messages of the journals.
+    Journal = 1,
+    /// Commits, votes, status queries and closed timestamp requests.
+    Shard = 2,
+    /// Flushed journal positions, for Raft log compaction.
+    Trim = 3,
+    /// A storage snapshot, in the format of cluster version 1.
+    Snapshot = 4,
+    /// A starting node's address.
+    Address = 5,
+    /// Subscriptions to closed timestamps, and the pushes.
+    ClosedTimestampPush = 8,
+    /// Detects a node that starts on an old copy of its data directory.
+    StaleDataCheck = 9,
+    /// Quorum recovery among running nodes.
+    QuorumRecovery = 10,
+    /// Failure detection.
+    Heartbeat = 11,
+    /// Reads of rows that are stored on another node.
+    RemoteRead = 12,
+    /// A storage snapshot that can continue after a broken connection.
+    ResumableSnapshot = 13,
+    /// A shard's conflict history, in a planned leader transfer.
+    Handover = 17,
+    /// Drain and undrain on behalf of a node that cannot commit.
+    Drain = 19,
+    /// Clock samples, for cluster time.
+    Clock = 20,
+    /// Upgrade finalization.
+    ClusterVersion = 21,
+    /// Backup status reports.
+    Backup = 22,
+    /// Replication reports within one cluster.
+    ReplicationReport = 23,
+    /// Requests between the query processors of different nodes.
+    SqlPeer = 30,
+    /// Row and table lock requests.
+    Lock = 31,
+    /// Waits for another node's storage, to pace bulk loads.
+    FlowControl = 32,
+    /// Reports for the web console.
+    Console = 41,
+    /// Releases the address of a node that has lost its data.
+    Replacement = 50,
+    /// Recovery after the loss of a majority of the voters.
+    RecoveryOrder = 51,
+    /// A dry run of that recovery.
+    RecoveryPreview = 52,
+    /// Replication between clusters. A node of another cluster reaches no other service.
+    OtherClusters = 0xFFFE,
+    /// Relays traffic between two nodes that cannot reach each other.
+    Relay = 0xFFFF,
+}
+
+impl ServiceId {
+    pub const fn number(self) -> u16 {
+        self as u16
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_numbers_are_pinned_and_unique() {
+        let pinned = [
+            (ServiceId::Join, 0),
+            (ServiceId::Journal, 1),
+            (ServiceId::Shard, 2),
+            (ServiceId::Trim, 3),
+            (ServiceId::Snapshot, 4),
+            (ServiceId::Address, 5),
+            (ServiceId::ClosedTimestampPush, 8),
+            (ServiceId::StaleDataCheck, 9),
+            (ServiceId::QuorumRecovery, 10),
+            (ServiceId::Heartbeat, 11),
+            (ServiceId::RemoteRead, 12),
+            (ServiceId::ResumableSnapshot, 13),
+            (ServiceId::Handover, 17),
+            (ServiceId::Drain, 19),
+            (ServiceId::Clock, 20),
+            (ServiceId::ClusterVersion, 21),
+            (ServiceId::Backup, 22),
+            (ServiceId::ReplicationReport, 23),
+            (ServiceId::SqlPeer, 30),
+            (ServiceId::Lock, 31),
+            (ServiceId::FlowControl, 32),
+            (ServiceId::Console, 41),
+            (ServiceId::Replacement, 50),
+            (ServiceId::RecoveryOrder, 51),
+            (ServiceId::RecoveryPreview, 52),
+            (ServiceId::OtherClusters, 0xFFFE),
+            (ServiceId::Relay, 0xFFFF),
+        ];
+        for (service, number) in pinned {
+            assert_eq!(service.number(), number, "{service:?}");
+        }
+        assert!(pinned.is_sorted_by(|one, next| one.1 < next.1));
+    }
+}

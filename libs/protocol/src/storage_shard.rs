@@ -1,0 +1,148 @@
+//! Storage shards: the rows that a storage replica holds.
+//!
+//! Each stripe of keys ([`crate::key::ShardMap`]) is hashed to one of [`SLOTS`] slots, and a
+//! storage shard is a range of slots. Operators name storage shards as nested fractions, so one is
+//! split by copying from it:
+//!
+//! ```text
+//!   slots  0 ────────────────────────────── 256
+//!          │       1/2       │       2/2       │
+//!          │  1/4   │  2/4   │  3/4   │  4/4   │
+//! ```
+//!
+//! System tables are in every storage shard, even the empty one.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::key::{FIRST_USER_TABLE, stripe_hash, table_of};
+
+/// The number of hash slots, and so the most storage shards.
+pub const SLOTS: u16 = 256;
+
+/// The slots in `start..end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageShard {
+    pub start: u16,
+    pub end: u16,
+}
+
+impl Default for StorageShard {
+    fn default() -> StorageShard {
+        StorageShard::ALL
+    }
+}
+
+impl StorageShard {
+    pub const ALL: StorageShard = StorageShard { start: 0, end: SLOTS };
+    pub const NONE: StorageShard = StorageShard { start: 0, end: 0 };
+
+    /// The smallest storage shard that holds the key: one slot, or none for a system table.
+    pub fn of(key: &[u8]) -> StorageShard {
+        match table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) {
+            Some(table) => {
+                let slot = u16::from(stripe_hash(table, key).to_be_bytes()[0]);
+                StorageShard { start: slot, end: slot + 1 }
+            }
+            None => StorageShard::NONE,
+        }
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.start >= self.end
+    }
+
+    pub fn has(self, key: &[u8]) -> bool {
+        self == StorageShard::ALL || self.includes(StorageShard::of(key))
+    }
+
+    pub fn includes(self, other: StorageShard) -> bool {
+        other.is_empty() || self.start <= other.start && other.end <= self.end
+    }
+
+    /// Assigns each slot to the first of `holders` that has it. Returns `None` if some slot has no
+    /// holder.
+    pub fn divide<T: Copy>(self, holders: &[(T, StorageShard)]) -> Option<Vec<(T, StorageShard)>> {
+        let mut parts = Vec::new();
+        let mut start = self.start;
+        while start < self.end {
+            let first = StorageShard { start, end: start + 1 };
+            let place = holders.iter().position(|(_, shard)| shard.includes(first))?;
+            let (holder, shard) = holders[place];
+            let better = holders[..place].iter().map(|(_, shard)| shard.start);
+            let end = better.filter(|next| *next > start).fold(shard.end.min(self.end), u16::min);
+            parts.push((holder, StorageShard { start, end }));
+            start = end;
+        }
+        Some(parts)
+    }
+}
+
+impl fmt::Display for StorageShard {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.end.saturating_sub(self.start) {
+            0 => formatter.write_str("none"),
+            SLOTS => formatter.write_str("all"),
+            slots => write!(formatter, "{}/{}", self.start / slots + 1, SLOTS / slots),
+        }
+    }
+}
+
+impl FromStr for StorageShard {
+    type Err = String;
+
+    /// `3/4` is the third of four parts.
+    fn from_str(text: &str) -> Result<StorageShard, String> {
+        let numbers = text.split_once('/').map(|(part, of)| (part.parse(), of.parse::<u16>()));
+        match numbers {
+            Some((Ok(part), Ok(of))) if SLOTS.is_multiple_of(of) && (1..=of).contains(&part) => {
+                Ok(StorageShard { start: (part - 1) * (SLOTS / of), end: part * (SLOTS / of) })
+            }
+            _ => {
+                Err(format!("expected K/N, the K-th of N parts, with N one of 1, 2, 4, … {SLOTS}"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TableId;
+    use crate::key::{NODE_TABLE, prefix};
+
+    fn shard(text: &str) -> StorageShard {
+        text.parse().expect("a storage shard")
+    }
+
+    #[test]
+    fn storage_shard_parses_only_nested_fractions() {
+        assert_eq!((shard("1/1"), shard("3/4").to_string()), (StorageShard::ALL, "3/4".to_owned()));
+        assert!(shard("2/2").includes(shard("3/4")) && !shard("1/2").includes(shard("3/4")));
+        for wrong in ["0/2", "3/2", "1/3", "1/0", "1/512", "half"] {
+            assert!(wrong.parse::<StorageShard>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn stripes_spread_evenly_and_system_rows_are_in_every_shard() {
+        let key = |stripe: u64| {
+            [&prefix(TableId(2_000), 1)[..], &[1], &(stripe << 12).to_be_bytes()].concat()
+        };
+        let quarters = ["1/4", "2/4", "3/4", "4/4"].map(shard);
+        let counts = quarters.map(|part| (0..4_000).filter(|one| part.has(&key(*one))).count());
+        assert_eq!(counts.iter().sum::<usize>(), 4_000);
+        assert!(counts.iter().all(|count| (900..1_100).contains(count)), "{counts:?}");
+        assert!(StorageShard::NONE.has(&prefix(NODE_TABLE, 1)) && !StorageShard::NONE.has(&key(0)));
+    }
+
+    #[test]
+    fn divide_assigns_each_slot_to_its_first_holder() {
+        let holders = [('a', shard("2/4")), ('b', shard("1/2")), ('c', StorageShard::ALL)];
+        let divided = vec![('b', shard("1/4")), ('a', shard("2/4")), ('c', shard("2/2"))];
+        assert_eq!(StorageShard::ALL.divide(&holders), Some(divided));
+        assert_eq!(StorageShard::ALL.divide(&holders[..2]), None);
+    }
+}
