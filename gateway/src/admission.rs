@@ -1,4 +1,5 @@
-//! Who is let in: counts of connections before and after authentication.
+//! Admission control: limits on the number and rate of connections, before and after
+//! authentication.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,9 +21,9 @@ struct Counts {
     by_address: HashMap<IpAddr, usize>,
     sessions: usize,
     by_role: HashMap<Oid, usize>,
-    /// Without superusers, whom no limit counts.
+    /// Excludes superusers, who are exempt from database limits.
     by_database: HashMap<Oid, usize>,
-    /// Connections that may come before the rate is exceeded, and when that was computed.
+    /// The token bucket for `connection_rate`: its tokens, and when it was last refilled.
     tokens: f64,
     refilled: Option<Instant>,
 }
@@ -35,10 +36,10 @@ impl Counts {
     }
 }
 
-/// All counts of one gateway.
+/// The connection counts and limits of one gateway.
 pub struct Admission {
     counts: Mutex<Counts>,
-    /// Told whenever a connection ends.
+    /// Notified whenever a slot is released.
     ended: Notify,
     maximum_connections: usize,
     reserved_connections: usize,
@@ -60,13 +61,15 @@ impl Admission {
         }
     }
 
-    /// A place among the unauthenticated; `None` if there is none.
+    /// Admits a new, unauthenticated connection; `None` if the total or per-address limit is
+    /// reached.
     pub fn enter(self: &Arc<Admission>, address: IpAddr) -> Option<Candidate> {
         let mut counts = self.counts.lock();
         if counts.unauthenticated >= self.maximum_unauthenticated {
             return None;
         }
-        // Everything behind a local proxy shares loopback, so only the cap in all counts there.
+        // All clients of a local proxy share the loopback address, so only the total limit applies
+        // to it.
         let tracked = (!address.to_canonical().is_loopback()).then_some(address);
         if let Some(address) = tracked {
             let count = counts.by_address.entry(address).or_default();
@@ -80,7 +83,7 @@ impl Admission {
         Some(Candidate { admission: Arc::clone(self), address: tracked })
     }
 
-    /// Takes a token of the connection rate.
+    /// Takes one token from the bucket, or fails with 53400.
     pub fn check_rate(&self) -> Result<(), SqlError> {
         let Some(rate) = self.rate.map(f64::from) else { return Ok(()) };
         let mut counts = self.counts.lock();
@@ -101,7 +104,8 @@ impl Admission {
         Ok(())
     }
 
-    /// A session's slot. `role_limit` below 0 is no limit; superusers have none.
+    /// Admits an authenticated session. A negative `role_limit` means no limit, and superusers are
+    /// exempt from it.
     pub fn admit(
         self: &Arc<Admission>,
         role: Oid,
@@ -141,7 +145,7 @@ impl Admission {
         self.counts.lock().sessions
     }
 
-    /// Waits until nobody is connected, at most so long; whether nobody is.
+    /// Waits at most `limit` for all connections to end. Returns whether they did.
     pub async fn wait_until_empty(&self, limit: Duration) -> bool {
         let empty = async {
             loop {
@@ -158,7 +162,7 @@ impl Admission {
     }
 }
 
-/// A connection that is not authenticated yet.
+/// Counts an unauthenticated connection until it is dropped.
 pub struct Candidate {
     admission: Arc<Admission>,
     address: Option<IpAddr>,
@@ -182,7 +186,7 @@ impl Drop for Candidate {
     }
 }
 
-/// An authenticated session's slot.
+/// Counts an authenticated session until it is dropped.
 pub struct Slot {
     admission: Arc<Admission>,
     role: Oid,
@@ -197,7 +201,7 @@ fn leave(counts: &mut HashMap<Oid, usize>, of: Oid) {
 }
 
 impl Slot {
-    /// Counts the session among those of its database.
+    /// Counts the session against its database's connection limit.
     pub fn enter_database(
         &mut self,
         database: Oid,
@@ -242,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_cannot_take_all_places() {
+    fn unauthenticated_connections_are_limited_per_address() {
         let admission = admission(|config| {
             config.maximum_unauthenticated = 4;
             config.maximum_unauthenticated_per_address = 2;
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_limited_in_all_and_by_role() {
+    fn sessions_are_limited_in_total_and_per_role() {
         let admission = admission(|config| {
             config.maximum_connections = 3;
             config.reserved_connections = 1;
@@ -281,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_allows_a_burst_and_refills() {
+    async fn connection_rate_allows_burst_and_refills() {
         let admission = admission(|config| config.connection_rate = Some(2));
         assert!(admission.check_rate().is_ok() && admission.check_rate().is_ok());
         assert_eq!(admission.check_rate().expect_err("too fast").sqlstate(), "53400");

@@ -1,8 +1,10 @@
-//! What a client must show: the rules' demands, and SCRAM-SHA-256 and SCRAM-SHA-256-PLUS (RFC 5802, RFC 7677, RFC 5929 `tls-server-end-point`).
+//! Authenticates a client: applies the `pg_hba.conf` rules, and runs SCRAM-SHA-256 or
+//! SCRAM-SHA-256-PLUS (RFC 5802, RFC 7677, RFC 5929 `tls-server-end-point`).
 //!
-//! The server's part is three HMACs on a stored verifier, a few microseconds: it needs no thread of its own. An unknown
-//! role, a role without password and one whose password expired go through the same exchange with a verifier that
-//! nobody can satisfy, whose salt is the same at each attempt.
+//! The server computes three HMACs from the stored verifier, which takes microseconds and needs no
+//! separate thread. An unknown role, a role without a password and an expired password all go
+//! through the same exchange, against a mock verifier that no password matches. Its salt is the
+//! same on every attempt, so a client cannot tell these cases from a wrong password.
 
 use bytes::BytesMut;
 use hmac::{Hmac, KeyInit, Mac};
@@ -24,7 +26,8 @@ const PLAIN: &str = "SCRAM-SHA-256";
 const PLUS: &str = "SCRAM-SHA-256-PLUS";
 const SALT_BYTES: usize = 16;
 
-/// The verifier of nobody: stable for a name, and not to be told from a real one.
+/// A verifier that matches no password. It is deterministic for each user name and
+/// indistinguishable from a real one.
 pub fn mock_verifier(secret: &[u8; 32], user: &str) -> ScramVerifier {
     let derive = |purpose: &[u8]| -> [u8; 32] {
         let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any size");
@@ -40,7 +43,8 @@ pub fn mock_verifier(secret: &[u8; 32], user: &str) -> ScramVerifier {
     }
 }
 
-/// The verifier to check against: the role's, or the mock. `now`: microseconds since 2000-01-01 UTC.
+/// Returns the role's verifier if it has a valid one, and otherwise `mock`. `now` is in
+/// microseconds since 2000-01-01 UTC.
 pub fn effective_verifier(
     role: Option<&RoleCredentials>,
     mock: ScramVerifier,
@@ -52,7 +56,8 @@ pub fn effective_verifier(
         .unwrap_or(mock)
 }
 
-/// What the rules ask of a client, before its password.
+/// Finds the matching rule, checks the client certificate if the rule requires one, and returns the
+/// rule's method.
 pub fn check_rules(
     rules: &Rules,
     visitor: Visitor<'_>,
@@ -88,7 +93,7 @@ pub fn password_failed(user: &str) -> SqlError {
     fatal(sqlstate::INVALID_PASSWORD, format!("password authentication failed for user \"{user}\""))
 }
 
-/// Runs the exchange; on success `output` ends with the server's last SASL message, not sent yet.
+/// Runs the SCRAM exchange. On success, the server's final SASL message is left unsent in `output`.
 pub async fn exchange(
     stream: &mut dyn ByteStream,
     server: &ScramServerAuth,
@@ -143,7 +148,7 @@ async fn send(stream: &mut dyn ByteStream, output: &mut BytesMut) -> Result<(), 
     Ok(stream.flush().await?)
 }
 
-/// The next message must be a SASL response, and a short one.
+/// Reads the next message, which must be a SASL response of at most `MAXIMUM_SASL_BYTES`.
 async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, Ended> {
     let mut header = [0u8; 5];
     stream.read_exact(&mut header).await?;
@@ -158,7 +163,7 @@ async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, Ended> {
     read_body(stream, length - 4).await
 }
 
-/// The mechanism, and the data if there is any.
+/// Parses a SASLInitialResponse into the mechanism and the optional client-first message.
 fn initial_response(body: &[u8]) -> Result<(&str, Option<&[u8]>), SqlError> {
     let malformed = || violation("invalid SASL initial response");
     let end = body.iter().position(|byte| *byte == 0).ok_or_else(malformed)?;
@@ -173,7 +178,8 @@ fn initial_response(body: &[u8]) -> Result<(&str, Option<&[u8]>), SqlError> {
     }
 }
 
-/// The flag in the client's first message must fit the mechanism, or somebody changed the list of mechanisms.
+/// Checks that the client's channel binding flag matches the mechanism. A mismatch may be a
+/// downgrade attack on the list of mechanisms.
 fn check_binding_flag(data: &[u8], plus: bool, offered: bool) -> Result<(), SqlError> {
     match (data.first(), plus) {
         (Some(b'p'), true) | (Some(b'n'), false) => Ok(()),
@@ -216,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mock_verifiers_are_stable_by_name() {
+    fn mock_verifier_is_deterministic_per_user() {
         let secret = [1; 32];
         assert_eq!(mock_verifier(&secret, "a"), mock_verifier(&secret, "a"));
         assert_ne!(mock_verifier(&secret, "a").salt, mock_verifier(&secret, "b").salt);
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_and_missing_passwords_end_at_the_mock() {
+    fn expired_or_missing_password_uses_mock_verifier() {
         let mock = mock_verifier(&[1; 32], "a");
         let real = mock_verifier(&[9; 32], "a");
         let mut role = RoleCredentials {
@@ -246,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn initial_responses_are_decoded_strictly() {
+    fn sasl_initial_response_is_decoded_strictly() {
         assert_eq!(initial_response(b"X\0\0\0\0\x01y").expect("good"), ("X", Some(&b"y"[..])));
         assert_eq!(initial_response(b"X\0\xff\xff\xff\xff").expect("good"), ("X", None));
         for bad in

@@ -1,4 +1,4 @@
-//! What a gateway can be told.
+//! The gateway's configuration and protocol limits.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,19 +9,20 @@ use types::SqlError;
 
 use crate::rules::Rules;
 
-/// Checks a setting of the startup message: its canonical name and value, or why it is refused.
-/// The last argument tells whether the role is a superuser.
+/// Validates a setting from the startup message, and returns its canonical name and value. The
+/// arguments are the name, the value and whether the role is a superuser.
 pub type Validate =
     Arc<dyn Fn(&str, &str, bool) -> Result<(String, String), SqlError> + Send + Sync>;
 
 /// Delivers a CancelRequest (process id and key) for a session of another node. Resolves within a bounded time.
 pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// What the listener presents.
+/// The server's TLS configuration and certificate.
 #[derive(Clone)]
 pub struct TlsIdentity {
-    /// Must offer TLS 1.2 or newer and the ALPN protocol `postgresql`, and ask for clients' certificates without insisting
-    /// on one if [`Rules::want_certificates`].
+    /// Must offer TLS 1.2 or newer and the ALPN protocol `postgresql`. If
+    /// [`HbaRules::use_client_certificates`], it must request a client certificate without
+    /// requiring one.
     pub server: Arc<rustls::ServerConfig>,
     /// The chain as PEM, the server's own certificate first: channel binding hashes it.
     pub certificate_pem: Vec<u8>,
@@ -32,31 +33,36 @@ pub struct TlsIdentity {
 pub struct GatewayConfig {
     /// Required unless `insecure`.
     pub tls: Option<TlsIdentity>,
-    /// Plaintext is allowed and nobody is asked for a password. For loopback only; the caller sees to that.
+    /// Allows plaintext and skips authentication. The caller must ensure that the listeners are on
+    /// loopback.
     pub insecure: bool,
-    /// Who is let in, unless `insecure`.
+    /// The `pg_hba.conf` rules. Ignored if `insecure`.
     pub rules: Rules,
-    /// From accept to the end of authentication, absolutely.
+    /// The time allowed from accept to the end of authentication. Activity does not extend it.
     pub authentication_deadline: Duration,
-    /// Authenticated sessions; more are refused with 53300.
+    /// The maximum number of authenticated sessions. Further ones are rejected with 53300.
     pub maximum_connections: usize,
-    /// So many of them are kept for superusers.
+    /// The part of `maximum_connections` that is reserved for superusers.
     pub reserved_connections: usize,
-    /// Connections that are not authenticated yet, in all.
+    /// The maximum number of connections that are not yet authenticated.
     pub maximum_unauthenticated: usize,
-    /// The same from one address; loopback is exempt.
+    /// The maximum number of unauthenticated connections from one address. Loopback is exempt.
     pub maximum_unauthenticated_per_address: usize,
-    /// New connections a second, with a burst of the same size; more are refused with 53400. Off if `None`.
+    /// The maximum new connections per second, with a burst of the same size. Further ones are
+    /// rejected with 53400.
     pub connection_rate: Option<u32>,
     pub validate: Validate,
-    /// From this the salts of unknown roles are derived; nodes of a cluster should share it. Random if `None`.
+    /// The secret from which the mock salts of unknown roles are derived. The nodes of a cluster
+    /// should share it. Random if `None`.
     pub mock_secret: Option<[u8; 32]>,
-    /// Threads that serve connections; 0: they run where the gateway is started.
+    /// The number of threads that serve connections. With zero, connections run on the runtime that
+    /// started the gateway.
     pub connection_threads: usize,
     /// The process ids that this node assigns.
     pub process_ids: Range<i32>,
     pub forward_cancel: Option<ForwardCancel>,
-    /// Also gets every encrypted CancelRequest, which a proxy may have sent to the wrong cluster.
+    /// Receives a copy of every CancelRequest that arrives over TLS, because a proxy may have
+    /// routed it to the wrong cluster.
     pub forward_encrypted_cancel: Option<ForwardCancel>,
 }
 
@@ -66,13 +72,14 @@ pub const MAXIMUM_STARTUP_BYTES: usize = 10_000;
 pub const MAXIMUM_SASL_BYTES: usize = 1_024;
 /// The longest cancel key (protocol 3.2).
 pub const MAXIMUM_CANCEL_KEY_BYTES: usize = 256;
-/// Names longer than this are cut, as PostgreSQL does (NAMEDATALEN - 1).
+/// Longer names are truncated, as in PostgreSQL (NAMEDATALEN - 1).
 pub const MAXIMUM_NAME_BYTES: usize = 63;
 
 const _: () = assert!(MAXIMUM_CANCEL_KEY_BYTES + 12 < MAXIMUM_STARTUP_BYTES);
 
 impl Default for GatewayConfig {
-    /// No TLS identity, and every setting is refused: both must be given.
+    /// The default has no TLS identity and rejects every startup setting, so callers set `tls` and
+    /// `validate`.
     fn default() -> GatewayConfig {
         GatewayConfig {
             tls: None,

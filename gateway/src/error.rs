@@ -1,10 +1,10 @@
-//! How starting a gateway, and serving a connection up to its first query processor, can fail.
+//! Errors from starting the gateway, and from a connection before it reaches a query processor.
 
 use std::io;
 
 use types::{Severity, SqlError, sqlstate};
 
-/// Why a gateway does not start or does not take a new identity: the operator must act.
+/// Why the gateway could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     #[error("the listener cannot be used: {0}")]
@@ -15,14 +15,15 @@ pub enum GatewayError {
     NoTls,
 }
 
-/// Why a connection ends before it is served.
+/// Why a connection ended before its session started.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// The peer is gone.
+    /// The socket or the TLS handshake failed.
     Io(io::Error),
-    /// The peer does not speak the protocol, or may not be told anything.
+    /// The connection is closed without a reply, because the client does not speak the protocol or
+    /// must not get one in plaintext. The reason is only logged.
     Silent(&'static str),
-    /// The client is told.
+    /// The client receives this error before the connection is closed.
     Fatal(SqlError),
 }
 

@@ -1,22 +1,27 @@
-//! The gateway: listeners, TLS, authentication, and the hand-over of sessions between query processors.
+//! The gateway accepts client connections, negotiates TLS, authenticates, and hands each session to
+//! a query processor.
 //!
 //! ```text
 //! accept ─▶ admission ─▶ negotiation ─────▶ authentication ─▶ checks ─▶ serve ◀─┐
-//!           (limits)     TLS, startup,       by the rules:     role,      │      │ Detached: the next
-//!                        or a cancel         SCRAM-SHA-256     database,  └──────┘ query processor
-//!                        request             (-PLUS), …        settings
+//!           (limits)     TLS, then startup   pg_hba.conf,      role,      │      │ Detached: on to
+//!                        or cancel request   SCRAM-SHA-256     database,  └──────┘ the next query
+//!                                            (-PLUS)           settings            processor
 //! ```
 //!
-//! Rules: before authentication a connection may hold only a constant amount of memory, for a limited time, and only
-//! so many may do so; nothing that came in the clear is ever taken for something that came through TLS; a client that
-//! is not authenticated learns nothing about roles. The gateway owns the socket from accept to close and lends it to
-//! query processors; it knows no SQL. What it holds about a session is a process id, a cancel key and a slot.
+//! Rules:
+//!
+//! - Unauthenticated connections are limited in number, duration and memory.
+//! - Bytes received in plaintext are never treated as TLS data.
+//! - An unauthenticated client learns nothing about roles.
+//! - The gateway owns the socket from accept to close, and lends it to query processors. It parses
+//!   no SQL, and keeps only a process id, a cancel key and an admission slot per session.
 //!
 //! Upholds: B1.
 //!
-//! Example: a query processor is recycled while 100 sessions are idle. Each is given back (`Detached`), and its task
-//! hands it to the one that [`session::Route`] names now; the client sees nothing. Had the query processor panicked
-//! instead, the sessions inside would be gone with their sockets, and the supervisor would be told.
+//! Example: a query processor is recycled while 100 sessions are idle. It returns each one as
+//! `Detached`, and the connection's task passes it to the processor that [`session::Route`] now
+//! selects. The clients notice nothing. If a processor panics while serving a session, that
+//! session's socket closes and the gateway reports the crash to the supervisor.
 
 mod admission;
 mod authentication;

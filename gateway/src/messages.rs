@@ -1,4 +1,4 @@
-//! The few messages a gateway sends itself.
+//! Encodes the backend messages that the gateway sends before a session starts.
 
 use bytes::{BufMut, BytesMut};
 use types::SqlError;
@@ -53,7 +53,8 @@ pub fn sasl_final(output: &mut BytesMut, data: &str) {
     });
 }
 
-/// Tells the newest version that both sides know, and the options that the server does not know.
+/// NegotiateProtocolVersion: the newest minor version that both sides support, and the protocol
+/// options that the server does not recognize.
 pub fn negotiate_protocol_version(output: &mut BytesMut, minor: u16, unknown: &[String]) {
     message(output, b'v', |body| {
         body.put_i32((3 << 16) | i32::from(minor));
@@ -85,7 +86,7 @@ pub fn error(output: &mut BytesMut, error: &SqlError) {
     });
 }
 
-/// An error as clients of protocol 2.0 read it: no length, no fields.
+/// An ErrorResponse in the format of protocol 2.0, which has neither a length nor fields.
 pub fn error_before_version_3(output: &mut BytesMut, error: &SqlError) {
     let fields = error.fields();
     output.put_u8(b'E');

@@ -1,8 +1,8 @@
-//! From an accepted socket to a startup message, through TLS if it is asked for.
+//! Negotiates TLS on an accepted socket and reads the startup message.
 //!
-//! Every read takes exactly the bytes of one packet, so nothing that came in the clear can be left over when TLS
-//! begins; what waits in the kernel by then is refused (CVE-2021-23214). Requests for encryption are a loop in which
-//! each may come once (CVE-2026-6479).
+//! Every read consumes exactly one packet, so no plaintext is buffered when TLS starts, and
+//! plaintext that is already waiting in the socket is rejected (CVE-2021-23214). SSLRequest and
+//! GSSENCRequest are each accepted only once (CVE-2026-6479).
 
 use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
@@ -21,31 +21,33 @@ use crate::startup::{Malformed, Packet, Startup, decode};
 const TLS_HANDSHAKE: u8 = 0x16;
 const ALPN: &[u8] = b"postgresql";
 
-/// What a listener offers, as of one moment.
+/// The server side of TLS for one certificate. A reload replaces it.
 #[derive(Clone)]
 pub struct TlsOffer {
     pub acceptor: TlsAcceptor,
-    /// Knows the certificate, for channel binding.
+    /// The SCRAM server, configured with the certificate for channel binding.
     pub scram: ScramServerAuth,
 }
 
-/// What the client wants.
+/// The request that ends the negotiation.
 pub enum Wanted {
     Session(Startup),
     Cancel { process_id: i32, key: Vec<u8> },
 }
 
-/// How a connection is encrypted.
+/// The properties of an established TLS connection.
 pub struct Encryption {
-    /// Knows the certificate that was presented.
+    /// The SCRAM server for the certificate that this connection was given.
     pub scram: ScramServerAuth,
-    /// The version of TLS and the cipher.
+    /// The TLS version and cipher suite.
     pub name: String,
-    /// Of the client's certificate, which the cluster's authority has signed: whom it names, if that is clear.
+    /// `None` if the client sent no certificate. Otherwise the common name of its certificate, if
+    /// there is exactly one. The cluster's CA has signed the certificate.
     pub client: Option<Option<String>>,
 }
 
-/// The connection while nobody is authenticated. It is always in one of the two fields; neither only while TLS starts.
+/// A client connection before authentication. Exactly one of `plain` and `stream` is set, except
+/// during the TLS handshake and after it has failed.
 pub struct Peer {
     plain: Option<TcpStream>,
     stream: Option<Box<dyn ByteStream>>,
@@ -58,7 +60,7 @@ impl Peer {
         Peer { plain: Some(stream), stream: None, tls: None }
     }
 
-    /// A stream inside this process, which needs no TLS and has no certificates.
+    /// Wraps an in-process stream, which counts as encrypted and has no certificates.
     pub fn in_process(stream: Box<dyn ByteStream>) -> Peer {
         let tls = Encryption { scram: ScramServerAuth::new(), name: String::new(), client: None };
         Peer { plain: None, stream: Some(stream), tls: Some(tls) }
@@ -72,7 +74,7 @@ impl Peer {
         }
     }
 
-    /// The stream for whoever serves it.
+    /// Releases the stream for the session; `None` after a failed TLS handshake.
     pub fn into_stream(self) -> Option<Box<dyn ByteStream>> {
         match self.plain {
             Some(plain) => Some(Box::new(plain)),
@@ -80,7 +82,8 @@ impl Peer {
         }
     }
 
-    /// Negotiates up to the startup message. `offer`: the TLS to use; `required`: nothing else is answered in the clear.
+    /// Handles encryption requests until a StartupMessage or CancelRequest arrives. If TLS is
+    /// `required`, a plaintext StartupMessage is rejected.
     pub async fn negotiate(
         &mut self,
         offer: Option<&TlsOffer>,
@@ -98,7 +101,7 @@ impl Peer {
         }
         let mut ssl_allowed = self.tls.is_none();
         let mut gss_allowed = self.tls.is_none();
-        // Three rounds at most: each request for encryption is allowed once.
+        // At most three iterations, because each kind of encryption request is allowed once.
         loop {
             let body = self.read_packet().await?;
             match decode(&body, ssl_allowed, gss_allowed) {
@@ -121,7 +124,8 @@ impl Peer {
                 Ok(Packet::Cancel { process_id, key }) => {
                     return Ok(Wanted::Cancel { process_id, key });
                 }
-                // A fixed text: an attacker between could send any text, so clients learn not to trust ours.
+                // The error is a fixed text that echoes no input, because a client cannot
+                // authenticate a plaintext reply.
                 Ok(Packet::Startup(_)) if required && self.tls.is_none() => {
                     return Err(Ended::Fatal(tls_required()));
                 }
@@ -147,7 +151,7 @@ impl Peer {
         Ok(stream.flush().await?)
     }
 
-    /// One packet without a type byte: its body. Memory grows only as bytes come.
+    /// Reads a packet that has no type byte, and returns its body.
     async fn read_packet(&mut self) -> Result<Vec<u8>, Ended> {
         let stream = self.stream()?;
         let mut length = [0u8; 4];
@@ -159,7 +163,8 @@ impl Peer {
         read_body(stream, length - 4).await
     }
 
-    /// Bytes that came in the clear after a request for TLS would be mistaken for encrypted ones.
+    /// Fails if plaintext follows an SSLRequest, since it could be mistaken for data received over
+    /// TLS.
     fn refuse_early_bytes(&self) -> Result<(), Ended> {
         let mut early = [0u8; 1];
         let waiting = self.plain.as_ref().and_then(|plain| plain.peek(&mut early).now_or_never());
@@ -193,7 +198,8 @@ impl Peer {
             connection.peer_certificates().and_then(<[_]>::first).map(|der| common_name(der));
         self.stream = Some(Box::new(stream));
         if direct && !has_alpn {
-            // Another protocol's client may have been led here (ALPACA).
+            // Without ALPN, this may be a redirected client of another protocol (the ALPACA
+            // attack).
             return Err(Ended::Silent("direct TLS without the ALPN protocol \"postgresql\""));
         }
         self.tls = Some(Encryption { scram: offer.scram.clone(), name, client });
@@ -209,7 +215,8 @@ fn common_name(certificate: &[u8]) -> Option<String> {
     names.next().is_none().then_some(name)
 }
 
-/// Reads exactly so many bytes; memory grows only as they come.
+/// Reads exactly `length` bytes. The buffer grows as bytes arrive, so a declared length alone
+/// allocates nothing.
 pub async fn read_body(stream: &mut dyn ByteStream, length: usize) -> Result<Vec<u8>, Ended> {
     let mut body = Vec::new();
     let limit = u64::try_from(length).unwrap_or(u64::MAX);

@@ -1,38 +1,38 @@
-//! Who may connect from where, and what proves it: rules in the format of PostgreSQL's `pg_hba.conf`.
+//! Host-based authentication: parses and matches rules in the format of PostgreSQL's `pg_hba.conf`.
 //!
-//! The first rule that fits a connection decides; where none fits, it is refused. Sockets of the file system and
-//! connections in the clear do not exist here, so `local` and `hostnossl` are read and never fit. What PostgreSQL has and
-//! we have not (host names, included files, methods that ask other services) is an error of its line: nobody may believe
-//! in a rule that does nothing.
+//! The first matching rule decides, and a connection that matches none is rejected. The gateway has
+//! no Unix sockets, and applies rules only to TLS connections, so `local` and `hostnossl` rules are
+//! parsed but never match. Unsupported features (host names, included files, external
+//! authentication services) are errors, so that no rule is silently ignored.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use regex::Regex;
 
-/// What a client has to show.
+/// How a client must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
     Nothing,
     Password,
-    /// A certificate in the role's name.
+    /// A client certificate whose common name is the role's name.
     Certificate,
-    /// Nothing will do.
+    /// The connection is always rejected.
     Refused,
 }
 
-/// What is asked of the client's certificate besides.
+/// The `clientcert` option of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificate {
     #[default]
     NotAsked,
-    /// The cluster's authority has signed it.
+    /// The certificate must be signed by the cluster's CA.
     Valid,
-    /// The same, and it names the role.
+    /// As `VerifyCa`, and its common name must be the role's name.
     OfRole,
 }
 
 impl ClientCertificate {
-    /// The option as it is written; `None` if there is none.
+    /// The option as written in `pg_hba.conf`; `None` for the default.
     pub fn option(self) -> Option<&'static str> {
         match self {
             ClientCertificate::NotAsked => None,
@@ -42,12 +42,13 @@ impl ClientCertificate {
     }
 }
 
-/// Methods; those without a proof are PostgreSQL's only.
+/// PostgreSQL's authentication methods. `None` marks those that are not supported.
 const METHODS: &[(&str, Option<Proof>)] = &[
     ("trust", Some(Proof::Nothing)),
     ("reject", Some(Proof::Refused)),
     ("scram-sha-256", Some(Proof::Password)),
-    // In PostgreSQL too it asks for SCRAM when the stored password is one of that kind; ours all are.
+    // PostgreSQL also uses SCRAM for `md5` if the stored password is a SCRAM verifier, as all are
+    // here.
     ("md5", Some(Proof::Password)),
     ("cert", Some(Proof::Certificate)),
     ("password", None),
@@ -61,7 +62,7 @@ const METHODS: &[(&str, Option<Proof>)] = &[
     ("radius", None),
 ];
 
-/// The first word of a rule, and whether such connections exist here.
+/// The connection types, and whether a connection to the gateway can match each.
 const CONNECTIONS: &[(&str, bool)] = &[
     ("local", false),
     ("host", true),
@@ -71,7 +72,7 @@ const CONNECTIONS: &[(&str, bool)] = &[
     ("hostnogssenc", true),
 ];
 
-/// A name in a rule. Quotes take a word its special meaning.
+/// A database or role name in a rule. A quoted `"all"` is a name, not the keyword.
 #[derive(Clone, Debug)]
 pub struct Name {
     pub text: String,
@@ -81,21 +82,21 @@ pub struct Name {
 #[derive(Clone, Debug)]
 enum Meaning {
     All,
-    /// The database is called like the role.
+    /// The database has the role's name.
     SameUser,
-    /// The role is a member of the one that is called like the database.
+    /// The role is a member of the role that has the database's name.
     SameRole,
-    /// Connections for replication, which do not exist here.
+    /// Matches nothing, because replication connections are not supported.
     Replication,
     MemberOf(String),
     Pattern(Regex),
     Exactly,
 }
 
-/// Where a client may be.
+/// The client addresses that a rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// Also of a rule that names none.
+    /// `all`, or a `local` rule, which has no address field.
     All,
     Network {
         address: IpAddr,
@@ -120,7 +121,7 @@ impl Addresses {
     }
 }
 
-/// One rule.
+/// A parsed `pg_hba.conf` rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
     pub connection: &'static str,
@@ -129,20 +130,20 @@ pub struct Rule {
     pub addresses: Addresses,
     pub method: &'static str,
     pub client_certificate: ClientCertificate,
-    /// `None` if no connection can fit.
+    /// `None` if the rule's connection type never matches.
     proof: Option<Proof>,
 }
 
 /// A line of the file that is neither empty nor a comment.
 #[derive(Clone, Debug)]
 pub struct Line {
-    /// From 1.
+    /// The line number, starting at 1.
     pub number: usize,
-    /// The rule, or what is wrong with it.
+    /// The rule, or its parse error.
     pub rule: Result<Rule, String>,
 }
 
-/// Who asks to be let in.
+/// The attributes of a connection that rules are matched against.
 #[derive(Clone, Copy, Debug)]
 pub struct Visitor<'a> {
     pub address: IpAddr,
@@ -152,36 +153,36 @@ pub struct Visitor<'a> {
     pub member_of: &'a [String],
 }
 
-/// Rules in force.
+/// A validated list of rules.
 #[derive(Clone, Debug)]
 pub struct Rules {
     rules: Vec<Rule>,
 }
 
 impl Default for Rules {
-    /// Whoever knows the password, from everywhere.
+    /// Requires a password from every client.
     fn default() -> Rules {
         Rules::new(parse(Rules::DEFAULT)).expect("the rule is correct")
     }
 }
 
 impl Rules {
-    /// What holds where there are no rules.
+    /// The rule that applies when there is no `pg_hba.conf`.
     pub const DEFAULT: &str = "hostssl all all all scram-sha-256";
 
-    /// Fails on the first wrong line, with its number.
+    /// Fails with the line number and error of the first invalid line.
     pub fn new(lines: Vec<Line>) -> Result<Rules, (usize, String)> {
         let rules = lines.into_iter().map(|line| line.rule.map_err(|error| (line.number, error)));
         Ok(Rules { rules: rules.collect::<Result<_, _>>()? })
     }
 
-    /// Whether any rule looks at clients' certificates: only then are they asked for one.
+    /// Whether any rule checks client certificates. The server requests one only in that case.
     pub fn want_certificates(&self) -> bool {
         let wants = |rule: &Rule| rule.client_certificate != ClientCertificate::NotAsked;
         self.rules.iter().any(wants)
     }
 
-    /// What the first rule that fits asks for; `None` if none fits.
+    /// The method and `clientcert` option of the first matching rule.
     pub fn of(&self, visitor: Visitor<'_>) -> Option<(Proof, ClientCertificate)> {
         let client = visitor.address.to_canonical();
         self.rules.iter().find_map(|rule| {
@@ -209,14 +210,14 @@ impl Name {
     }
 }
 
-/// A word of a file; several with commas between them make a field.
+/// A token of a line. A field is a comma-separated list of tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Word {
     text: String,
     is_quoted: bool,
 }
 
-/// Reads a whole file. Wrong lines are among the answer.
+/// Parses a whole file. Invalid lines are returned with their errors.
 pub fn parse(text: &str) -> Vec<Line> {
     let mut lines = Vec::new();
     let mut physical = text.lines().enumerate();
@@ -235,10 +236,10 @@ pub fn parse(text: &str) -> Vec<Line> {
     lines
 }
 
-/// Fields are separated by blanks, the words of a field by commas; `#` begins a comment.
+/// Splits a line into fields at whitespace, and fields into tokens at commas. `#` starts a comment.
 fn fields(line: &str) -> Vec<Vec<Word>> {
     let mut fields: Vec<Vec<Word>> = Vec::new();
-    // After a comma the field goes on, whatever blanks there are.
+    // A comma continues the field, even across whitespace.
     let mut goes_on = false;
     let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {
@@ -254,7 +255,8 @@ fn fields(line: &str) -> Vec<Vec<Word>> {
     fields
 }
 
-/// The first word and what follows it. Within quotes blanks, commas and `#` are letters, and `""` is a quote.
+/// Splits off the first token. Inside quotes, whitespace, commas and `#` are literal, and `""` is a
+/// quote.
 fn word(text: &str) -> (Word, &str) {
     let mut word = Word { text: String::new(), is_quoted: text.starts_with('"') };
     let (mut in_quotes, mut was_quote) = (false, false);
@@ -276,7 +278,7 @@ fn word(text: &str) -> (Word, &str) {
     (word, "")
 }
 
-/// The only word of a field.
+/// Returns the field's token, or an error if it has several.
 fn single<'a>(field: &'a [Word], what: &str) -> Result<&'a Word, String> {
     match field {
         [word] => Ok(word),
@@ -399,13 +401,13 @@ fn address(text: &str) -> Result<IpAddr, String> {
     })
 }
 
-/// `10.0.0.0/8`, with the part behind the slash given by itself.
+/// Parses CIDR notation such as `10.0.0.0/8`, already split at the slash.
 fn network(text: &str, bits: &str) -> Result<Addresses, String> {
     let address = address(text)?;
     let invalid = || format!("invalid CIDR mask in address \"{text}/{bits}\"");
     let most = if address.is_ipv4() { 32 } else { 128 };
     let bits = bits.parse::<u32>().ok().filter(|bits| *bits <= most).ok_or_else(invalid)?;
-    // Shifts by all bits have no result: zero bits mask nothing.
+    // For a prefix length of zero the shift overflows, and the mask is zero.
     let mask = match address {
         IpAddr::V4(_) => Ipv4Addr::from_bits(u32::MAX.checked_shl(32 - bits).unwrap_or(0)).into(),
         IpAddr::V6(_) => Ipv6Addr::from_bits(u128::MAX.checked_shl(128 - bits).unwrap_or(0)).into(),

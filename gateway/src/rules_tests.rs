@@ -1,4 +1,5 @@
-//! What is expected of a line is what `pg_hba_file_rules` of PostgreSQL 16 shows of it, but for what we refuse.
+//! Tests of `pg_hba.conf` parsing and matching. Expected results are those of `pg_hba_file_rules`
+//! in PostgreSQL 16, except for unsupported features.
 
 use super::*;
 
@@ -22,7 +23,7 @@ fn shown(line: &str) -> String {
 }
 
 #[test]
-fn lines_are_read_as_postgresql_reads_them() {
+fn hba_lines_parse_as_in_postgresql() {
     for (line, expected) in [
         ("local all all peer", "local {all} {all} all peer "),
         (
@@ -64,7 +65,7 @@ fn lines_are_read_as_postgresql_reads_them() {
         ("host all all all,all trust", "multiple values specified for host address"),
         ("host all all all trust,reject", "multiple values specified for authentication type"),
         ("host all /a( all trust", "invalid regular expression \"a(\""),
-        // PostgreSQL takes these.
+        // PostgreSQL accepts the following lines.
         ("host all all all ldap", "authentication method \"ldap\" is not supported"),
         (
             "host all all samehost trust",
@@ -78,7 +79,7 @@ fn lines_are_read_as_postgresql_reads_them() {
 }
 
 #[test]
-fn empty_lines_and_comments_count_as_lines() {
+fn hba_line_numbers_count_blank_lines_and_comments() {
     let lines = parse("# first\n\n  \nhost all all all trust\nhost\n");
     let numbers: Vec<usize> = lines.iter().map(|line| line.number).collect();
     assert_eq!(numbers, [4, 5]);
@@ -97,7 +98,7 @@ fn decide(rules: &str, database: &str, user: &str, address: &str) -> Option<Proo
 }
 
 #[test]
-fn the_first_rule_that_fits_decides() {
+fn first_matching_hba_rule_wins() {
     let rules = "
         local     all          all      trust
         hostnossl all          all      all             trust
@@ -131,7 +132,7 @@ fn the_first_rule_that_fits_decides() {
 }
 
 #[test]
-fn without_a_file_everybody_needs_a_password() {
+fn default_hba_rule_requires_password() {
     let visitor = Visitor {
         address: Ipv4Addr::LOCALHOST.into(),
         database: "postgres",

@@ -1,4 +1,11 @@
-//! The listeners, and one task for each connection.
+//! The accept loop, and the task that runs each connection.
+//!
+//! A connection's task, `handle_connection`, has two phases. `establish_session` negotiates TLS and
+//! authenticates, within the authentication deadline. `serve_session` then lends the socket to a
+//! query processor, and to the next one whenever the session is detached.
+//!
+//! A drain closes the listeners and unauthenticated connections at once, and ends each session at
+//! its next transaction boundary. Sessions that outlast the drain's limit are terminated.
 
 mod in_process;
 
@@ -38,31 +45,34 @@ use crate::threads::ConnectionThreads;
 use crate::unconfirmed_login::{self, Login};
 use crate::{authentication, messages, socket_options};
 
-/// The setting by which drivers know a session that can only read.
+/// The parameter by which drivers recognize a read-only session.
 const STANDBY: &str = "in_hot_standby";
 /// 2000-01-01 UTC in microseconds of the Unix epoch.
 const EPOCH_2000_MICROS: i64 = 946_684_800_000_000;
-/// After an accept failed (too many open files), the next is tried this much later.
+/// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long terminated sessions may take to say goodbye.
+/// The time that terminated sessions get to send their error and close.
 const TERMINATE_GRACE: Duration = Duration::from_secs(5);
-/// After a fatal error so much, and for so long, is read and thrown away, so that the error is not lost to a reset.
+/// After a fatal error, input is discarded up to this size and for up to `LINGER`. Closing with
+/// unread input would reset the connection, and the client could lose the error.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
-/// A processor that gives a session back this often in a row is asked again only after a pause.
+/// After this many consecutive immediate returns of a session, the gateway pauses before each new
+/// attempt.
 const QUICK_RETURNS: u32 = 8;
 const RETURN_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Open,
-    /// Nobody new is let in.
+    /// New connections are rejected.
     Closing,
-    /// Whoever is left is dropped.
+    /// All remaining connections are dropped.
     Over,
 }
 
-/// What may change while the gateway runs. A connection sees one of these from its first byte on.
+/// The reloadable part of the configuration. A connection uses one version of it for its whole
+/// login.
 struct Access {
     tls: Option<TlsOffer>,
     rules: Rules,
@@ -84,10 +94,11 @@ struct Shared {
     last_accepted: Mutex<Instant>,
 }
 
-/// Where clients come in.
+/// A bound socket on which the gateway accepts clients.
 pub struct Entrance {
     pub listener: std::net::TcpListener,
-    /// Sessions from here only read, and say so as those of a PostgreSQL standby do.
+    /// Sessions from this listener are read-only and report `in_hot_standby`, like those of a
+    /// PostgreSQL standby.
     pub reads_only: bool,
 }
 
@@ -145,7 +156,8 @@ impl Gateway {
         Ok(Arc::new(Gateway { shared, acceptors: Mutex::new(acceptors) }))
     }
 
-    /// New connections see this certificate and follow these rules; running ones are not touched.
+    /// Replaces the certificate and the rules for new connections. Existing connections are
+    /// unaffected.
     pub fn reload(&self, identity: &TlsIdentity, rules: Rules) {
         self.shared.access.store(Arc::new(Access {
             tls: Some(offer(identity)),
@@ -154,12 +166,12 @@ impl Gateway {
         }));
     }
 
-    /// Authenticated sessions.
+    /// The number of authenticated sessions.
     pub fn sessions(&self) -> usize {
         self.shared.admission.sessions()
     }
 
-    /// Connections that are not authenticated yet.
+    /// The number of connections that are not yet authenticated.
     pub fn unauthenticated(&self) -> usize {
         self.shared.admission.unauthenticated()
     }
@@ -176,8 +188,9 @@ impl Gateway {
         }
     }
 
-    /// Stops accepting, ends each session at its next transaction boundary, and after `limit` ends what is left.
-    /// Returns when all connections are gone and the addresses can be bound again.
+    /// Stops accepting, ends each session at its next transaction boundary, and terminates those
+    /// that remain after `limit`. Returns when all connections are closed and the addresses can be
+    /// bound again.
     pub async fn drain(&self, limit: Duration) {
         let shared = &self.shared;
         shared.phase.send_replace(Phase::Closing);
@@ -219,7 +232,8 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
             }
         };
         let Some(candidate) = shared.admission.enter(address.ip()) else {
-            // Nothing is said: before TLS no text is sent, and a flood deserves no work.
+            // Close without a reply: no text is sent before TLS, and a flood of connections should
+            // cost as little as possible.
             metrics::counter!("quorate_connections_total", "outcome" => "refused").increment(1);
             continue;
         };
@@ -238,17 +252,17 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
     }
 }
 
-/// Where a connection comes from, and where it came in.
+/// The origin of a connection, and the listener that accepted it.
 #[derive(Clone, Copy)]
 struct Visit {
     address: SocketAddr,
     local_address: Option<SocketAddr>,
     reads_only: bool,
-    /// Made by [`Gateway::connect_in_process`].
+    /// The connection was opened by [`Gateway::connect_in_process`].
     is_in_process: bool,
 }
 
-/// Everything of one connection.
+/// Runs one connection from accept to close.
 async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Candidate) {
     let mut phase = shared.phase.subscribe();
     let deadline = Instant::now() + shared.config.authentication_deadline;
@@ -259,7 +273,7 @@ async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Ca
     drop(candidate);
     match admitted {
         Ok(Some(mut admitted)) => {
-            // After the candidate's place was given up and the session's slot taken, a drain may have begun unseen.
+            // A drain that began during the login may have missed this session in the registry.
             if *phase.borrow_and_update() != Phase::Open {
                 admitted.session.handle.stop(StopReason::Drain);
             }
@@ -286,7 +300,7 @@ async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Ca
     }
 }
 
-/// A session in the registry; gone from it when dropped.
+/// A session's entry in the cancel registry and its admission slot. Dropping it releases both.
 struct Registered {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
@@ -306,7 +320,7 @@ struct Admitted {
     session: Registered,
 }
 
-/// From the first byte to a session; `None` if it does not come to one, which the client was told by then.
+/// Runs the startup phase. Returns `None` if the connection was rejected or was a CancelRequest.
 async fn open(shared: &Shared, mut peer: Peer, visit: Visit) -> Option<Admitted> {
     let mut output = BytesMut::new();
     match prepare(shared, &mut peer, visit, &mut output).await {
@@ -325,7 +339,7 @@ async fn open(shared: &Shared, mut peer: Peer, visit: Visit) -> Option<Admitted>
     }
 }
 
-/// Tells the client why, and closes.
+/// Logs the error, sends it to the client if it is `Fatal`, and shuts the connection down.
 async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ended: Ended) {
     let error = match ended {
         Ended::Io(error) => return tracing::debug!(%address, %error, "connection lost"),
@@ -356,11 +370,12 @@ async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ende
         }
         std::io::Result::Ok(())
     };
-    // The client may be gone already: there is nobody to tell.
+    // Errors are ignored, because the client may have disconnected.
     let _ = tokio::time::timeout(LINGER, farewell).await;
 }
 
-/// Negotiates, authenticates and checks; what is to be sent before the greeting is in `output`.
+/// Negotiates TLS, and then logs in or handles a CancelRequest. Messages that must precede the
+/// session's first ParameterStatus are left in `output`.
 async fn prepare(
     shared: &Shared,
     peer: &mut Peer,
@@ -372,7 +387,7 @@ async fn prepare(
     let startup = match wanted {
         Wanted::Session(startup) => startup,
         Wanted::Cancel { process_id, key } => {
-            // Whether it fitted is not told.
+            // The client is not told whether the key matched.
             match &shared.config.forward_cancel {
                 Some(forward) if !shared.registry.contains(process_id) => {
                     forward(process_id, key.clone()).await
@@ -436,7 +451,8 @@ async fn log_in(
             authentication::exchange(stream, &server, verifier, &startup.user, output).await?;
         }
     }
-    // Only who needs no password can come here without a role; the exchange never succeeds with a mock.
+    // An unknown role gets here only if no password was required, since SCRAM never succeeds with a
+    // mock verifier.
     let Some(role) = role else {
         return Err(fatal(
             sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
@@ -465,7 +481,7 @@ async fn log_in(
         state.settings.insert(name, value);
     }
     if visit.reads_only {
-        // No client can set it.
+        // Clients cannot change this parameter.
         state.settings.insert(STANDBY.to_owned(), "on".to_owned());
     }
     state.reset_settings = state.settings.clone();
@@ -505,7 +521,8 @@ fn check_role(
     shared.admission.admit(role.oid, &startup.user, role.connection_limit, role.superuser)
 }
 
-/// The database asked for; without one, that of the user's name, or `postgres` if there is no such database.
+/// The requested database. The default is the user's name, or `postgres` if no database has that
+/// name.
 async fn database_name(
     shared: &Shared,
     startup: &Startup,
@@ -546,13 +563,13 @@ fn check_database(
     }
 }
 
-/// A process id that no live session has, and a fresh key.
+/// Registers the session under an unused process id, with a random cancel key.
 fn register(shared: &Shared, slot: Slot, minor: u16) -> Result<Registered, SqlError> {
     let mut key = vec![0u8; if minor >= 2 { 32 } else { 4 }];
     rand::rngs::OsRng
         .try_fill_bytes(&mut key)
         .map_err(|_| fatal(sqlstate::INTERNAL_ERROR, "could not generate random cancel key"))?;
-    // More attempts than there can be sessions: one of these ids is free.
+    // There are more attempts than sessions, so one of these ids is free.
     for _ in 0..=shared.config.maximum_connections.saturating_mul(2) {
         let (ids, next) =
             (&shared.config.process_ids, shared.next_process_id.fetch_add(1, Ordering::Relaxed));
@@ -592,7 +609,7 @@ async fn serve(shared: &Shared, admitted: Admitted) {
                 return;
             }
         }
-        // Between a drain and the new route a session may come back at once; that must not become a busy loop.
+        // A draining processor returns sessions at once until the route changes. Avoid a busy loop.
         quick_returns = if began.elapsed() < RETURN_PAUSE { quick_returns + 1 } else { 0 };
         if quick_returns > QUICK_RETURNS {
             tokio::time::sleep(RETURN_PAUSE).await;

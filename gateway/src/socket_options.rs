@@ -19,7 +19,7 @@ pub fn set_defaults(socket: &TcpStream) {
     set_keepalive(socket, Keepalive::default());
 }
 
-/// `stream` is a plain or a TLS socket.
+/// Sets the keepalive options on `stream`, which is a plain or a TLS socket.
 pub fn set_keepalive(stream: &dyn Any, options: Keepalive) {
     let under_tls = || Some(stream.downcast_ref::<TlsStream<TcpStream>>()?.get_ref().0);
     let Some(socket) = stream.downcast_ref::<TcpStream>().or_else(under_tls) else { return };

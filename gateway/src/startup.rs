@@ -1,4 +1,4 @@
-//! Startup packets, decoded strictly. No I/O.
+//! Decodes startup packets, without I/O.
 
 use types::{SqlError, sqlstate};
 
@@ -8,10 +8,10 @@ use crate::error::{fatal, violation};
 const CANCEL_REQUEST: u32 = 80_877_102;
 const SSL_REQUEST: u32 = 80_877_103;
 const GSS_REQUEST: u32 = 80_877_104;
-/// The newest minor version of protocol 3 that we speak.
+/// The newest supported minor version of protocol 3.
 pub const NEWEST_MINOR: u16 = 2;
 
-/// What the first packets of a connection can be.
+/// A packet that a client may send before authentication.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Packet {
     SslRequest,
@@ -20,27 +20,27 @@ pub enum Packet {
     Startup(Startup),
 }
 
-/// A StartupMessage that we can serve.
+/// A valid StartupMessage.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Startup {
-    /// What we speak with this client: 0 or 2.
+    /// The negotiated minor version: 0 or 2.
     pub minor: u16,
-    /// The client asked for a newer version than we speak.
+    /// The client requested a version newer than [`NEWEST_MINOR`].
     pub newer: bool,
     pub user: String,
     pub database: Option<String>,
-    /// In the order in which they apply; not checked yet.
+    /// Run-time parameters, in the order in which they apply. They are not yet validated.
     pub settings: Vec<(String, String)>,
-    /// `_pq_.` options that we do not know: all.
+    /// The `_pq_.` protocol options that the client sent. The server supports none.
     pub unknown_options: Vec<String>,
 }
 
-/// Why a packet is refused.
+/// Why a startup packet is rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// Not the protocol at all: no answer would be understood.
+    /// The client does not speak the PostgreSQL protocol, so it gets no reply.
     Foreign(&'static str),
-    /// Protocol 2.0 or older, which reads errors in another form.
+    /// The client uses protocol 2.0 or older, which has another error format.
     TooOld(SqlError),
     Refused(SqlError),
 }
@@ -62,8 +62,8 @@ fn unsupported(code: u32) -> SqlError {
     )
 }
 
-/// Decodes what follows the length. A request for encryption that is not allowed (any more) is an unsupported version,
-/// as in PostgreSQL.
+/// Decodes a packet's body, after the length. As in PostgreSQL, an encryption request that is no
+/// longer allowed is reported as an unsupported protocol version.
 pub fn decode(body: &[u8], ssl_allowed: bool, gss_allowed: bool) -> Result<Packet, Malformed> {
     let Some((code, rest)) = body.split_first_chunk::<4>() else {
         return Err(Malformed::Foreign("startup packet too short"));
@@ -144,7 +144,7 @@ fn c_string<'a>(rest: &mut &'a [u8]) -> Result<&'a str, SqlError> {
     })
 }
 
-/// A name as PostgreSQL would store it.
+/// Truncates a name to `MAXIMUM_NAME_BYTES` at a character boundary, as PostgreSQL does.
 fn cut(name: &str) -> String {
     name[..name.floor_char_boundary(MAXIMUM_NAME_BYTES)].to_owned()
 }
@@ -163,7 +163,8 @@ fn refuse_replication(value: &str) -> Result<(), SqlError> {
     }
 }
 
-/// `-c name=value` and `--name=value`, separated by blanks; a backslash takes the next character as it is.
+/// Parses the `options` parameter: `-c name=value` and `--name=value`, separated by whitespace. A
+/// backslash escapes the next character.
 pub fn parse_options(options: &str) -> Result<Vec<(String, String)>, SqlError> {
     let mut words = split_words(options).into_iter();
     let mut settings = Vec::new();

@@ -1,4 +1,4 @@
-//! Startup packets: good, old, newer, and hostile ones.
+//! Tests of startup packet decoding, with valid and malformed input.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn refusal(body: &[u8]) -> SqlError {
 }
 
 #[test]
-fn versions_are_negotiated_down() {
+fn protocol_version_is_negotiated_down() {
     let cases = [(0, 0, false), (1, 0, false), (2, 2, false), (3, 2, true), (9999, 2, true)];
     for (asked, minor, newer) in cases {
         let startup = startup(3 << 16 | asked, &[("user", "a")]);
@@ -44,7 +44,7 @@ fn versions_are_negotiated_down() {
 }
 
 #[test]
-fn encryption_requests_count_only_while_allowed() {
+fn ssl_request_is_accepted_only_while_allowed() {
     let ssl = SSL_REQUEST.to_be_bytes();
     assert_eq!(decode(&ssl, true, false), Ok(Packet::SslRequest));
     assert!(matches!(decode(&ssl, false, true), Err(Malformed::Refused(_))));
@@ -52,7 +52,7 @@ fn encryption_requests_count_only_while_allowed() {
 }
 
 #[test]
-fn parameters_are_sorted_into_what_they_mean() {
+fn startup_separates_user_database_options_and_settings() {
     let startup = startup(
         3 << 16,
         &[
@@ -72,13 +72,13 @@ fn parameters_are_sorted_into_what_they_mean() {
 }
 
 #[test]
-fn names_are_cut_at_characters() {
+fn long_names_are_truncated_at_character_boundary() {
     let long = "ä".repeat(40);
     assert_eq!(startup(3 << 16, &[("user", &long)]).user, "ä".repeat(31));
 }
 
 #[test]
-fn bad_layouts_have_their_states() {
+fn malformed_startup_packets_get_expected_sqlstates() {
     let good = packet(3 << 16, &[("user", "a")]);
     assert_eq!(refusal(&good[..good.len() - 1]).sqlstate(), "08P01");
     let mut trailing = good.clone();
@@ -95,7 +95,7 @@ fn bad_layouts_have_their_states() {
 }
 
 #[test]
-fn cancel_keys_may_have_1_to_256_bytes() {
+fn cancel_key_length_is_1_to_256_bytes() {
     let cancel = |length: usize| {
         let mut body = CANCEL_REQUEST.to_be_bytes().to_vec();
         body.extend_from_slice(&7i32.to_be_bytes());
@@ -111,7 +111,7 @@ fn cancel_keys_may_have_1_to_256_bytes() {
 }
 
 #[test]
-fn options_are_split_as_postgresql_splits_them() {
+fn options_parameter_is_split_as_in_postgresql() {
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert_eq!(parse_options("").expect("none"), []);
     assert_eq!(
@@ -124,7 +124,7 @@ fn options_are_split_as_postgresql_splits_them() {
 }
 
 #[test]
-fn no_bytes_panic() {
+fn decode_never_panics_on_mutated_packets() {
     let mut random = 7u64;
     for round in 0..50_000 {
         let mut body = packet(3 << 16, &[("user", "a"), ("options", "-c a=1")]);

@@ -1,9 +1,9 @@
-//! Threads that serve connections, each with a scheduler and an event queue of its own.
+//! Connection threads, each with its own single-worker tokio runtime.
 //!
-//! A short statement costs less than moving it between threads: when one scheduler serves all connections, a thread that
-//! receives an event wakes another one to help, and the two spend more on each other than on the statement. So a connection
-//! stays on one thread, the one with the fewest at its arrival. A statement that must wait in place hands the thread's
-//! scheduler to another thread meanwhile (`block_in_place`), and long ones run on threads of their own.
+//! Moving a short statement between threads costs more than executing it, and a shared
+//! work-stealing runtime wakes a second worker for most events. So each connection is pinned to the
+//! thread that had the fewest connections when it arrived. A statement that blocks hands the
+//! runtime to another thread (`block_in_place`), and long statements run on dedicated threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-/// Threads for statements that may take long, for each connection thread.
+/// The maximum number of threads for long statements, per connection thread.
 const BLOCKING_THREADS: usize = 256;
 
-/// The schedulers of gateways that have ended, by thread number, for the next gateway. They keep running, because sessions
-/// start tasks that the node still needs after a drain, such as the connection to another node.
+/// The runtimes of stopped gateways, by thread number, for reuse by the next gateway. They keep
+/// running, because sessions spawn tasks that the node still needs after a drain, such as the
+/// connection to another node.
 static RETIRED: Mutex<Vec<(usize, Runtime)>> = Mutex::new(Vec::new());
 
 fn take_retired(number: usize) -> Option<Runtime> {
@@ -24,7 +25,7 @@ fn take_retired(number: usize) -> Option<Runtime> {
     Some(retired.swap_remove(position).1)
 }
 
-/// All connection threads of a gateway. Without any, connections run where the gateway was started.
+/// The connection threads of a gateway. If there are none, connections run on the caller's runtime.
 pub struct ConnectionThreads {
     threads: Vec<Thread>,
 }
@@ -34,7 +35,7 @@ struct Thread {
     connections: Arc<AtomicUsize>,
 }
 
-/// Counts a connection while it lives.
+/// Decrements a thread's connection count when dropped.
 struct Counted(Arc<AtomicUsize>);
 
 impl Drop for Counted {
@@ -63,7 +64,7 @@ impl ConnectionThreads {
         Ok(ConnectionThreads { threads })
     }
 
-    /// Runs a connection to its end. `serve` is called on the connection's thread.
+    /// Moves the socket to the least loaded thread and runs `serve` there.
     pub fn spawn<F>(
         &self,
         stream: tokio::net::TcpStream,
@@ -72,7 +73,8 @@ impl ConnectionThreads {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // The socket leaves this scheduler's event queue for the other's.
+        // Deregister the socket from this runtime's reactor, so that the other runtime can register
+        // it.
         let stream = stream.into_std()?;
         self.spawn_task(async move {
             match tokio::net::TcpStream::from_std(stream) {
@@ -83,7 +85,7 @@ impl ConnectionThreads {
         Ok(())
     }
 
-    /// Runs a connection that is not tied to a scheduler.
+    /// Runs a connection on the least loaded thread. The future must not be bound to a runtime.
     pub fn spawn_task(&self, serve: impl Future<Output = ()> + Send + 'static) {
         let least = self.threads.iter().min_by_key(|t| t.connections.load(Ordering::Relaxed));
         let Some((thread, runtime)) = least.and_then(|t| Some((t, t.runtime.as_ref()?))) else {
@@ -115,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets one connection in; the client's end, and the name of the thread that serves it.
+    /// Opens a connection. Returns the client's socket and the name of the thread that serves it.
     async fn connect(threads: &ConnectionThreads) -> (TcpStream, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_spread_and_places_are_reused() {
+    async fn connection_goes_to_least_loaded_thread() {
         let threads = ConnectionThreads::start(2).expect("threads");
         let (first, first_thread) = connect(&threads).await;
         let (_second, second_thread) = connect(&threads).await;
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_threads_connections_run_here() {
+    async fn connection_runs_on_caller_runtime_without_threads() {
         let threads = ConnectionThreads::start(0).expect("nothing to start");
         let (_client, thread) = connect(&threads).await;
         assert!(!thread.starts_with("connections-"));

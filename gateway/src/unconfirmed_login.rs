@@ -1,7 +1,8 @@
 //! Logins on a node that cannot confirm that its roles and databases are current, as when it has no quorum.
 //!
-//! Stale reads must stay available there, so the login is decided by what the node knows. It is checked again when the
-//! node has caught up, and the session is terminated if its credentials have changed.
+//! Stale reads must stay available on such a node, so the login is checked against its local
+//! catalog. It is checked again when the node has caught up, and the session is terminated if its
+//! credentials have changed.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::error::{Ended, fatal};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a login was decided on.
+/// The user, database and credentials with which an unconfirmed login was accepted.
 pub struct Login {
     pub user: String,
     pub database: String,
@@ -20,7 +21,8 @@ pub struct Login {
 }
 
 impl Login {
-    /// Resolves once the login is confirmed or its session is told to end.
+    /// Waits until the node has caught up, and terminates the session if the login is no longer
+    /// valid.
     pub async fn confirm(&self, directory: &dyn Directory, session: &SessionHandle) {
         while !directory.catch_up().await {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -38,7 +40,7 @@ impl Login {
     }
 }
 
-/// A refusal that a newer catalog might not give becomes one that clients retry.
+/// Turns a rejection that may be due to a stale catalog into 57P03, which clients retry.
 pub fn retryable(ended: Ended) -> Ended {
     const FROM_CATALOG: [&str; 4] = [
         sqlstate::INVALID_PASSWORD,
@@ -78,7 +80,7 @@ mod tests {
         }
     }
 
-    /// Catches up at the third attempt, and knows the old password until then.
+    /// A directory that catches up on the third attempt, and returns the old password until then.
     struct Lagging {
         attempts: AtomicU32,
         present: Option<RoleCredentials>,
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_login_on_outdated_credentials_ends_when_the_node_catches_up() {
+    async fn stale_login_is_terminated_after_catch_up() {
         for (present, may_connect, expected) in [
             (Some(role("old")), true, StopReason::None),
             (Some(role("old")), false, StopReason::Terminate),

@@ -1,6 +1,8 @@
-//! What the log costs over the disk itself: N appends that always wait when the writer is free, against one bare write
-//! and `fdatasync` for each batch that the log made of them, of as many bytes, into a file prepared the same way.
-//! Target: at least 0.9 of the bare rate.
+//! Measures the WAL's overhead over the raw disk.
+//!
+//! N appends are kept in flight. The baseline repeats each batch of the WAL as one plain write and
+//! `fdatasync` of the same size, into a file that is preallocated the same way. The WAL should
+//! reach at least 0.9 of the baseline's rate.
 //!
 //! Run with `cargo bench -p journal`; set `TMPDIR` to a directory on the disk that is to be measured.
 
@@ -18,16 +20,17 @@ use journal::log::{EntryId, Log, LogConfig, LogEntry};
 use parking_lot::Mutex;
 use runtime::files::{File, Files, SystemFiles};
 
-/// As in the node.
+/// The allocator that the server uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const PAYLOAD_BYTES: usize = 300;
-/// With header and padding.
+/// The size of a record, including its header and padding.
 const RECORD_BYTES: u64 = 344;
 const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// The system's files, with a note of the size of each vectored write: those are the log's batches.
+/// The real file system, recording the size of each vectored write. Each such write is one WAL
+/// batch.
 #[derive(Default)]
 struct Watched {
     batches: Arc<Mutex<Vec<usize>>>,
@@ -113,8 +116,8 @@ impl File for WatchedFile {
     }
 }
 
-/// Appends that follow each other: the answer to one starts the next, on the thread that answers, because the waking of
-/// threads is not what is measured here.
+/// Closed-loop appenders. Each completion starts the next append on the writer's thread, which
+/// keeps thread wake-ups out of the measurement.
 struct Appenders {
     log: Log,
     payload: Bytes,
@@ -124,7 +127,7 @@ struct Appenders {
 #[derive(Default)]
 struct Next {
     index: u64,
-    /// Still to be started and still to be answered.
+    /// The numbers of appends that are not yet started and not yet completed.
     to_start: u64,
     to_answer: u64,
     finished: Option<mpsc::Sender<()>>,
@@ -167,7 +170,7 @@ impl Appenders {
         }
     }
 
-    /// `total` appends, of which `waiting` wait at any time.
+    /// Runs `total` appends, with `waiting` of them in flight at any time.
     fn run(self: &Arc<Self>, waiting: u64, total: u64) {
         let (sender, finished) = mpsc::channel();
         {
@@ -190,8 +193,8 @@ fn bare_file(directory: &std::path::Path) -> Arc<dyn File> {
     file
 }
 
-/// The log's rate and the bare one in short turns, because disks have moods: the median of the ratios, and the mean
-/// number of records in a batch.
+/// Alternates short runs of the WAL and the baseline, because disk latency varies over time.
+/// Returns the median ratio of their rates and the mean number of records per batch.
 fn ratio(
     appenders: &Arc<Appenders>,
     batches: &Mutex<Vec<usize>>,

@@ -1,40 +1,39 @@
-//! What can go wrong with a log, and who must act.
+//! Errors from opening and writing the WAL.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Why a node's journals could not be opened. Nothing on the disk was changed, except where noted.
+/// Why a node's journals could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The file is no segment of this log: wrong magic number or another log's identity. Act: check the directory.
+    /// The file has a wrong name, a wrong magic number or the identity of another WAL.
     #[error("{file} is not a segment of this log: {found}")]
     Foreign { file: PathBuf, found: String },
-    /// The file was written by a newer version. Act: start that version.
+    /// The file was written by a newer binary.
     #[error(
         "{file} has format version {version}, but this binary supports up to {supported}; start a newer binary"
     )]
     Newer { file: PathBuf, version: u32, supported: u32 },
-    /// Bytes that were once durable are damaged or missing. Act: restore the directory from a backup or let another
-    /// replica rebuild it; the log never guesses.
+    /// Bytes that were durable are damaged or missing. Recovery never repairs them by guessing.
     #[error(
         "the log is corrupt in {file} at byte {offset}: {problem}; restore the directory from a backup or rebuild \
                  this node from another replica"
     )]
     Corrupt { file: PathBuf, offset: u64, problem: String },
-    /// No room for the first segment. Act: free space and start again.
+    /// The disk has no space for the first segment.
     #[error("no space left for a log segment in {directory}")]
     Full { directory: PathBuf },
-    /// The operating system refused.
+    /// A file system call failed.
     #[error("could not {doing} {path}: {error}")]
     Files { path: PathBuf, doing: &'static str, error: io::Error },
-    /// The sink asks for entries that were trimmed because it once had them. Act: rebuild the storage of this node.
+    /// Storage needs entries that were trimmed after it had reported them as persisted.
     #[error(
         "storage has journal {journal} up to position {asked}, but the journal is trimmed up to {trimmed}: \
                  storage has lost rows; rebuild it from a backup or another replica"
     )]
     Trimmed { journal: u32, asked: u64, trimmed: u64 },
-    /// The consensus layer refused to start.
+    /// The Raft group could not start.
     #[error("journal {journal} did not start: {reason}")]
     Consensus { journal: u32, reason: String },
 }
@@ -55,17 +54,17 @@ impl OpenError {
     }
 }
 
-/// Why the log stopped for good. The process should exit: after a failed fsync nothing is known about the disk's
-/// contents, and only reading it again from the beginning tells.
+/// Why the WAL stopped permanently. The process should exit: after a failed fsync the contents of
+/// the disk are unknown until recovery has read them again.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogFailure {
     /// A write or an fsync failed.
     #[error("could not {doing} {file}: {error}")]
     Files { file: PathBuf, doing: &'static str, error: Arc<io::Error> },
-    /// A journal's consensus layer stopped: it met damage or broke one of its own rules.
+    /// A journal's Raft group stopped on corrupt data or a violated invariant.
     #[error("journal {journal} stopped: {reason}")]
     Consensus { journal: u32, reason: String },
-    /// The log was shut down.
+    /// The WAL was shut down.
     #[error("the log is closed")]
     Closed,
 }

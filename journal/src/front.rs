@@ -1,7 +1,15 @@
-//! What a journal's users see: [`Journal`] over a Raft group.
+//! Implements [`Journal`], the adjudicator's interface, on a Raft group.
 //!
-//! Appends are numbered by a queue at the moment of the call, so their order is the order of the calls; one task hands
-//! them to the group without waiting for answers. The queue holds what the limits allow and no more.
+//! - `append` enqueues its entry before it returns, so entries are proposed in call order.
+//! - One task, the [`Submitter`], reserves WAL space for each entry and proposes it to Raft,
+//!   without waiting for earlier entries to commit.
+//! - The number and size of appends in flight are limited. An append over the limit fails with
+//!   `Overloaded`.
+//! - An append is valid only in the term that `lead` last returned.
+//!
+//! Example: the leader proposes an entry and loses its leadership before a quorum has acknowledged
+//! the entry. The next leader may still commit it, so the append fails with `Unknown`. Later
+//! appends on the old leader fail with `NotLeader` and write nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -22,7 +30,7 @@ use crate::node::Group;
 
 type Answer = Result<Position, JournalError>;
 
-/// So many appends are taken from the queue at once.
+/// The maximum number of appends dequeued at once.
 const SUBMIT_MAX: usize = 256;
 
 #[derive(Clone, Copy)]
@@ -37,7 +45,7 @@ struct InFlight {
     bytes: AtomicUsize,
 }
 
-/// One append's share of the limits.
+/// Counts one append against the limits until it is dropped.
 struct Share {
     in_flight: Arc<InFlight>,
     bytes: usize,
@@ -48,9 +56,9 @@ impl Share {
         let share = Share { in_flight: in_flight.clone(), bytes };
         let appends = in_flight.appends.fetch_add(1, Ordering::AcqRel);
         let before = in_flight.bytes.fetch_add(bytes, Ordering::AcqRel);
-        // One append is always let in, however large.
+        // The byte limit does not apply to the only append in flight.
         let fits = appends < limits.appends && (before == 0 || before + bytes <= limits.bytes);
-        // If not, dropping the share takes it out of the account again.
+        // A permit that does not fit is dropped here, which undoes both increments.
         fits.then_some(share)
     }
 }
@@ -64,7 +72,7 @@ impl Drop for Share {
 
 pub(crate) struct Submission {
     proposal: Proposal,
-    /// The term in which whoever appends believes to lead; zero: in whatever term it is.
+    /// The term in which the caller believes it is the leader. Zero accepts any term.
     term: u64,
     answer: oneshot::Sender<Answer>,
     share: Share,
@@ -79,8 +87,9 @@ pub(crate) struct Front {
     raft: Group,
     machine: Arc<MachineShared>,
     log: Log,
-    /// The term that [`Journal::lead`] answered last. Appends are for that term and no other: this node may have lost
-    /// and regained leadership without whoever appends having noticed, and others have committed in between.
+    /// The term that [`Journal::lead`] last returned. Appends are valid only in that term: this
+    /// node may have lost and regained the leadership without the caller noticing, and another
+    /// leader may have committed entries in between.
     led_term: Arc<AtomicU64>,
 }
 
@@ -92,7 +101,7 @@ impl Front {
         machine: Arc<MachineShared>,
         log: &Log,
     ) -> (Front, mpsc::UnboundedReceiver<Submission>) {
-        // Bounded by the shares.
+        // The permits bound the queue's length.
         let (queue, receiver) = mpsc::unbounded_channel();
         let front = Front {
             journal,
@@ -181,7 +190,7 @@ impl Journal for Front {
     }
 }
 
-/// Hands appends to the group in order.
+/// Proposes queued appends to the Raft group, in order.
 pub(crate) struct Submitter {
     pub raft: Group,
     pub log: Log,
@@ -189,7 +198,7 @@ pub(crate) struct Submitter {
 }
 
 impl Submitter {
-    /// Runs until the journal's front is gone.
+    /// Runs until the [`JournalHandle`] is dropped.
     pub async fn run(mut self) {
         let mut submissions = Vec::new();
         while self.queue.recv_many(&mut submissions, SUBMIT_MAX).await > 0 {
@@ -209,7 +218,7 @@ impl Submitter {
                     NoRoom::Full { .. } => JournalError::Full,
                     NoRoom::Failed(failure) => JournalError::Closed { reason: failure.to_string() },
                 };
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 let _ = answer.send(Err(error));
                 return;
             }
@@ -227,7 +236,7 @@ impl Submitter {
             write = write.with_leader(term);
         }
         if let Err(fatal) = write.await {
-            // The callback was dropped: the caller hears that the outcome is unknown.
+            // Raft has dropped the callback, so the caller gets `Unknown`.
             tracing::debug!(%fatal, "append to a stopped Raft group");
         }
     }
@@ -238,7 +247,7 @@ fn refusal(error: ClientWriteError<crate::group::types::JournalTypes>) -> Journa
         ClientWriteError::ForwardToLeader(leader) => {
             JournalError::NotLeader { leader: leader.leader_id }
         }
-        // The entry was in the log and another leader's entries took its place here; it may have been committed.
+        // A new leader overwrote the entry in the local log. It may still have been committed.
         other => JournalError::Unknown { reason: other.to_string() },
     }
 }

@@ -1,9 +1,17 @@
-//! One journal as a Raft group: openraft over the node's shared log.
+//! One journal as a Raft group: openraft on the node's shared WAL.
 //!
-//! [`types`] says what openraft works with, [`storage`] gives it the log, [`machine`] turns committed entries into
-//! deliveries, which `feed` paces, [`network`] carries its messages, [`wire`] over the transport between machines. [`early`] delivers entries to readers far away
-//! before the leader can say that they are decided. `succession` shortens the wait for a leader that has died, `loss` brings a
-//! group back that has lost half of its voters. `commit_updates` saves messages to followers that have no readers.
+//! | module | job |
+//! | --- | --- |
+//! | [`types`] | openraft's type configuration; the encoding of entries |
+//! | `storage` | openraft's log storage, on the WAL |
+//! | `state_machine` | assigns positions to committed entries; builds snapshots |
+//! | `feed` | delivers committed entries to the sink, with back-pressure |
+//! | [`network`], [`wire`] | Raft RPCs, and their encoding between machines |
+//! | `heartbeats` | tolerates round trips longer than the heartbeat interval |
+//! | `commit_updates` | saves messages to followers that have no readers |
+//! | [`early_commit`] | lets a follower commit before the leader tells it to |
+//! | `fast_failover` | starts an election as soon as the leader's process exits |
+//! | `lost_voters` | restores a quorum after half of the voters are lost |
 
 mod commit_updates;
 pub mod early;

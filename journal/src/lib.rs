@@ -1,23 +1,26 @@
-//! Replicated, durable record of decided transactions.
+//! The replicated log of committed transactions.
 //!
-//! A journal is an ordered list of entries that are never undone. Each journal is a Raft group; all groups of a node
-//! write one log, so that one fsync serves them all.
+//! A journal is an ordered list of entries that are never undone. Each journal is a Raft group. All
+//! groups of a node share one write-ahead log (WAL), so one fsync serves them all.
 //!
 //! ```text
-//!   adjudicator --append--> front --> Raft group --> log --> disk
-//!                                        |  ^
-//!                                        |  +-- network --> the same group on other nodes
-//!                                        v committed
-//!                                     machine --deliver--> crossbar
+//!   adjudicator --append--> handle --> Raft group --> WAL --> disk
+//!                                         |  ^
+//!                                         |  +-- RPCs --> the same group on other nodes
+//!                                         v committed
+//!                                    state machine --> feed --deliver--> crossbar
 //! ```
 //!
-//! - [`node`] opens everything and is where the other roles come in; [`Node::journal`] gives a
-//!   [`protocol::journal::Journal`].
-//! - [`log`] is the shared write-ahead log: its format, the writer, recovery. Start reading there.
-//! - [`group`] is openraft on that log: storage, state machine, network.
+//! - [`node`] opens the WAL and starts the groups. [`Node::journal`] returns the
+//!   [`protocol::journal::Journal`] of one group, which `handle` implements.
+//! - [`log`] is the WAL: its format, group commit and crash recovery.
+//! - [`group`] runs openraft on the WAL: log storage, state machine and RPCs.
+//! - [`membership`] changes voters and learners, and [`recovery`] rewrites the log after a quorum
+//!   is lost.
 //!
-//! Upholds: D1 (an append is acknowledged after fsync on a quorum), D2 (an entry is one checksummed record, there or
-//! not), F1 (only the leader of the current term appends). What each failure does is in the `README.md` beside this.
+//! Upholds: D1 (an append is acknowledged after fsync on a quorum), D2 (an entry is one checksummed
+//! record, so it is atomic), F1 (only the leader of the current term appends). `README.md` lists
+//! the effect of each failure.
 
 pub mod error;
 mod front;

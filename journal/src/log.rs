@@ -1,13 +1,13 @@
-//! The write-ahead log of a node: one for all its journals.
+//! The write-ahead log (WAL), shared by all journals of a node.
 //!
 //! ```text
 //!   group 0   group 1   group 2          callers (Raft groups): append, vote, purge, snapshot
 //!       \        |        /
 //!        v       v       v
-//!     +---------------------+   room    +-------------+
+//!     +---------------------+   space   +-------------+
 //!     |  queue  |  index    |<--------->| housekeeper |  prepares and removes segments
 //!     +---------------------+           +-------------+
-//!                |  everything that waits
+//!                |  all queued requests
 //!                v
 //!          +-----------+
 //!          |  writer   |  one vectored write, one fdatasync, then all completions
@@ -16,19 +16,26 @@
 //!   0000000000000007.log  0000000000000008.log  spare-3.segment
 //! ```
 //!
-//! What it promises: a completion with `Ok` means durable, along with everything requested before it in any group.
-//! Entries of a group come back in order, complete and checksummed, or an error says which bytes are damaged. After a
-//! failed write or fsync nothing is ever acknowledged again (the log is *poisoned*), because nobody knows what the disk
-//! holds; the process must exit and read the log from the beginning. Upholds: D1, D2.
+//! Rules:
 //!
-//! A crash, step by step: the writer has appends 1 to 3 in one batch and the power goes during the fsync. On the disk
-//! are the header of 1, all of 2 and half of 3, because sectors are written in any order. At the start, 1 is found
-//! damaged; the record 2 behind it belongs to the same batch (it says that its batch starts where 1 starts), so this is
-//! a torn tail: all three are cut. None was acknowledged. Had 2 belonged to a later batch, 1 would have been durable
-//! before, so this would be damage, and the log would refuse to open. The rest of the segment is never written again:
-//! the log goes on in a new one, so what is left of the torn tail cannot be taken for records later.
+//! - A completion with `Ok` means that the request is durable, as are all earlier requests of every
+//!   group.
+//! - A read returns a group's entries in order and verified by checksum, or an error that names the
+//!   damaged bytes.
+//! - After a failed write or fsync the contents of the disk are unknown. The WAL is then
+//!   *poisoned*: it acknowledges nothing more, and the process must exit and run recovery.
 //!
-//! What it does not do: it does not know Raft (terms and indexes are numbers to it), does not compress, does not archive.
+//! Upholds: D1, D2.
+//!
+//! Example: appends 1 to 3 form one batch, and power fails during its fsync. Sectors reach the disk
+//! in any order, so it may hold the header of 1, all of 2 and half of 3. Recovery finds record 1
+//! damaged and scans on. Record 2 is valid, but its header says that its batch starts at record 1.
+//! So this is a torn tail, none of the three was acknowledged, and all are truncated. Had 2
+//! belonged to a later batch, 1 would have been durable: that is corruption, and the WAL refuses to
+//! open. Writing resumes in a new segment, so the remains of a torn tail can never be mistaken for
+//! records.
+//!
+//! The WAL does not interpret terms and indexes, and it neither compresses nor archives.
 
 pub(crate) mod format;
 mod housekeeper;
@@ -71,24 +78,26 @@ use self::task::Bell;
 use self::writer::{Writer, WrittenSegment};
 use crate::error::{LogFailure, OpenError};
 
-/// How a log is kept.
+/// The location and sizes of a WAL.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
     pub directory: PathBuf,
-    /// Which log this is; a segment of another one is refused.
+    /// Identifies this WAL. A segment with another identity is rejected.
     pub identity: u64,
-    /// The size of a segment. A longer entry gets a longer segment.
+    /// The size of a segment. An entry that does not fit gets a larger segment.
     pub segment_bytes: u64,
-    /// How much memory written entries may take so that they need not be read again.
+    /// The memory for caching written entries.
     pub cache_bytes: u64,
 }
 
-/// The reserve in each segment for what must be written on a full disk.
+/// The space kept free in each segment for votes, purge positions and snapshots, which must be
+/// written even on a full disk.
 const RESERVE_BYTES_MAX: u64 = 1 << 20;
-/// The first segment of a run is smaller than the others, so that a node starts quickly: its blocks are written before it
-/// is used, as those of every segment are. A write into blocks that are only reserved costs the file system's journal.
+/// The first segment after a start is smaller, because zero-filling it delays the start. Every
+/// segment is zero-filled: a write to a block that is only preallocated would also update the file
+/// system's journal.
 const FIRST_SEGMENT_BYTES_MAX: u64 = 8 << 20;
-/// The smallest segment that makes sense: the header, the reserve and some records.
+/// The smallest useful segment: the header, the reserve and a few records.
 pub const SEGMENT_BYTES_MIN: u64 = 32 << 10;
 /// Offsets are 32 bits wide.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
@@ -101,36 +110,36 @@ impl LogConfig {
     }
 }
 
-/// What all parts of a log share.
+/// The state shared by the WAL's handles, its writer and its housekeeper.
 pub(crate) struct Shared {
     pub config: LogConfig,
     pub files: Arc<dyn Files>,
     pub state: Mutex<State>,
-    /// The writer has something to do.
+    /// Wakes the writer.
     pub wake: Bell,
-    /// There are no threads: the writer is a task, and does the housekeeper's work between batches.
+    /// Set in simulations: the writer is a tokio task, and does the housekeeper's work between
+    /// batches.
     pub in_task: bool,
-    /// The number of the last spare segment.
+    /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
-    /// The housekeeper has something to do.
+    /// Wakes the housekeeper.
     pub housekeeping: Condvar,
-    /// There may be a spare.
+    /// Notified after each attempt to prepare a spare segment.
     pub rotation: Condvar,
-    /// The writer or the housekeeper has ended.
+    /// Notified when the writer or the housekeeper exits.
     pub ended: Condvar,
-    /// Room was given back, or an attempt to get some was made.
+    /// Notified when reserved space is released, and after each attempt to prepare a spare segment.
     pub room: Notify,
     pub progress: WriterProgress,
     pub failure: watch::Sender<Option<LogFailure>>,
 }
 
 impl Shared {
-    /// Wakes the writer.
     pub fn ring(&self) {
         self.wake.ring(self.in_task);
     }
 
-    /// Stops the log: whatever waits and whatever comes fails.
+    /// Stops the WAL permanently. All queued and future requests fail.
     pub fn poison(&self, failure: LogFailure) {
         tracing::error!(%failure, "the WAL has stopped; no further commits are acknowledged");
         let queue = {
@@ -153,25 +162,26 @@ impl Shared {
     }
 }
 
-/// The log. Clones are handles to the same log.
+/// A handle to the WAL. Clones share it.
 #[derive(Clone)]
 pub struct Log {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// Where a read finds an entry.
+/// The location of an entry: in the cache or in a segment.
 enum Found {
     Cached(EntryId, Arc<Cached>),
     Stored { id: EntryId, file: Arc<dyn File>, segment: u64, offset: u32, payload_bytes: u32 },
 }
 
 impl Log {
-    /// Opens the log in its directory, or begins one. Reads all of it.
+    /// Recovers the WAL in the configured directory, or creates one. Reads every segment.
     pub fn open(files: Arc<dyn Files>, config: LogConfig) -> Result<Log, OpenError> {
         Log::open_with(files, config, None)
     }
 
-    /// As [`Log::open`]; with a pace the log is written by a task of the current runtime instead of threads.
+    /// As [`Log::open`]. With a `latency`, the writer is a task of the current runtime instead of a
+    /// thread.
     pub(crate) fn open_with(
         files: Arc<dyn Files>,
         config: LogConfig,
@@ -193,7 +203,7 @@ impl Log {
         Self::begin(files, config, recovered, pace)
     }
 
-    /// Goes on behind what was recovered, in a new segment.
+    /// Makes the recovered tail durable and starts a new segment after it.
     fn begin(
         files: Arc<dyn Files>,
         config: LogConfig,
@@ -207,7 +217,8 @@ impl Log {
             last.file
                 .write_at(batch, last.end - batch.len() as u64)
                 .map_err(OpenError::files(&last.path, "write to"))?;
-            // Given back, not only to save space: nothing behind the end shall ever be read.
+            // Truncate the file, so that the bytes after the last valid record are never read
+            // again.
             last.file
                 .set_len(last.end)
                 .and_then(|()| last.file.sync_all())
@@ -310,8 +321,8 @@ impl Log {
         (Arc::new(shared), written)
     }
 
-    /// Appends entries to a group. They can be read at once; `done` is called when they are durable. The indexes must
-    /// follow the group's last one without a gap.
+    /// Appends entries to a group. They are readable immediately, and `done` is called when they
+    /// are durable. Their indexes must follow the group's last index without a gap.
     pub fn append(&self, group: u32, entries: Vec<LogEntry>, done: Completion) {
         let mut guard = self.shared.state.lock();
         let state = &mut *guard;
@@ -344,7 +355,8 @@ impl Log {
         self.shared.ring();
     }
 
-    /// Voids a group's entries above `keep`, all of them if it is `None`. Durable before anything requested later.
+    /// Removes a group's entries after `keep`, or all of them if it is `None`. The truncation is
+    /// durable before any later request is.
     pub fn truncate(&self, group: u32, keep: Option<EntryId>) -> Result<(), LogFailure> {
         let mut guard = self.shared.state.lock();
         let state = &mut *guard;
@@ -370,7 +382,7 @@ impl Log {
         });
     }
 
-    /// Stores a group's snapshot. It is small: it is repeated in each segment.
+    /// Stores a group's snapshot. It must be small, because every segment repeats it.
     pub fn save_snapshot(&self, group: u32, payload: Bytes, done: Completion) {
         self.request(group, done, |target, done| {
             target.metadata.snapshot = Some(payload.clone());
@@ -378,7 +390,8 @@ impl Log {
         });
     }
 
-    /// Gives up a group's entries up to and including `upto`. If there are none behind it, the group goes on after it.
+    /// Discards a group's entries up to and including `upto`. If no entry remains, the group's next
+    /// index is the one after `upto`.
     pub fn purge(&self, group: u32, upto: EntryId, done: Completion) {
         let mut guard = self.shared.state.lock();
         let state = &mut *guard;
@@ -395,7 +408,8 @@ impl Log {
         self.request(group, done, |_, done| Request::Purge { group, upto, done });
     }
 
-    /// Notes how far a group is committed. Written along with whatever is written next; may be lost in a crash.
+    /// Records a group's commit index. It is written with the next batch, and may be lost in a
+    /// crash.
     pub fn note_committed(&self, group: u32, id: EntryId) {
         let mut state = self.shared.state.lock();
         state.groups.entry(group).or_default().metadata.committed = Some(id);
@@ -440,8 +454,8 @@ impl Log {
         }
     }
 
-    /// The entries of a group with indexes in `start..end`, as far as it has them, and as many as fit into `bytes_max`
-    /// (but at least one).
+    /// Returns the group's entries with indexes in `start..end`. Stops before exceeding
+    /// `bytes_max`, but returns at least one entry if there is any.
     pub fn read(
         &self,
         group: u32,
@@ -479,17 +493,17 @@ impl Log {
         found.into_iter().map(|found| load(group, found)).collect()
     }
 
-    /// Resolves when the log has stopped because a write or an fsync failed.
+    /// Becomes `Some` when the WAL is poisoned.
     pub fn failure(&self) -> watch::Receiver<Option<LogFailure>> {
         self.shared.failure.subscribe()
     }
 
-    /// Why the log refuses all further writes, if it does.
+    /// The error with which the WAL rejects all further writes, if it is poisoned or closing.
     pub(crate) fn refusal(&self) -> Option<LogFailure> {
         self.shared.state.lock().refusal()
     }
 
-    /// Stops the log as if it had failed.
+    /// Poisons the WAL, unless it already is.
     pub(crate) fn stop(&self, failure: LogFailure) {
         if self.shared.state.lock().failure.is_none() {
             self.shared.poison(failure);
@@ -497,7 +511,7 @@ impl Log {
         }
     }
 
-    /// Writes what waits and ends the threads. Blocks until that is done.
+    /// Writes the queued requests and blocks until the writer and the housekeeper have exited.
     pub fn close(&self) {
         let mut state = self.shared.state.lock();
         state.closing = true;
@@ -530,7 +544,7 @@ impl State {
 }
 
 impl Writer {
-    /// Makes the segment that the log was opened with the current one.
+    /// Registers the segment that was created at startup.
     fn adopt_first(&mut self, file: Arc<dyn File>, path: PathBuf, sequence: u64) {
         let live = LiveSegment { path, file };
         self.shared.state.lock().segments.insert(sequence, live);

@@ -1,8 +1,8 @@
-//! Who has a journal and who votes in it: changes, and how far they are.
+//! Raft membership of a journal: adding, promoting and removing replicas, and reporting their lag.
 //!
-//! A node joins in two steps: [`Node::add_learner`] returns when the change is decided, and [`Node::status`] shows how
-//! far the learner is; [`Node::promote`] gives it a vote once it lacks little. Changes go through the leader; each is
-//! one step of Raft's joint membership, so the journal serves on meanwhile.
+//! A node joins in two steps. [`Node::add_learner`] returns when the change is committed, and
+//! [`Node::promote`] makes the learner a voter once [`Node::status`] shows that it has caught up.
+//! Changes are made on the leader and use joint consensus, so the journal stays available.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,23 +16,23 @@ use protocol::JournalId;
 use crate::group::types::JournalTypes;
 use crate::node::{Node, Running};
 
-/// A learner that lacks more entries than this is not promoted: a commit might have to wait for it.
+/// A learner that lags by more entries is not promoted, because commits might have to wait for it.
 pub const PROMOTION_LAG_MAX: u64 = 1_000;
 
-/// Why a change was not made.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// This node does not have the journal.
     NoJournal { journal: u32 },
-    /// Another node leads. Act: ask there.
+    /// This node is not the leader. Retry on `leader`.
     NotLeader { leader: Option<u64> },
-    /// The node is not a learner of the journal. Act: add it first.
+    /// The node is neither a voter nor a learner of the journal.
     NotMember { node: u64 },
-    /// The learner lacks too much. Act: wait.
+    /// The learner lags too far to be promoted. `lag` is `u64::MAX` if it has never responded.
     Behind { node: u64, lacks: u64 },
-    /// It is the only voter.
+    /// The only voter cannot be removed.
     LastVoter { node: u64 },
-    /// The group refused, because another change is under way or it is stopping. Act: look at the status, try again.
+    /// Raft rejected the change, because another one is in progress or the group is stopping.
     Refused { reason: String },
 }
 
@@ -76,33 +76,34 @@ impl fmt::Display for MembershipError {
     }
 }
 
-/// One node that has the journal.
+/// One replica of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub node: u64,
     pub votes: bool,
-    /// How many entries it lacks; known to the leader only, and once it has answered.
+    /// The number of entries by which the replica lags. Known only on the leader, after the replica
+    /// has responded.
     pub lacks: Option<u64>,
 }
 
-/// How a journal is, as this node sees it.
+/// This node's view of a journal's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     pub leader: Option<u64>,
     pub term: u64,
     pub members: Vec<Member>,
-    /// A change of members is not known here to be decided.
+    /// The latest membership entry is not yet applied on this node.
     pub is_changing: bool,
-    /// A change of voters is half done: those from before and the new ones decide together. Whoever made it may have lost
-    /// the lead; then another leader has to change the voters again.
+    /// The group is in a joint configuration. If the leader that began the change is deposed, the
+    /// next leader must change the voters again to leave it.
     pub is_joint: bool,
 }
 
-/// What is left of a journal's voters without some of them.
+/// The share of a journal's voters that survives the loss of some nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remainder {
     Majority,
-    /// Together they have every committed entry.
+    /// The survivors together have every committed entry.
     Half,
     /// Committed entries may be missing.
     Minority,
@@ -132,13 +133,14 @@ impl Node {
         changed.map(|_| ()).map_err(refused)
     }
 
-    /// Adds a node that receives the journal without a vote. Returns when it is decided, not when it has caught up.
+    /// Adds a non-voting replica. Returns when the change is committed, without waiting for the
+    /// learner to catch up.
     pub async fn add_learner(&self, journal: JournalId, node: u64) -> Result<(), MembershipError> {
         let added = self.group(journal)?.raft.add_learner(node, (), false).await;
         added.map(|_| ()).map_err(refused)
     }
 
-    /// Gives a learner a vote.
+    /// Makes a learner a voter.
     pub async fn promote(&self, journal: JournalId, node: u64) -> Result<(), MembershipError> {
         let status = self.status(journal)?;
         let member = status.members.iter().find(|member| member.node == node);
@@ -148,14 +150,14 @@ impl Node {
             return Err(MembershipError::NotLeader { leader: status.leader });
         }
         let lacks = member.lacks.unwrap_or(u64::MAX);
-        // One that has not answered may be the node of another cluster, or none.
+        // A learner that has never responded may belong to another cluster, or not exist.
         if !member.votes && lacks > PROMOTION_LAG_MAX {
             return Err(MembershipError::Behind { node, lacks });
         }
         self.change(journal, ChangeMembers::AddVoterIds(BTreeSet::from([node])), true).await
     }
 
-    /// Takes a node out, vote and journal. A leader hands over before it goes.
+    /// Removes a voter or learner from the group.
     pub async fn remove(&self, journal: JournalId, node: u64) -> Result<(), MembershipError> {
         let status = self.status(journal)?;
         let member = status.members.iter().find(|member| member.node == node);
@@ -170,7 +172,8 @@ impl Node {
         self.change(journal, ChangeMembers::RemoveVoters(nodes), false).await
     }
 
-    /// Changes who votes, all at once. New voters must be learners, and those that leave the vote become learners.
+    /// Replaces the set of voters in one change. New voters must be learners already, and former
+    /// voters become learners.
     pub async fn change_voters(
         &self,
         journal: JournalId,
@@ -179,11 +182,13 @@ impl Node {
         self.change(journal, ChangeMembers::ReplaceAllVoters(voters), true).await
     }
 
-    /// Lets the other voters elect and decide without these, if all of them agree. To be called on each of the others, and never
-    /// on one of the lost; the next change of voters must be to the others, see [`Node::survivors`].
+    /// Lets the surviving voters, if unanimous, elect a leader and commit without the `lost` ones.
+    /// Call this on every survivor and never on a lost node. The next change of voters must be to
+    /// [`Node::survivors`].
     ///
     /// # Errors
-    /// [`MembershipError::Refused`] unless they are half of the voters, or more than half are left anyway.
+    /// [`MembershipError::Refused`] if more than half of the voters are lost, or half of each side
+    /// of a joint configuration.
     pub fn declare_lost(
         &self,
         journal: JournalId,
@@ -204,7 +209,7 @@ impl Node {
         self.lost_half(journal, lost).map(drop)
     }
 
-    /// By the latest configuration that this node has.
+    /// How many voters survive the loss of `lost`, according to this node's latest configuration.
     pub fn remainder(&self, journal: JournalId, lost: &BTreeSet<u64>) -> Remainder {
         match self.lost_half(journal, lost) {
             Ok(None) => Remainder::Majority,
@@ -213,7 +218,7 @@ impl Node {
         }
     }
 
-    /// The lost voters; `None` if the others are a majority.
+    /// The lost voters if they are exactly half; `None` if a majority survives.
     fn lost_half(
         &self,
         journal: JournalId,
@@ -243,7 +248,7 @@ impl Node {
         Ok(None)
     }
 
-    /// Who is to vote, as long as some of the voters are declared lost.
+    /// The voters that are not declared lost; `None` if no current voter is.
     pub fn survivors(&self, journal: JournalId) -> Option<BTreeSet<u64>> {
         let group = self.group(journal).ok()?;
         let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();
@@ -252,8 +257,9 @@ impl Node {
         (!lost.is_empty()).then_some(left)
     }
 
-    /// Up to which index of the log a node has confirmed entries that are decided; known to the leader only. Such entries are
-    /// never taken out of its log again, so a node whose [`Node::last_index`] is lower has forgotten something.
+    /// The highest committed index that `node` has acknowledged; known only on the leader. Raft
+    /// never truncates committed entries, so a node whose [`Node::last_index`] is lower has lost
+    /// data.
     pub fn confirmed_index(&self, journal: JournalId, node: u64) -> Option<u64> {
         let metrics = self.group(journal).ok()?.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -261,14 +267,14 @@ impl Node {
         Some(matched.min(metrics.last_applied?.index))
     }
 
-    /// The index of the last entry that the log here has, or had before it was trimmed.
+    /// The index of the last entry in the local log, even if it has been trimmed.
     pub fn last_index(&self, journal: JournalId) -> Option<u64> {
         let (purged, last) = self.log.bounds(journal.0);
         let snapshot = self.group(journal).ok()?.raft.metrics().borrow_watched().snapshot;
         purged.max(last).map(|id| id.index).max(snapshot.map(|id| id.index))
     }
 
-    /// Who has the journal, who votes, and how far each is.
+    /// The journal's leader, voters and learners, and their lag.
     pub fn status(&self, journal: JournalId) -> Result<GroupStatus, MembershipError> {
         let Running { raft, loss, .. } = self.group(journal)?;
         let metrics = raft.metrics();
@@ -281,7 +287,7 @@ impl Node {
             .iter()
             .flatten()
             .filter(|(node, _)| !loss.includes(**node))
-            // A node that has not answered yet lacks nobody knows how much.
+            // The lag of a node that has not responded yet is unknown.
             .filter_map(|(node, id)| Some((*node, id.as_ref()?.index + 1)))
             .collect();
         let members = membership.nodes().map(|(node, _)| Member {

@@ -1,4 +1,8 @@
-//! A node's journals: one log, one Raft group per journal.
+//! Opens and runs the journals of a node: one WAL, and one Raft group per journal.
+//!
+//! Startup recovers the WAL, and then for each journal loads the snapshot, replays the committed
+//! entries after it and starts openraft. A restarted leader always begins a new term. If the WAL or
+//! any group fails, all journals stop and [`Node::failure`] tells the process to exit.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -28,43 +32,47 @@ use crate::transfer::Transfers;
 
 pub(crate) type Group = Raft<JournalTypes, Machine>;
 
-/// How a node keeps its journals.
+/// The configuration of a node's journals.
 #[derive(Clone, Debug)]
 pub struct JournalConfig {
-    /// The log's directory; nothing else may be in it.
+    /// The WAL's directory, which must contain nothing else.
     pub directory: PathBuf,
-    /// Which cluster and node the log belongs to; a segment with another identity is refused.
+    /// Identifies the cluster and node that own the WAL. A segment with another identity is
+    /// rejected.
     pub identity: u64,
-    /// This node's number. A node that lost its log must come back under a new one: the old one's votes are lost.
+    /// This node's Raft id. A node that has lost its WAL must rejoin with a new id, because it has
+    /// forgotten its votes.
     pub node: u64,
-    /// Who founds a new journal together, this node among them. Empty: this node waits to be added to it. Without
-    /// meaning for journals that exist.
+    /// The initial voters of a new journal. A node that is not listed waits to be added. Ignored
+    /// for journals that exist.
     pub voters: Vec<u64>,
     pub segment_bytes: u64,
     /// Memory for recent entries, all journals together.
     pub cache_bytes: u64,
-    /// Appends in flight per journal; more are refused as overload.
+    /// The maximum number of appends in flight per journal. Further ones fail with `Overloaded`.
     pub appends_max: usize,
-    /// Bytes of appends in flight per journal; more are refused as overload.
+    /// The maximum bytes of appends in flight per journal.
     pub append_bytes_max: usize,
-    /// Only with several nodes: how often a leader says that it is there.
+    /// The Raft heartbeat interval. A group with one member sends no heartbeats.
     pub heartbeat_ms: u64,
-    /// Only with several nodes: without a word from the leader for about twice this long, another is elected.
+    /// The Raft election timeout. An election starts after about twice this time without a message
+    /// from the leader.
     pub election_ms: u64,
-    /// Only with several nodes: when this one stands after the leader has died.
+    /// When this node campaigns after the leader's process has exited.
     pub candidacy: Candidacy,
-    /// Trimming is this coarse, in positions.
+    /// The granularity of trimming, in positions.
     pub trim_stride: u64,
-    /// Whether somebody far away reads: then followers deliver entries as soon as they can know that a quorum has them.
+    /// Whether the cluster has readers in a remote region, which enables
+    /// [`crate::group::early_commit`].
     pub far_readers: Option<watch::Receiver<bool>>,
     /// The other nodes that have readers. The rest learn of commits a little later, with fewer messages. `None` means all.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    /// The log is written by a task at this pace instead of threads: for simulations on one thread.
+    /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub in_task: Option<Pace>,
 }
 
 impl JournalConfig {
-    /// A node alone, with the usual sizes.
+    /// The default configuration of a single node.
     pub fn single(directory: impl Into<PathBuf>) -> JournalConfig {
         JournalConfig {
             directory: directory.into(),
@@ -104,8 +112,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the log and starts the journals. Each is given with the position up to which the sink has it durably:
-    /// delivery starts behind it. Must be called within a tokio runtime; reading the log blocks one of its threads.
+    /// Opens the WAL and starts the journals. Each comes with the position that the sink has
+    /// persisted, and delivery starts after it. Must be called within a tokio runtime.
     pub async fn open(
         config: JournalConfig,
         files: Arc<dyn Files>,
@@ -177,8 +185,9 @@ impl Node {
         let is_new =
             self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
         if is_new && config.voters.contains(&config.node) {
-            // Before openraft starts: its own way appends this entry and stands for election at once, so that a node
-            // alone leads before it hears that the entry is durable, and warns of the late answer.
+            // Write the first entry before openraft starts. Its `initialize` appends the entry and
+            // campaigns at once, so a single node would become leader before the write completes,
+            // and log a warning about the late completion.
             let voters: BTreeSet<u64> = config.voters.iter().copied().collect();
             storage.found(voters).await.map_err(|error| consensus(error.to_string()))?;
         }
@@ -223,14 +232,14 @@ impl Node {
         Ok(())
     }
 
-    /// The journal; `None` if it was not among those opened.
+    /// A handle to the journal; `None` if this node did not open it.
     pub fn journal(&self, journal: JournalId) -> Option<Arc<dyn Journal>> {
         let running = self.running.get(&journal)?;
         Some(running.front.clone())
     }
 
-    /// Everything up to `position` is persisted elsewhere: it is never delivered again and its space is given back,
-    /// sooner or later. Cheap; costs two fsyncs each time that something can be given back.
+    /// Reports that storage has persisted the entries up to `position`. They need not be delivered
+    /// again, and their WAL space is reclaimed in the background, at the cost of two fsyncs.
     pub fn trim(&self, journal: JournalId, position: Position) {
         let Some(running) = self.running.get(&journal) else { return };
         let Some(index) = running.machine.trim(position) else { return };
@@ -240,12 +249,14 @@ impl Node {
         }
         let raft = running.raft.clone();
         runtime::spawn(async move {
-            // The log is cut at the snapshot by openraft itself. If the group has stopped there is nothing to cut.
+            // openraft purges the log up to the new snapshot. An error means that the group has
+            // stopped.
             let _ = raft.trigger().snapshot().await;
         });
     }
 
-    /// Where to trim each journal so that the log keeps `bytes` and at most a few segments more. Empty if it is not longer.
+    /// The position to trim each journal to, so that the WAL keeps `bytes` and at most a few
+    /// segments more. Empty if the WAL is within that size.
     pub fn positions_to_keep(&self, bytes: u64) -> BTreeMap<JournalId, Position> {
         let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
         let positions = self.running.iter().filter_map(|(journal, running)| {
@@ -255,18 +266,19 @@ impl Node {
         positions.collect()
     }
 
-    /// Who leads the journal as far as this node knows.
+    /// The journal's leader, as far as this node knows.
     pub fn leader(&self, journal: JournalId) -> Option<u64> {
         let running = self.running.get(&journal)?;
         running.raft.server_metrics().borrow_watched().current_leader
     }
 
-    /// The term and the leader of the newest heartbeat. A group whose disk hangs cannot store a new term, so it does not know them.
+    /// The term and leader of the newest heartbeat. Unlike [`Node::leader`], this stays current
+    /// while a stalled disk keeps Raft from storing a new term.
     pub fn announced_leader(&self, journal: JournalId) -> Option<(u64, u64)> {
         self.receiver.announced.lock().get(&journal).copied()
     }
 
-    /// Whether this node stands for election when it misses the leader. It votes either way, and accepts a transfer.
+    /// Sets whether this node starts elections. Either way it votes and accepts a leader transfer.
     pub fn set_may_campaign(&self, journal: JournalId, may_campaign: bool) {
         if let Some(running) = self.running.get(&journal) {
             running.may_campaign.store(may_campaign, Ordering::Relaxed);
@@ -274,7 +286,8 @@ impl Node {
         }
     }
 
-    /// Gives up leadership at once: nothing is written, and nothing is handed over. Does nothing on a follower.
+    /// Starts a Raft leader transfer immediately, without writing to the WAL or calling
+    /// [`crate::LeaderState::hand_over`]. Does nothing on a follower.
     pub async fn step_down(&self, journal: JournalId, successor: u64) {
         if let Some(running) = self.running.get(&journal) {
             // An error means that the group has stopped.
@@ -292,17 +305,19 @@ impl Node {
         self.log.retry_allocation();
     }
 
-    /// Where other nodes' messages go in.
+    /// The entry point for Raft RPCs from other nodes.
     pub fn receiver(&self) -> Receiver {
         self.receiver.clone()
     }
 
-    /// Becomes `Some` when the log or a journal has stopped for good: the process must exit.
+    /// Becomes `Some` when the WAL or a journal has stopped permanently. The process must then
+    /// exit.
     pub fn failure(&self) -> watch::Receiver<Option<LogFailure>> {
         self.log.failure()
     }
 
-    /// Stops the journals, writes what waits and closes the log. Appends in flight end as unknown.
+    /// Stops the journals, writes the queued requests and closes the WAL. Appends in flight fail
+    /// with `Unknown`.
     pub async fn shutdown(&self) {
         self.closing.send_replace(true);
         for running in self.running.values() {
@@ -310,7 +325,7 @@ impl Node {
         }
         let groups = std::mem::take(&mut *self.receiver.groups.lock());
         for raft in groups.into_values() {
-            // An error means that it has stopped already.
+            // An error means that the group has already stopped.
             let _ = raft.shutdown().await;
         }
         let log = self.log.clone();
@@ -323,30 +338,36 @@ fn raft_config(config: &JournalConfig) -> Config {
         cluster_name: "quorate".into(),
         heartbeat_interval: config.heartbeat_ms,
         election_timeout_min: config.election_ms,
-        // Others do not vote before the leader was silent for the longest time, and candidates stand after one of these on
-        // top of it. They are as far apart as several round trips, so that mostly one stands first.
+        // Followers reject votes until the leader has been silent for the maximum timeout, and a
+        // candidate waits a random timeout on top of that. The range spans several round trips, so
+        // split votes are rare.
         election_timeout_max: config.election_ms + config.election_ms / 3,
         install_snapshot_timeout: 10_000,
         max_payload_entries: 128,
-        // A node that comes back, or has just joined, waits for this at most until it is sent what it lacks.
+        // Bounds how long a restarted or new replica waits before replication to it resumes.
         backoff: "50ms 100ms ...250ms".into(),
-        // Snapshots are made when storage has persisted something, not by count, and the log is cut right there.
+        // `Node::trim` triggers snapshots as storage persists entries, and the log is purged right
+        // up to the snapshot.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         enable_pre_vote: Some(true),
-        // Appends say as much as heartbeats.
+        // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
-        // A leader that is heard and hears nobody falls silent for long enough that another is elected.
+        // A leader that can send but not receive stops sending for long enough that another is
+        // elected.
         quorum_loss_probe_interval: Some(config.election_ms * 3),
-        // After a restart a leader begins a new term: what the state machine knows of the old one's beginning is gone.
+        // A restarted leader must begin a new term, because the state at the start of its old term
+        // is not persisted.
         enable_leader_restore: Some(false),
-        // Ticks drive heartbeats and elections. A node alone needs neither, and an idle process must sleep.
+        // Ticks drive heartbeats and elections. A single node needs neither, and should sleep when
+        // idle.
         enable_tick: false,
         ..Config::default()
     }
 }
 
-/// Turns ticks on while the journal has other members, elects a node that is alone, and notices when the group stops.
+/// Enables ticks while the group has other members, elects a sole member, and poisons the WAL if
+/// the group stops unexpectedly.
 async fn follow_membership(
     raft: Group,
     journal: JournalId,

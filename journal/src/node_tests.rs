@@ -1,4 +1,5 @@
-//! Nodes as the other roles see them: alone, restarted, on a full or failing disk, and three together.
+//! Tests of [`Node`]: restarts, trimming, full and failing disks, and replication within one
+//! process.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -94,7 +95,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_are_read_by_position_across_terms_and_kept_for_the_reader() {
+async fn read_after_spans_terms_and_retention_limits_trimming() {
     let files = SimulatedFiles::new();
     for term in 0..3 {
         let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
@@ -124,7 +125,7 @@ async fn entries_are_read_by_position_across_terms_and_kept_for_the_reader() {
 
 /// Checks: D1, D2
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_appends_restarts_and_delivers_from_where_the_sink_is() {
+async fn single_node_redelivers_from_persisted_position_after_restart() {
     let files = SimulatedFiles::new();
     let (node, sink) = open(&files, config(1), &[(0, 0), (5, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);
@@ -155,7 +156,7 @@ async fn a_node_alone_appends_restarts_and_delivers_from_where_the_sink_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trimming_gives_segments_back_and_keeps_what_storage_has_not_persisted() {
+async fn trim_frees_segments_and_keeps_unpersisted_entries() {
     let files = SimulatedFiles::new();
     let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);
@@ -186,7 +187,7 @@ async fn trimming_gives_segments_back_and_keeps_what_storage_has_not_persisted()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_sink_delays_delivery_but_not_replay_elections_or_appends() {
+async fn back_pressure_delays_only_delivery() {
     let files = SimulatedFiles::new();
     for life in 0..3 {
         let sink = Arc::new(Sink::default());
@@ -212,7 +213,7 @@ async fn a_full_sink_delays_delivery_but_not_replay_elections_or_appends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_shrinks_to_a_size_limit_even_with_a_quiet_journal() {
+async fn wal_shrinks_to_size_limit_despite_quiet_journal() {
     let files = SimulatedFiles::new();
     let config = JournalConfig { trim_stride: 1_000_000, ..config(1) };
     let limit = 2 * config.segment_bytes;
@@ -234,7 +235,7 @@ async fn the_log_shrinks_to_a_size_limit_even_with_a_quiet_journal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_node_alone_touches_no_file() {
+async fn idle_single_node_does_no_io() {
     let files = SimulatedFiles::new();
     let (node, _) = open(&files, config(1), &[(0, 0), (1, 0)]).await.expect("opens");
     for id in [0, 1] {
@@ -242,14 +243,14 @@ async fn an_idle_node_alone_touches_no_file() {
         within(journal(&node, JournalId(id)).append(ceiling(1))).await.expect("appended");
     }
     let before = files.used();
-    // Longer than several heartbeats and elections.
+    // Longer than several heartbeat intervals and election timeouts.
     tokio::time::sleep(Duration::from_millis(700)).await;
     assert_eq!(files.used(), before);
     node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_appends_until_there_is_space() {
+async fn append_fails_on_full_disk_until_space_is_freed() {
     let files = SimulatedFiles::new();
     let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);
@@ -272,7 +273,7 @@ async fn a_full_disk_refuses_appends_until_there_is_space() {
 
 /// Checks: D1
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_fsync_acknowledges_nothing_and_is_reported() {
+async fn failed_fsync_fails_appends_and_is_reported() {
     let files = SimulatedFiles::new();
     let (node, _) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
     let first = journal(&node, FIRST);
@@ -294,7 +295,7 @@ async fn a_failed_fsync_acknowledges_nothing_and_is_reported() {
     node.shutdown().await;
 }
 
-/// One of several nodes with its own disk.
+/// One node of a test cluster.
 struct Member {
     node: Node,
     sink: Arc<Sink>,
@@ -326,12 +327,12 @@ async fn leader_among(members: &[(u64, &Member)]) -> u64 {
 
 /// Checks: D1
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_survive_their_leader_and_catch_up_by_snapshot() {
+async fn group_survives_leader_crash_and_replica_catches_up_by_snapshot() {
     let transport = InProcessTransport::default();
     let disks = [SimulatedFiles::new(), SimulatedFiles::new(), SimulatedFiles::new()];
     let mut members = std::collections::BTreeMap::new();
     for number in 1..=3 {
-        // The first founds it alone; the others are added as learners and then vote.
+        // Node 1 creates the group. The others join as learners and are then promoted.
         let voters: &[u64] = if number == 1 { &[1] } else { &[] };
         let disk = &disks[number as usize - 1];
         members.insert(number, member(&transport, disk, number, voters, 0).await);
@@ -352,7 +353,7 @@ async fn three_nodes_survive_their_leader_and_catch_up_by_snapshot() {
     let outsider = within(journal(&members[&2].node, FIRST).append(ceiling(0))).await;
     assert_eq!(outsider, Err(JournalError::NotLeader { leader: Some(1) }));
 
-    // The leader dies; its power too.
+    // The leader loses power.
     transport.disconnect(1);
     let dead = members.remove(&1).expect("it was there");
     dead.node.shutdown().await;
@@ -365,7 +366,7 @@ async fn three_nodes_survive_their_leader_and_catch_up_by_snapshot() {
     for number in 21..=400 {
         within(journal(&successor.node, FIRST).append(ceiling(number))).await.expect("appended");
     }
-    // What the dead node misses is cut off, so that only a snapshot can help it.
+    // Trim the entries that the dead node lacks, so that it must catch up by snapshot.
     successor.node.trim(FIRST, Position(380));
     let cut = || successor.node.receiver().log.bounds(0).0.is_some_and(|id| id.index > 300);
     until("the log is cut", cut).await;
@@ -385,11 +386,12 @@ async fn three_nodes_survive_their_leader_and_catch_up_by_snapshot() {
     }
 }
 
-/// Whoever led once and does not know that others led since must not append: what they committed it has not seen.
+/// A node that lost and regained the leadership must call `lead` again before it appends, because
+/// it has not seen the commits in between.
 ///
 /// Checks: F1
 #[tokio::test(flavor = "multi_thread")]
-async fn an_append_of_an_earlier_leadership_is_refused() {
+async fn append_from_earlier_term_is_rejected() {
     let transport = InProcessTransport::default();
     let disks = [SimulatedFiles::new(), SimulatedFiles::new()];
     let first = member(&transport, &disks[0], 1, &[1], 0).await;

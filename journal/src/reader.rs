@@ -41,7 +41,7 @@ impl PositionIndex {
         Position(self.offsets.back().map_or(0, |(_, offset)| self.last_index.wrapping_sub(*offset)))
     }
 
-    /// The applied indexes that follow `position`; `None` if the position is forgotten.
+    /// The log indexes of the applied entries after `position`; `None` if the position was trimmed.
     pub fn after(&self, position: Position) -> Option<std::ops::Range<u64>> {
         let (_, offset) = self.offsets.iter().rfind(|(from, _)| *from <= position)?;
         Some(position.0.wrapping_add(*offset) + 1..self.last_index + 1)
@@ -92,8 +92,9 @@ impl Node {
         self.running.keys().copied()
     }
 
-    /// Keeps the entries after these positions whatever [`Node::trim`] allows; a journal that is not listed keeps all.
-    /// `None` lifts the limit. Trimming that an earlier limit held back happens now.
+    /// Retains the entries after these positions even if [`Node::trim`] allows removing them. A
+    /// journal that is not listed retains everything, and `None` lifts the limit. Trimming that the
+    /// previous limit blocked happens now.
     pub fn retain_after(&self, positions: Option<&BTreeMap<JournalId, Position>>) {
         for (journal, running) in &self.running {
             let limit = positions.map(|all| all.get(journal).copied().unwrap_or_default());

@@ -1,16 +1,19 @@
-//! Edits the log of a stopped node, so that its journals continue without a majority of their voters.
+//! Quorum recovery: rewrites the WAL of a stopped node, so that its journals continue after a
+//! majority of their voters is lost.
 //!
-//! Every survivor makes the same edit to the entries that it has. Transactions above the *cut* are removed; entries keep
-//! their ids and positions, so equal ids still mean equal entries among the survivors. Then each appends a configuration in
-//! which the survivor with the most advanced log is the only voter.
+//! Every survivor makes the same edit to the entries that it has. Transactions above a timestamp,
+//! the *cut*, are removed. Entries keep their ids and positions, so Raft's log matching property
+//! still holds among the survivors. Each survivor then appends a configuration in which the node
+//! with the most advanced log is the only voter.
 //!
 //! ```text
 //!  node 2 (most advanced)   .. 7 8 9' 10' [voters: 2, term T+2]
 //!  node 3                   .. 7 8 [voters: 2, term T+1]          replaced by node 2's entries
 //! ```
 //!
-//! The terms of those configurations differ, so that no two logs have the same id after different entries. A node's own
-//! configuration only keeps it from voting under the old one.
+//! Each node gives its configuration entry a different term, so that no two logs have the same id
+//! after different entries. On the other survivors the entry only prevents voting under the old
+//! configuration.
 //!
 //! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and repeats the edit from it
 //! after a crash.
@@ -35,22 +38,22 @@ use crate::log::segment::parse_segment_name;
 use crate::log::{Completion, EntryId, Log, LogConfig, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
 
-/// What a node's log holds of one journal.
+/// A summary of one journal's log on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
-    /// The term and index of the last entry, in Raft's order of logs.
+    /// The term and index of the last entry. Tuples compare as Raft compares logs.
     pub last: Option<(u64, u64)>,
     /// The highest term that the node has seen.
     pub term: u64,
-    /// No commit of this journal up to here is missing from the log.
+    /// The log has every commit of this journal up to this timestamp.
     pub last_commit: Timestamp,
-    /// Entries up to here cannot be sent to other nodes.
+    /// Entries up to this position are trimmed and cannot be sent to other nodes.
     pub trimmed: Position,
-    /// The number of commits above the timestamp that was asked about.
+    /// The number of commits above the timestamp given to `summary`.
     pub later_commits: u64,
 }
 
-/// The end of a journal as it was before the edit, from the first entry that changes.
+/// The original entries of a journal, from the first one that the rewrite changes.
 #[derive(Serialize, Deserialize)]
 pub struct Tail {
     after: Option<(u64, u64)>,
@@ -71,9 +74,10 @@ impl Tail {
 /// The configuration with which a journal continues.
 pub struct Takeover {
     pub voter: u64,
-    /// All survivors.
+    /// The ids of all survivors.
     pub members: BTreeSet<u64>,
-    /// Of this node's configuration entry: above all earlier terms, different on each node, and highest on the voter.
+    /// The term of this node's configuration entry: above all earlier terms, different on each
+    /// node, and highest on the voter.
     pub term: u64,
 }
 
@@ -81,7 +85,8 @@ fn read_entry(log: &Log, group: u32, index: u64) -> io::Result<Option<LogEntry>>
     Ok(log.read(group, index, index + 1, u64::MAX)?.pop())
 }
 
-/// Also returns the index of the first entry with a commit above `above`. Reads from the end back to there.
+/// Summarizes a group's log, and returns the index of the first entry with a commit above `above`.
+/// Reads backwards only as far as that entry.
 fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary, Option<u64>)> {
     let snapshot = log.snapshot(group).map(|bytes| MachineState::decode(&bytes));
     let snapshot = snapshot.transpose()?.unwrap_or_default();
@@ -139,13 +144,14 @@ fn durably(request: impl FnOnce(Completion)) -> io::Result<()> {
 }
 
 impl Node {
-    /// Blocks on the disk.
+    /// Summarizes the journal's local log. Blocks on the disk.
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
         Ok(summarize(&self.log, journal.0, above)?.0)
     }
 }
 
-/// A file that is named like a segment and does not start like one. Opening the log reports it as a foreign file.
+/// Finds a file that has a segment's name but no segment header. Opening the WAL reports such a
+/// file as foreign.
 pub fn overwritten_segment(files: &dyn Files, directory: &Path) -> Option<PathBuf> {
     let names = files.list(directory).ok()?;
     let segments = names.iter().filter(|name| parse_segment_name(name).is_some());
@@ -158,11 +164,11 @@ pub fn overwritten_segment(files: &dyn Files, directory: &Path) -> Option<PathBu
     })
 }
 
-/// A log on which no Raft group runs. All methods block.
+/// A WAL that is opened without starting its Raft groups. All methods block.
 pub struct StoppedLog(Log);
 
 impl StoppedLog {
-    /// Verifies all checksums, like any start.
+    /// Runs crash recovery, which verifies all checksums.
     pub fn open(files: Arc<dyn Files>, config: &JournalConfig) -> Result<StoppedLog, OpenError> {
         let config = LogConfig {
             directory: config.directory.clone(),
@@ -257,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_rewrite_drops_the_commits_above_the_cut_and_keeps_ids_and_positions() {
+    fn rewrite_is_idempotent_and_drops_commits_above_cut() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config =
             JournalConfig { segment_bytes: 1 << 20, ..JournalConfig::single(directory.path()) };

@@ -1,13 +1,13 @@
-//! Heartbeats and elections by the distance between voters.
+//! Derives the heartbeat interval and election timeout from the round-trip time between voters.
 
 use std::time::Duration;
 
-/// Elections are not tuned finer: a busy machine pauses for so long.
+/// The shortest election timeout. A busy machine can pause for almost this long.
 const ELECTION_MS_MIN: u64 = 300;
-/// Nor coarser: failover would take too long to be called one.
+/// The longest election timeout, which bounds the failover time.
 const ELECTION_MS_MAX: u64 = 5_000;
 
-/// What [`crate::JournalConfig`] takes as `heartbeat_ms` and `election_ms`.
+/// The values of `heartbeat_ms` and `election_ms` in [`crate::JournalConfig`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat_ms: u64,
@@ -15,16 +15,17 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Heartbeats keep their pace, because followers with a shorter timeout depend on it, and so does the election after
-    /// a leader's process has ended.
+    /// Raises the election timeout to `minimum`. The heartbeat interval is unchanged, because
+    /// followers with a shorter timeout and fast failover both depend on it.
     pub fn with_min_election_timeout(self, minimum: Duration) -> Timing {
         let minimum_ms = u32::try_from(minimum.as_millis()).unwrap_or(u32::MAX);
         Timing { election_ms: self.election_ms.max(minimum_ms.into()), ..self }
     }
 }
 
-/// For voters whose longest round trip is the given one. An election must be rarer than lost heartbeats and several
-/// round trips long, or candidates never hear of their votes before others stand.
+/// The timing for voters whose longest round trip is `longest`. The election timeout must outlast a
+/// few lost heartbeats, and span several round trips so that a candidate receives its votes before
+/// another one campaigns.
 pub fn for_round_trip(longest: Duration) -> Timing {
     let round_trip_ms = u64::try_from(longest.as_millis()).unwrap_or(ELECTION_MS_MAX);
     let election_ms =
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minimum_election_timeout_only_raises_the_timeout_and_keeps_heartbeats() {
+    fn minimum_election_timeout_keeps_heartbeat_interval() {
         let derived = for_round_trip(Duration::from_millis(60));
         let with_minimum = |ms| derived.with_min_election_timeout(Duration::from_millis(ms));
         assert_eq!(with_minimum(300), derived);
@@ -45,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn elections_follow_the_distance_within_bounds() {
+    fn election_timeout_scales_with_round_trip_within_bounds() {
         let election = |ms| for_round_trip(Duration::from_millis(ms)).election_ms;
         assert_eq!([0, 1, 30, 60, 10_000].map(election), [300, 300, 350, 500, 5_000]);
         for ms in [0, 1, 30, 200] {

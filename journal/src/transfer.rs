@@ -13,7 +13,7 @@ use protocol::journal::BoxFuture;
 use crate::membership::MembershipError;
 use crate::node::{Group, Node};
 
-/// A transfer that has produced no other leader after this long counts as failed.
+/// A transfer has failed if no other node is the leader after this time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Dropped when another node leads or the transfer has failed.
@@ -48,12 +48,13 @@ impl Drop for Active {
 }
 
 impl Node {
-    /// Includes a role in all later transfers, for as long as it lives.
+    /// Registers a role for all later transfers, until it is dropped.
     pub fn add_leader_state(&self, role: Weak<dyn LeaderState>) {
         self.transfers.roles.lock().push(role);
     }
 
-    /// Asks the leader, which must be this node, to hand over. Returns when it is under way; `leader` shows the result.
+    /// Transfers the leadership from this node to `to`. Returns once the election is requested;
+    /// [`Node::leader`] shows the result.
     pub async fn transfer_leader(
         &self,
         journal: JournalId,
@@ -100,7 +101,7 @@ async fn start_election(raft: &Group, to: u64) -> Result<(), MembershipError> {
     handed.map_err(|error| MembershipError::Refused { reason: error.to_string() })
 }
 
-/// Also resolves when the group stops.
+/// Resolves when another node is the leader or the group stops.
 async fn another_leads(raft: Group) {
     let mut metrics = raft.server_metrics();
     loop {

@@ -1,4 +1,4 @@
-//! Three nodes over real sockets with TLS: founding, membership, failures, catching up, partitions, strangers.
+//! Three nodes over TCP with TLS: membership changes, failover, catch-up and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,13 +58,13 @@ struct Member {
     network: Network,
 }
 
-/// Nodes with disks that outlive them.
+/// A test cluster whose simulated disks survive node restarts.
 struct Cluster {
     authority: Authority,
     disks: BTreeMap<u64, SimulatedFiles>,
     members: BTreeMap<u64, Member>,
     election_ms: u64,
-    /// Commit updates to the other nodes are delayed.
+    /// The nodes that have readers. Commit updates to all others are delayed.
     reading_nodes: watch::Sender<BTreeSet<u64>>,
 }
 
@@ -155,7 +155,7 @@ impl Cluster {
         self.members.insert(number, Member { node, sink, network });
     }
 
-    /// The node dies, and its power too.
+    /// Stops the node and simulates a power loss on its disk.
     async fn kill(&mut self, number: u64) {
         let member = self.members.remove(&number).expect("it is there");
         member.network.close();
@@ -165,7 +165,7 @@ impl Cluster {
 
     async fn leader(&self, journal: JournalId) -> u64 {
         let leads = |(number, member): &(&u64, &Member)| {
-            // A leader of yesterday does not know yet that it is none: the others must agree.
+            // A deposed leader may not know it yet, so require two nodes to agree.
             let agree =
                 self.members.values().filter(|other| other.node.leader(journal) == Some(**number));
             member.node.leader(journal) == Some(**number) && agree.count() >= 2
@@ -241,7 +241,7 @@ impl Cluster {
 
 /// Checks: D1, F1
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_over_tls_survive_their_leader_and_catch_up_from_log_and_snapshot() {
+async fn tls_group_survives_leader_crash_and_catches_up_by_log_and_snapshot() {
     let mut cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     assert_eq!(leader, 1);
@@ -264,11 +264,11 @@ async fn three_nodes_over_tls_survive_their_leader_and_catch_up_from_log_and_sna
         assert_eq!((leadership.ceiling, leadership.position), (Timestamp(100), Position(100)));
     }
     cluster.append(next, 101..=300).await;
-    // Back with old data, at another address: from the log.
+    // Node 1 restarts at another address and catches up from the log.
     cluster.start(1, &[], 100).await;
     cluster.all_have(300).await;
     assert_eq!(cluster.members[&1].sink.of(FIRST)[0], (101, 101));
-    // Away again, while what it lacks is cut off: by snapshot.
+    // Node 1 stops again and the entries that it lacks are trimmed, so it catches up by snapshot.
     cluster.kill(1).await;
     cluster.append(next, 301..=700).await;
     for member in cluster.members.values() {
@@ -293,7 +293,7 @@ async fn three_nodes_over_tls_survive_their_leader_and_catch_up_from_log_and_sna
 
 /// Checks: F1
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_cut_off_deposes_nobody_and_a_leader_cut_off_is_replaced() {
+async fn partition_replaces_isolated_leader_but_not_for_isolated_follower() {
     let cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     let term = cluster.members[&leader].node.status(FIRST).expect("a status").term;
@@ -318,7 +318,7 @@ async fn a_follower_cut_off_deposes_nobody_and_a_leader_cut_off_is_replaced() {
             addresses.iter().for_each(|(node, address)| member.network.set_address(*node, address));
         }
     };
-    // A follower flaps for several elections' time.
+    // Isolate a follower repeatedly, each time for several election timeouts.
     for _ in 0..3 {
         isolate(follower);
         tokio::time::sleep(Duration::from_millis(900)).await;
@@ -327,7 +327,7 @@ async fn a_follower_cut_off_deposes_nobody_and_a_leader_cut_off_is_replaced() {
     }
     let status = cluster.members[&leader].node.status(FIRST).expect("a status");
     assert_eq!((status.leader, status.term), (Some(leader), term), "nobody was deposed");
-    // The leader is cut off: what it takes in is never committed, and the others go on.
+    // Isolate the leader. Its append never commits, and the other two elect a new leader.
     isolate(leader);
     let lost = cluster.journal(leader, FIRST).append(ceiling(9999));
     let elected = || {
@@ -351,7 +351,7 @@ async fn a_follower_cut_off_deposes_nobody_and_a_leader_cut_off_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_leave_and_a_node_of_another_cluster_is_refused() {
+async fn voter_is_removed_and_foreign_learner_is_never_promoted() {
     let cluster = Cluster::three().await;
     let leader = cluster.leader(FIRST).await;
     let member = &cluster.members[&leader];
@@ -362,7 +362,7 @@ async fn members_leave_and_a_node_of_another_cluster_is_refused() {
     let status = member.node.status(FIRST).expect("a status");
     assert_eq!(status.members.len(), 2);
     within(cluster.journal(leader, FIRST).append(ceiling(500))).await.expect("two voters serve on");
-    // The same authority, another cluster: it neither reaches anybody nor is it reached.
+    // A node with the same CA but another cluster id can be added as a learner, but never connects.
     let stranger = cluster.network(9, 2, Services::default()).await;
     member.network.set_address(9, stranger.address().to_string());
     within(member.node.add_learner(FIRST, 9)).await.expect("decided: it has no vote");
@@ -381,10 +381,11 @@ async fn members_leave_and_a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_connections_are_refused_is_replaced_without_waiting_for_its_silence() {
+async fn refused_connection_starts_election_before_timeout() {
     let mut cluster = Cluster::three_of(Cluster { election_ms: 3_600_000, ..Cluster::new() }).await;
     for number in [2, 3] {
-        // As in a node, which asks the leader for promises.
+        // Open a control connection to the leader, as a real node does to request closed
+        // timestamps.
         let route =
             transport::Route { node: 1, class: Class::Control, service: ServiceId::Journal };
         let _ = transport::Transport::notify(

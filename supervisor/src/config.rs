@@ -1,4 +1,4 @@
-//! How long query processors live.
+//! The lifetimes, timeouts and back-off of query processors.
 
 use std::time::Duration;
 
@@ -7,19 +7,20 @@ use std::time::Duration;
 pub struct SupervisorConfig {
     /// A query processor is replaced at this age (`--qp-max-age`).
     pub max_age: Duration,
-    /// The age at replacement differs from `max_age` by at most this share either way, in percent, so that nodes do
-    /// not recycle together.
+    /// The random deviation from `max_age` in either direction, in percent, so that nodes do not
+    /// recycle at the same time.
     pub jitter_percent: u32,
-    /// A draining query processor is terminated after this, which the node sets above the age limit of transactions.
+    /// A draining query processor is terminated after this time. The node sets it above the maximum
+    /// age of a transaction.
     pub drain_limit: Duration,
-    /// A terminated query processor that still has sessions is given up after this.
+    /// A terminated query processor that still has sessions is discarded after this time.
     pub terminate_limit: Duration,
-    /// The first repeated crash is answered after this, each further one after twice as long.
+    /// The restart delay after the second crash in a row. It doubles with each further crash.
     pub crash_backoff: Duration,
     pub maximum_crash_backoff: Duration,
 }
 
-/// Query processors that may drain at the same time; a recycle by age waits while there are so many.
+/// The maximum number of draining query processors. Replacements wait while it is reached.
 pub const MAXIMUM_DRAINING: usize = 16;
 
 impl Default for SupervisorConfig {

@@ -1,7 +1,7 @@
-//! Several query processors in service at once: as many as there are sessions for.
+//! Runs several query processors at once, and scales their number with the number of sessions.
 //!
-//! Each is kept fresh by a [`Supervisor`] of its own. A session goes to the one that has the fewest, and to another one at
-//! its next transaction boundary when its own is taken out of service.
+//! Each has its own [`Supervisor`]. A session goes to the query processor with the fewest sessions,
+//! and moves to another at a transaction boundary when that one is drained.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use crate::config::SupervisorConfig;
 use crate::service::{Factory, Running, Supervisor};
 
-/// Another query processor is started when each has more sessions than this.
+/// Another query processor is started when the average number of sessions exceeds this.
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
 const COUNT: Duration = Duration::from_secs(1);
-/// One query processor less has to have been enough for so long.
+/// A query processor is removed after the others would have sufficed for this long.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
 /// The query processors of a node; the gateway's [`Route`].
@@ -29,10 +29,11 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Returns when as many query processors are ready as there have to be. Must be called inside a tokio runtime.
+    /// Returns when the minimum number of query processors is ready. Must be called inside a tokio
+    /// runtime.
     ///
     /// # Panics
-    /// If `size` does not allow for any.
+    /// If `size` is empty or starts at zero.
     pub async fn start(
         factory: Factory,
         config: SupervisorConfig,
@@ -50,12 +51,12 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Asks for fresh query processors now, whatever the age of those that serve.
+    /// Replaces all serving query processors now, regardless of their age.
     pub fn recycle(&self) {
         self.members.load().iter().for_each(|member| member.recycle());
     }
 
-    /// The query processors that serve, and behind them those that drain.
+    /// The serving query processors, followed by the draining ones.
     pub fn views(&self) -> Vec<Running> {
         let mut all: Vec<Running> =
             self.members.load().iter().flat_map(|member| member.views()).collect();
@@ -81,7 +82,7 @@ impl Fleet {
     fn shrink(&self) {
         let mut members = (**self.members.load()).clone();
         if let Some(leaving) = members.pop() {
-            // No session comes to it any more before those that it has are told to go.
+            // Stop routing to the member before draining it.
             self.members.store(Arc::new(members));
             tokio::spawn(leaving.leave());
         }
@@ -105,7 +106,7 @@ impl Route for Fleet {
     }
 }
 
-/// Lets the number of query processors follow that of the sessions.
+/// Periodically grows or shrinks the fleet to fit the number of sessions.
 async fn follow(fleet: Weak<Fleet>, size: RangeInclusive<usize>) {
     let mut idle_since: Option<Instant> = None;
     loop {

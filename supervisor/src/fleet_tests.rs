@@ -1,4 +1,4 @@
-//! A fleet of query processors that only count.
+//! Tests of [`Fleet`] with fake query processors.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ fn fakes(made: &[Arc<Fake>]) -> Vec<usize> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn query_processors_come_with_the_sessions_and_go_when_they_have_gone_for_a_while() {
+async fn fleet_grows_with_sessions_and_shrinks_after_delay() {
     let (factory, made) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 1..=3).await.expect("nothing fails here");
@@ -33,7 +33,7 @@ async fn query_processors_come_with_the_sessions_and_go_when_they_have_gone_for_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_concerns_the_one_that_had_it() {
+async fn fleet_replaces_only_the_crashed_processor() {
     let (factory, made) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 2..=2).await.expect("nothing fails here");

@@ -1,25 +1,33 @@
-//! The supervisor: keeps one fresh query processor in service; a [`Fleet`] of them, several.
+//! Starts, monitors and recycles query processors. A [`Supervisor`] keeps one in service, and a
+//! [`Fleet`] several.
 //!
-//! A query processor holds nothing that must last, so the supervisor may replace it whenever it likes, and does so
-//! often enough that replacing is never a special case:
+//! A query processor has no durable state, so it can be replaced at any time. The supervisor does
+//! so routinely, which keeps the replacement path well exercised.
 //!
 //! ```text
-//!            Start            Route               sessions 0, or the limit and Terminate
-//!  (nothing) ─────▶ Starting ───────▶ Serving ─────▶ Draining ───────────────▶ Retired
-//!                       │      age, crash, request │
-//!                       └── the next one is Serving before this one drains
+//!   Start             Route             Drain              no sessions, or Terminate and a timeout
+//!  ──────▶ starting ────────▶ serving ────────▶ draining ─────────────────────────────────▶ retired
+//!                                  on age, crash or request,
+//!                                  once the next one is serving
 //! ```
 //!
-//! Rules: new sessions always find a query processor; a query processor is told to drain only after another took its
-//! place; one that drains too long is terminated, and given up if even that does not help; crashes are answered at
-//! once, and ever more slowly while they repeat. [`Supervisor`] in `supervisor.rs` decides, without clock, randomness
-//! or threads; [`service::Supervisor`] does what it says.
+//! Rules:
+//!
+//! - There is always a query processor for new sessions: one is drained only after its replacement
+//!   is serving.
+//! - A query processor that drains for too long is terminated, and discarded if it still has
+//!   sessions after that.
+//! - A crashed query processor is replaced at once. Repeated crashes back off exponentially.
+//!
+//! [`Machine`] makes these decisions without clocks, randomness or threads, and [`Supervisor`]
+//! executes them.
 //!
 //! Upholds: S2.
 //!
-//! Example: at 60 min ± jitter the machine says `Start(2)`; after `Started(2)` it says `Route(2)`, `Drain(1)`. Sessions
-//! of 1 come back to the gateway at their transaction boundaries and go on with 2. One has a transaction open when 1
-//! crashes: that transaction fails, nothing else notices, and 1 is retired with no session left.
+//! Example: after 60 min ± jitter the state machine emits `Start(2)`, and on `Started(2)` it emits
+//! `Route(2)` and `Drain(1)`. The sessions of processor 1 return to the gateway at their
+//! transaction boundaries and resume on 2. If 1 crashes while a session is still in a transaction,
+//! only that session fails, and 1 is retired.
 
 pub mod config;
 pub mod fleet;

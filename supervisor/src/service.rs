@@ -1,4 +1,4 @@
-//! Does what the state machine says, with tokio's clock.
+//! Drives the supervisor's state machine on tokio, and executes its outputs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,27 +14,29 @@ use tokio::time::Instant;
 use crate::config::SupervisorConfig;
 use crate::supervisor::{Input, Machine, Output, ProcessorId};
 
-/// Makes a query processor; it is ready to serve when the future resolves. An error says why there is none.
+/// Starts a query processor. The future resolves when it is ready to serve, or with the reason for
+/// the failure.
 pub type Factory =
     Arc<dyn Fn() -> BoxFuture<Result<Arc<dyn ManagedProcessor>, String>> + Send + Sync>;
 
-/// Sessions of draining query processors are counted this often at first, and ever more rarely.
+/// The initial interval for polling the session counts of draining query processors. It doubles up
+/// to `MAXIMUM_POLL_INTERVAL`.
 const FIRST_COUNT: Duration = Duration::from_millis(20);
 const LATER_COUNT: Duration = Duration::from_secs(1);
-/// Requests that wait for the loop; more of the same kind would change nothing.
+/// The capacity of the event loop's inbox. Further requests would only repeat queued ones.
 const MAXIMUM_REQUESTS: usize = 16;
 
-/// What the loop is told.
+/// A message to the event loop.
 enum Message {
     Input(Input),
     Started(ProcessorId, Arc<dyn ManagedProcessor>),
 }
 
-/// A query processor as an operator sees it.
+/// The status of a query processor, for operators.
 #[derive(Clone, Debug)]
 pub struct Running {
     pub view: ProcessorView,
-    /// Otherwise it drains.
+    /// False while it drains.
     pub is_serving: bool,
     pub sessions: usize,
     pub age: Duration,
@@ -46,14 +48,14 @@ struct Shared {
     ready_at: BTreeMap<ProcessorId, Instant>,
     started_at: Instant,
     factory: Factory,
-    /// Draining ones that the metrics know of.
+    /// This supervisor's current contribution to the gauge of draining query processors.
     told_draining: usize,
 }
 
-/// Keeps a fresh query processor in service; the gateway's [`Route`].
+/// Keeps one query processor in service and recycles it. Implements the gateway's [`Route`].
 pub struct Supervisor {
     shared: Arc<Mutex<Shared>>,
-    /// The one that serves; read by every new session, so apart from the lock.
+    /// The serving query processor. Every new session reads it, so it is outside the lock.
     current: arc_swap::ArcSwap<Arc<dyn ManagedProcessor>>,
     requests: mpsc::Sender<Message>,
     task: Mutex<Option<AbortHandle>>,
@@ -94,13 +96,13 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Asks for a fresh query processor now, whatever the age of the one that serves.
+    /// Replaces the serving query processor now, regardless of its age.
     pub fn recycle(&self) {
-        // A full inbox holds such a request already.
+        // A full inbox already holds such a request.
         let _ = self.requests.try_send(Message::Input(Input::Recycle));
     }
 
-    /// The query processor that serves, and behind it those that drain.
+    /// The serving query processor, followed by the draining ones.
     pub fn views(&self) -> Vec<Running> {
         let shared = self.shared.lock();
         let serving = shared.machine.serving();
@@ -117,12 +119,12 @@ impl Supervisor {
         ids.filter_map(running).collect()
     }
 
-    /// Query processors that were replaced and still have sessions.
+    /// The number of query processors that were replaced and still have sessions.
     pub fn draining(&self) -> usize {
         self.shared.lock().machine.draining().count()
     }
 
-    /// Tells one input to the machine and does what it answers.
+    /// Steps the state machine with one input and executes its outputs.
     fn apply(&self, input: Input) {
         let mut shared = self.shared.lock();
         let now = shared.started_at.elapsed();
@@ -135,7 +137,7 @@ impl Supervisor {
         gauge.increment(draining as f64 - before as f64);
     }
 
-    /// Sessions of the one that serves.
+    /// The number of sessions on the serving query processor.
     pub fn sessions(&self) -> usize {
         self.current.load().sessions()
     }
@@ -148,12 +150,13 @@ impl Supervisor {
         shared.processors.iter().find(|(_, one)| same(one)).map(|(id, _)| *id)
     }
 
-    /// Whether it is one of this supervisor's.
+    /// Whether this supervisor manages `processor`.
     pub fn has(&self, processor: &Arc<dyn QueryProcessor>) -> bool {
         self.id_of(processor).is_some()
     }
 
-    /// Sends all sessions away at their transactions' boundaries and ends. There has to be another supervisor for them.
+    /// Drains and retires all query processors of this supervisor. Another supervisor must exist to
+    /// take their sessions.
     pub async fn leave(self: Arc<Self>) {
         if let Some(task) = self.task.lock().take() {
             task.abort();
@@ -189,7 +192,8 @@ impl Supervisor {
                             Message::Input(Input::StartFailed(id))
                         }
                     };
-                    // Without a supervisor nobody needs it.
+                    // The send fails only if the supervisor was dropped, and then the processor is
+                    // not needed.
                     let _ = requests.send(message).await;
                 });
             }
@@ -221,7 +225,7 @@ impl Supervisor {
         }
     }
 
-    /// One that was asked for is ready.
+    /// Registers a query processor that has finished starting.
     fn started(&self, id: ProcessorId, processor: Arc<dyn ManagedProcessor>) {
         metrics::counter!("quorate_query_processor_starts_total").increment(1);
         tokio::spawn(watch(id, Arc::downgrade(&processor), self.requests.clone()));
@@ -233,7 +237,8 @@ impl Supervisor {
         self.apply(Input::Started(id));
     }
 
-    /// Counts the sessions of draining query processors; whether any still drains.
+    /// Reports the session counts of draining query processors to the state machine. Returns
+    /// whether any is still draining.
     fn count_sessions(&self) -> bool {
         let counts: Vec<(ProcessorId, usize)> = {
             let shared = self.shared.lock();
@@ -275,7 +280,7 @@ impl Drop for Supervisor {
     }
 }
 
-/// Tells the loop of a query processor's trouble.
+/// Forwards a query processor's faults to the event loop.
 async fn watch(
     id: ProcessorId,
     processor: Weak<dyn ManagedProcessor>,
@@ -299,7 +304,8 @@ async fn watch(
     }
 }
 
-/// Sleeps until the machine's next deadline, a request, or, while query processors drain, the next count.
+/// The event loop. It sleeps until the state machine's next deadline, a message or, during a drain,
+/// the next poll.
 async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
     let mut count_after = FIRST_COUNT;
     loop {

@@ -1,4 +1,4 @@
-//! The service with query processors that only count.
+//! Tests of [`Supervisor`] with fake query processors.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -49,7 +49,7 @@ impl ManagedProcessor for Fake {
     }
 }
 
-/// Makes query processors, and all that were made.
+/// Returns a factory of fakes, and the list of all fakes that it has created.
 pub(crate) fn factory() -> (Factory, Arc<Mutex<Vec<Arc<Fake>>>>) {
     let made: Arc<Mutex<Vec<Arc<Fake>>>> = Arc::default();
     let inside = Arc::clone(&made);
@@ -69,7 +69,7 @@ async fn start(config: SupervisorConfig) -> (Arc<Supervisor>, Arc<Mutex<Vec<Arc<
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_supervisor_recycles_once_an_hour_and_otherwise_sleeps() {
+async fn idle_supervisor_recycles_hourly() {
     let (supervisor, made) = start(SupervisorConfig::default()).await;
     tokio::time::sleep(Duration::from_secs(53 * 60)).await;
     assert_eq!(made.lock().len(), 1);
@@ -81,7 +81,7 @@ async fn an_idle_supervisor_recycles_once_an_hour_and_otherwise_sleeps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_stays_is_terminated_at_the_limit() {
+async fn remaining_session_is_terminated_at_drain_limit() {
     let (supervisor, made) = start(SupervisorConfig::default()).await;
     let first = Arc::clone(&made.lock()[0]);
     first.sessions.store(1, Ordering::SeqCst);
@@ -97,7 +97,7 @@ async fn a_session_that_stays_is_terminated_at_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_brings_a_fresh_processor_at_once() {
+async fn crashed_processor_is_replaced_immediately() {
     let (supervisor, made) = start(SupervisorConfig::default()).await;
     let broken = supervisor.current();
     supervisor.crashed(&broken);

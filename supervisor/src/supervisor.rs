@@ -1,58 +1,59 @@
-//! The decisions: when to start, route to, drain, terminate and retire query processors.
+//! The state machine that decides when to start, route to, drain, terminate and retire query
+//! processors. It does no I/O.
 
 use std::time::Duration;
 
 use crate::config::{MAXIMUM_DRAINING, SupervisorConfig};
 
-/// Names a query processor; never used twice by one machine.
+/// Identifies a query processor. A state machine never reuses an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessorId(pub u64);
 
-/// What happened.
+/// An event for the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Nothing but the passing of time.
+    /// Time has passed.
     Tick,
     /// The query processor asked for by [`Output::Start`] is ready.
     Started(ProcessorId),
-    /// It could not be started.
+    /// The query processor could not be started.
     StartFailed(ProcessorId),
-    /// It failed in a way that says it is broken.
+    /// The query processor panicked or its process exited.
     Crashed(ProcessorId),
-    /// How many sessions it serves.
+    /// The number of sessions that the query processor is serving.
     Sessions(ProcessorId, usize),
-    /// Somebody asks for a fresh query processor now.
+    /// A request to replace the serving query processor now.
     Recycle,
 }
 
-/// What to do.
+/// An action for the caller to execute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     Start(ProcessorId),
-    /// Sessions go there from now on.
+    /// Send sessions to this query processor from now on.
     Route(ProcessorId),
     Drain(ProcessorId),
     Terminate(ProcessorId),
-    /// Forget it.
+    /// Discard the query processor.
     Retire(ProcessorId),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Serving {
     id: ProcessorId,
-    /// When it is old enough to be replaced.
+    /// When it reaches its maximum age.
     expires: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Draining {
     id: ProcessorId,
-    /// When the next harder measure is taken.
+    /// When it is terminated or, if it already was, retired.
     limit: Duration,
     terminated: bool,
 }
 
-/// The state machine. Times are since any fixed instant and never go back.
+/// The state machine. Times are monotonic durations since an arbitrary origin.
 #[derive(Debug)]
 pub struct Machine {
     config: SupervisorConfig,
@@ -60,7 +61,7 @@ pub struct Machine {
     starting: Option<ProcessorId>,
     serving: Option<Serving>,
     draining: Vec<Draining>,
-    /// A replacement is wanted, not before this.
+    /// The earliest time at which a requested replacement may start.
     wanted: Option<Duration>,
     last_crash: Option<Duration>,
     backoff: Duration,
@@ -85,21 +86,21 @@ impl Machine {
         self.serving.map(|serving| serving.id)
     }
 
-    /// How long one may drain, and then how long it may take to end after it was terminated.
+    /// The drain limit and the terminate limit, in that order.
     pub fn limits(&self) -> [Duration; 2] {
         [self.config.drain_limit, self.config.terminate_limit]
     }
 
-    /// Those on their way out.
+    /// The query processors that were replaced and are not yet retired.
     pub fn draining(&self) -> impl Iterator<Item = ProcessorId> + '_ {
         self.draining.iter().map(|draining| draining.id)
     }
 
-    /// When `step` must be called next although nothing happens; `None` if never.
+    /// When `step` must be called with [`Input::Tick`] if no other input arrives.
     pub fn next_deadline(&self) -> Option<Duration> {
         let expiry = self.serving.map(|serving| serving.expires);
         let replacement = self.wanted.or(expiry);
-        // While one starts, or too many drain, there is nothing to be done about age.
+        // No replacement can start while one is starting or too many are draining.
         let replacement = replacement.filter(|_| self.starting.is_none() && !self.is_crowded());
         self.draining.iter().map(|draining| draining.limit).chain(replacement).min()
     }
@@ -108,7 +109,7 @@ impl Machine {
         self.draining.len() >= MAXIMUM_DRAINING
     }
 
-    /// `random`: fresh random bits; used for the jitter alone.
+    /// Handles one input and returns the actions to execute. `random` is used only for the jitter.
     pub fn step(&mut self, now: Duration, random: u64, input: Input) -> Vec<Output> {
         let mut outputs = Vec::new();
         match input {
@@ -142,7 +143,8 @@ impl Machine {
         outputs
     }
 
-    /// Replaces at once, unless failures follow each other closely.
+    /// Schedules a replacement: immediately after an isolated failure, and with back-off after
+    /// repeated ones.
     fn want_after_failure(&mut self, now: Duration) {
         let quiet = self.config.maximum_crash_backoff * 2;
         let again = self.last_crash.is_some_and(|last| now.saturating_sub(last) < quiet);

@@ -1,4 +1,4 @@
-//! The machine under simulated time: recycles, crashes, drains that do not end.
+//! Tests of the state machine in simulated time: recycling, crashes and stuck drains.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn serving_machine() -> Machine {
 }
 
 #[test]
-fn the_old_one_drains_only_after_the_new_one_serves() {
+fn old_processor_drains_only_after_replacement_serves() {
     let mut machine = serving_machine();
     assert_eq!(machine.step(secs(1), 0, Input::Recycle), [Output::Start(id(2))]);
     assert_eq!(machine.serving(), Some(id(1)));
@@ -34,7 +34,7 @@ fn the_old_one_drains_only_after_the_new_one_serves() {
 }
 
 #[test]
-fn a_day_of_recycles_every_hour_within_the_jitter() {
+fn recycle_age_stays_within_jitter() {
     let mut machine = serving_machine();
     let mut random = 0x9e37_79b9_7f4a_7c15u64;
     let mut last = Duration::ZERO;
@@ -56,7 +56,7 @@ fn a_day_of_recycles_every_hour_within_the_jitter() {
 }
 
 #[test]
-fn a_drain_that_does_not_end_is_terminated_and_then_given_up() {
+fn stuck_drain_is_terminated_then_retired() {
     let config = SupervisorConfig::default();
     let mut machine = serving_machine();
     machine.step(secs(1), 0, Input::Recycle);
@@ -69,10 +69,10 @@ fn a_drain_that_does_not_end_is_terminated_and_then_given_up() {
 }
 
 #[test]
-fn a_crash_is_answered_at_once_and_repeated_crashes_slowly() {
+fn repeated_crashes_back_off_exponentially() {
     let mut machine = serving_machine();
     assert_eq!(machine.step(secs(10), 0, Input::Crashed(id(1))), [Output::Start(id(2))]);
-    // Further panics of the same one, and of the one that drains, change nothing.
+    // Further crashes of the same processor change nothing, before or after it starts draining.
     assert_eq!(machine.step(secs(10), 0, Input::Crashed(id(1))), []);
     machine.step(secs(10), 0, Input::Started(id(2)));
     assert_eq!(machine.step(secs(10), 0, Input::Crashed(id(1))), []);
@@ -88,7 +88,7 @@ fn a_crash_is_answered_at_once_and_repeated_crashes_slowly() {
         machine.step(now, 0, Input::Started(id(number + 1)));
     }
     assert_eq!(delays, [1, 2, 4, 8, 16, 32, 60, 60, 60, 60]);
-    // After a quiet time a crash counts as the first.
+    // After a quiet period the back-off resets.
     now += secs(600);
     machine.step(now, 0, Input::Sessions(id(11), 0));
     let outputs = machine.step(now, 0, Input::Crashed(id(12)));
@@ -96,7 +96,7 @@ fn a_crash_is_answered_at_once_and_repeated_crashes_slowly() {
 }
 
 #[test]
-fn a_failed_start_is_tried_again_and_the_old_one_goes_on() {
+fn failed_start_is_retried_while_old_processor_serves() {
     let mut machine = serving_machine();
     assert_eq!(machine.step(secs(5), 0, Input::Recycle), [Output::Start(id(2))]);
     assert_eq!(machine.step(secs(5), 0, Input::StartFailed(id(2))), [Output::Start(id(3))]);
@@ -106,7 +106,7 @@ fn a_failed_start_is_tried_again_and_the_old_one_goes_on() {
 }
 
 #[test]
-fn recycles_wait_while_too_many_drain() {
+fn recycle_waits_while_too_many_processors_drain() {
     let mut machine = serving_machine();
     for number in 2..2 + MAXIMUM_DRAINING as u64 {
         assert_eq!(machine.step(secs(2), 0, Input::Recycle), [Output::Start(id(number))]);

@@ -1,11 +1,11 @@
-//! W1 to W8 and W10: what an attacker may try on the socket.
+//! Malformed and malicious input before authentication: threats W1 to W8 and W10 of `SECURITY.md`.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::*;
 
 #[tokio::test]
-async fn w1_bytes_after_a_request_for_tls_are_refused() {
+async fn w1_plaintext_after_ssl_request_is_rejected() {
     let server = serve(|_| {});
     let mut raw = Raw::plain(&server).await;
     let mut bytes = packet(SSL_REQUEST, &[]);
@@ -17,19 +17,19 @@ async fn w1_bytes_after_a_request_for_tls_are_refused() {
 }
 
 #[tokio::test]
-async fn w1_bytes_in_the_clear_never_reach_the_session_inside_tls() {
+async fn w1_plaintext_during_tls_handshake_starts_no_session() {
     let server = serve(|_| {});
     let mut raw = Raw::plain(&server).await;
     raw.send(&packet(SSL_REQUEST, &[])).await;
     assert_eq!(raw.stream.read_u8().await.expect("an answer"), b'S');
     raw.send(&startup(0, &[("user", "ann")])).await;
     let rest = raw.rest().await;
-    // At most a TLS alert: no message of the protocol in the clear.
+    // The server sends at most a TLS alert, and no plaintext protocol message.
     assert!(rest.is_empty() || rest[0] == 0x15, "{rest:?}");
 }
 
 #[tokio::test]
-async fn w2_each_request_for_encryption_is_answered_once() {
+async fn w2_repeated_encryption_request_is_rejected() {
     let server = insecure();
     let mut raw = Raw::plain(&server).await;
     raw.send(&packet(GSS_REQUEST, &[])).await;
@@ -47,7 +47,7 @@ async fn w2_each_request_for_encryption_is_answered_once() {
 }
 
 #[tokio::test]
-async fn w4_impossible_lengths_end_the_connection() {
+async fn w4_invalid_length_closes_connection() {
     let server = serve(|_| {});
     for length in [0u32, 4, 7, 10_001, 0x7fff_ffff, 0x8000_0000, u32::MAX] {
         let mut raw = Raw::plain(&server).await;
@@ -62,7 +62,7 @@ async fn w4_impossible_lengths_end_the_connection() {
 }
 
 #[tokio::test]
-async fn w5_hostile_startup_packets_are_refused_or_served_but_never_break_it() {
+async fn w5_gateway_survives_mutated_startup_packets() {
     let server = insecure();
     let good = startup(0, &[("user", "ann"), ("database", "shop")]);
     let mut random = 3u64;
@@ -81,7 +81,7 @@ async fn w5_hostile_startup_packets_are_refused_or_served_but_never_break_it() {
 }
 
 #[tokio::test]
-async fn w6_nothing_but_a_sasl_response_is_taken_before_authentication() {
+async fn w6_only_sasl_responses_are_accepted_before_authentication() {
     let server = serve(|_| {});
     for kind in b"QPBEDSHCXFdcf\0\xff" {
         let mut raw = Raw::tls(&server, false, None).await.expect("TLS");
@@ -105,7 +105,7 @@ async fn w6_nothing_but_a_sasl_response_is_taken_before_authentication() {
 }
 
 #[tokio::test]
-async fn w7_w8_plaintext_gets_one_fixed_answer_where_tls_is_required() {
+async fn w7_w8_plaintext_startup_gets_fixed_error_when_tls_is_required() {
     let server = serve(|_| {});
     let mut texts = Vec::new();
     for user in ["ann", "nobody"] {
@@ -124,7 +124,7 @@ async fn w7_w8_plaintext_gets_one_fixed_answer_where_tls_is_required() {
 }
 
 #[tokio::test]
-async fn protocol_2_is_refused_in_its_own_form() {
+async fn protocol_2_is_rejected_in_version_2_error_format() {
     let server = insecure();
     let mut raw = Raw::plain(&server).await;
     raw.send(&packet(2 << 16, &[0; 288])).await;
@@ -133,7 +133,7 @@ async fn protocol_2_is_refused_in_its_own_form() {
 }
 
 #[tokio::test]
-async fn direct_tls_needs_the_alpn_protocol() {
+async fn direct_tls_requires_alpn() {
     let server = serve(|_| {});
     let mut raw = Raw::tls(&server, true, Some("postgresql")).await.expect("TLS");
     raw.send(&startup(0, &[("user", "ann")])).await;
@@ -146,7 +146,7 @@ async fn direct_tls_needs_the_alpn_protocol() {
 }
 
 #[tokio::test]
-async fn w10_only_the_right_key_of_a_live_session_cancels() {
+async fn w10_cancel_requires_key_of_live_session() {
     let server = insecure();
     for (minor, length) in [(0, 4), (1, 4), (2, 32), (7, 32)] {
         let mut session = Raw::plain(&server).await;
@@ -165,13 +165,13 @@ async fn w10_only_the_right_key_of_a_live_session_cancels() {
             raw.send(&cancel(bad)).await;
             assert!(raw.rest().await.is_empty(), "no oracle");
         }
-        // The wrong keys did nothing: the next answer is that of the query.
+        // The wrong keys cancelled nothing, so the next response belongs to the query.
         assert!(session.query("x").await.contains("ann"));
         let mut raw = Raw::plain(&server).await;
         raw.send(&cancel(&key)).await;
         assert!(raw.rest().await.is_empty());
         assert_eq!(session.frame().await, Some((b'C', b"cancelled\0".to_vec())));
-        // After the session's end the key is worth nothing.
+        // The key is unregistered when the session ends.
         session.send(b"X\0\0\0\x04").await;
         assert!(session.rest().await.is_empty());
         while server.gateway.sessions() > 0 {

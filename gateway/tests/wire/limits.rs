@@ -1,4 +1,5 @@
-//! W3, W4, B1: slow, many and greedy connections.
+//! Limits on the duration, number and memory of connections: threats W3 and W4 of `SECURITY.md`,
+//! and property B1.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,7 @@ fn resident_bytes() -> usize {
 }
 
 #[tokio::test]
-async fn w3_the_deadline_is_absolute_in_every_phase() {
+async fn w3_authentication_deadline_applies_in_every_phase() {
     let server = serve(|config| config.authentication_deadline = Duration::from_millis(600));
     let started = Instant::now();
     let mut silent = Raw::plain(&server).await;
@@ -39,7 +40,7 @@ async fn w3_the_deadline_is_absolute_in_every_phase() {
     let mut in_sasl = Raw::tls(&server, false, None).await.expect("TLS");
     in_sasl.send(&startup(0, &[("user", "ann")])).await;
     in_sasl.frame().await.expect("mechanisms");
-    // One byte now and then buys no time.
+    // Sending one byte at a time does not extend the deadline.
     let mut trickle = Raw::plain(&server).await;
     for byte in startup(0, &[("user", "ann")]) {
         if tokio::io::AsyncWriteExt::write_all(&mut trickle.stream, &[byte]).await.is_err() {
@@ -55,7 +56,7 @@ async fn w3_the_deadline_is_absolute_in_every_phase() {
 }
 
 #[tokio::test]
-async fn w3_stalled_clients_do_not_disturb_good_ones() {
+async fn w3_stalled_clients_do_not_block_logins() {
     let _turn = allow_connections(2_000).await;
     let server = serve(|_| {});
     let mut stalled = Vec::new();
@@ -78,14 +79,14 @@ async fn w3_stalled_clients_do_not_disturb_good_ones() {
 
 /// Checks: B1.
 #[tokio::test]
-async fn w4_declared_sizes_take_no_memory() {
+async fn w4_declared_length_allocates_no_memory() {
     let _turn = allow_connections(1_000).await;
     let server = insecure();
     let before = resident_bytes();
     let mut held = Vec::new();
     for number in 0..1_000u32 {
         let mut raw = Raw::plain(&server).await;
-        // Half declare 2 GiB, the others the most that is allowed, and then nothing comes.
+        // Half declare 2 GiB and the others the largest valid length. None sends a body.
         let length = if number % 2 == 0 { 0x7fff_ffffu32 } else { 10_000 };
         raw.send(&length.to_be_bytes()).await;
         held.push(raw);
@@ -98,7 +99,7 @@ async fn w4_declared_sizes_take_no_memory() {
 }
 
 #[tokio::test]
-async fn too_many_connections_are_told_so() {
+async fn connection_limits_fail_with_53300() {
     let server = serve(|config| {
         config.insecure = true;
         config.maximum_connections = 2;

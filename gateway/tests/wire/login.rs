@@ -22,7 +22,7 @@ async fn attempt(server: &Server, user: &str, password: &str) -> (String, String
 }
 
 #[tokio::test]
-async fn the_right_password_opens_a_session_with_and_without_binding() {
+async fn scram_succeeds_with_and_without_channel_binding() {
     let server = serve(|_| {});
     let bound = || ChannelBinding::tls_server_end_point(end_point(&server));
     let cases = [("SCRAM-SHA-256", ChannelBinding::unsupported()), ("SCRAM-SHA-256-PLUS", bound())];
@@ -36,7 +36,7 @@ async fn the_right_password_opens_a_session_with_and_without_binding() {
 }
 
 #[tokio::test]
-async fn every_wrong_login_fails_in_the_same_way() {
+async fn failed_logins_are_indistinguishable() {
     let server = serve(|_| {});
     for (user, password) in [
         ("ann", "wrong"),
@@ -59,7 +59,7 @@ async fn w7_channel_binding_cannot_be_stripped_or_forged() {
     let server = serve(|_| {});
     let bound = || ChannelBinding::tls_server_end_point(end_point(&server));
     let cases = [
-        // The client thinks that the server offers no binding: somebody removed it from the list.
+        // The client believes that the server offers no binding, as after a downgrade attack.
         ("SCRAM-SHA-256", ChannelBinding::unrequested(), "28000", "negotiation error"),
         ("SCRAM-SHA-256-PLUS", ChannelBinding::unrequested(), "28000", "negotiation error"),
         ("SCRAM-SHA-256", bound(), "08P01", "malformed"),
@@ -82,7 +82,7 @@ async fn w7_channel_binding_cannot_be_stripped_or_forged() {
 }
 
 #[tokio::test]
-async fn databases_settings_and_versions_are_checked() {
+async fn login_checks_database_settings_and_protocol_version() {
     let server = insecure();
     let open = async |minor, parameters: &[(&str, &str)]| {
         let mut raw = Raw::plain(&server).await;
@@ -184,7 +184,7 @@ impl AsyncWrite for Bound {
 }
 
 #[tokio::test]
-async fn a_real_client_logs_in_with_channel_binding_also_after_a_reload() {
+async fn channel_binding_works_before_and_after_certificate_reload() {
     let mut server = serve(|_| {});
     for _ in 0..2 {
         let tls =

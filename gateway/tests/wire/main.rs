@@ -1,4 +1,4 @@
-//! The gateway over real sockets, with a query processor and a directory that only answer.
+//! Tests of the gateway over real sockets, with a fake query processor and a fake directory.
 
 mod hostile;
 mod limits;

@@ -1,4 +1,4 @@
-//! Sessions that move between query processors, crash with them, and are drained. Checks: S2.
+//! Session handover between query processors, processor panics and drains. Checks: S2.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +13,7 @@ async fn session(server: &Server) -> Raw {
 }
 
 #[tokio::test]
-async fn a_detached_session_goes_on_with_the_next_processor() {
+async fn detached_session_resumes_on_next_processor() {
     let server = insecure();
     let mut raw = session(&server).await;
     for turn in 0..20 {
@@ -24,7 +24,7 @@ async fn a_detached_session_goes_on_with_the_next_processor() {
 }
 
 #[tokio::test]
-async fn a_panic_ends_one_session_and_is_reported() {
+async fn processor_panic_ends_one_session_and_is_reported() {
     let server = insecure();
     let mut other = session(&server).await;
     let mut raw = session(&server).await;
@@ -39,7 +39,7 @@ async fn a_panic_ends_one_session_and_is_reported() {
 }
 
 #[tokio::test]
-async fn a_drain_ends_all_and_lets_nobody_in() {
+async fn drain_closes_sessions_and_listener() {
     let server = insecure();
     let mut raw = session(&server).await;
     let mut waiting = Raw::plain(&server).await;

@@ -1,4 +1,4 @@
-//! A gateway in this process, and clients that send bytes.
+//! An in-process gateway and a raw protocol client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub const GSS_REQUEST: u32 = 80_877_104;
 pub const CANCEL_REQUEST: u32 = 80_877_102;
 pub const WAIT: Duration = Duration::from_secs(10);
 
-/// Answers each query with a command tag that tells about the session.
+/// A fake query processor that answers each query with a command tag describing the session.
 pub struct Answers {
     pub name: &'static str,
 }
@@ -96,7 +96,7 @@ fn message(output: &mut BytesMut, kind: u8, body: &[u8]) {
     output.put_slice(body);
 }
 
-/// Routes to one query processor after the other.
+/// A route that alternates between its query processors.
 pub struct Turns {
     pub processors: Vec<Arc<Answers>>,
     pub next: std::sync::atomic::AtomicUsize,
@@ -199,7 +199,8 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
     (TlsIdentity { server: Arc::new(server), certificate_pem }, certificate)
 }
 
-/// `change` may turn the defaults of the tests (TLS required, three settings known) into something else.
+/// Starts a gateway that requires TLS and knows four settings. `change` may adjust that
+/// configuration.
 pub fn serve(change: impl FnOnce(&mut GatewayConfig)) -> Server {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound");
@@ -240,7 +241,7 @@ pub fn insecure() -> Server {
     })
 }
 
-/// A packet without type byte.
+/// Encodes a packet without a type byte.
 pub fn packet(code: u32, body: &[u8]) -> Vec<u8> {
     let mut packet = u32::try_from(body.len() + 8).expect("short").to_be_bytes().to_vec();
     packet.extend_from_slice(&code.to_be_bytes());
@@ -257,7 +258,7 @@ pub fn startup(minor: u32, parameters: &[(&str, &str)]) -> Vec<u8> {
     packet(3 << 16 | minor, &body)
 }
 
-/// A client that knows frames and nothing else.
+/// A client that sends and receives raw protocol messages.
 pub struct Raw {
     pub stream: Box<dyn ByteStream>,
 }
@@ -267,7 +268,7 @@ impl Raw {
         Raw { stream: Box::new(TcpStream::connect(server.address).await.expect("connected")) }
     }
 
-    /// After SSLRequest, or `direct`ly; with the ALPN protocol if there is one.
+    /// Connects with TLS, after an SSLRequest unless `direct`, and offers `alpn` if it is given.
     pub async fn tls(server: &Server, direct: bool, alpn: Option<&str>) -> std::io::Result<Raw> {
         let mut stream = TcpStream::connect(server.address).await?;
         if !direct {
@@ -307,7 +308,7 @@ impl Raw {
         tokio::time::timeout(WAIT, read).await.expect("an answer or the end in time")
     }
 
-    /// The error that must come next: its SQLSTATE and message; then the end.
+    /// Expects a fatal error and then the end of the stream. Returns the SQLSTATE and message.
     pub async fn fatal(&mut self) -> (String, String) {
         loop {
             let (kind, body) = self.frame().await.expect("an error before the end");
@@ -323,12 +324,12 @@ impl Raw {
     pub async fn rest(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
         let read = self.stream.read_to_end(&mut rest);
-        // A reset is an end as well.
+        // A connection reset also counts as closed.
         let _ = tokio::time::timeout(WAIT, read).await.expect("closed in time");
         rest
     }
 
-    /// Reads up to ReadyForQuery; the process id and the cancel key.
+    /// Reads up to ReadyForQuery, and returns the process id and cancel key.
     pub async fn ready(&mut self) -> (i32, Vec<u8>) {
         let mut key = None;
         loop {
@@ -345,7 +346,7 @@ impl Raw {
         }
     }
 
-    /// The client's part of SCRAM; stops before the answer to the proof.
+    /// Runs the client side of SCRAM, and leaves the server's final response unread.
     pub async fn scram(&mut self, mechanism: &str, binding: ChannelBinding, password: &str) {
         let (kind, body) = self.frame().await.expect("mechanisms");
         assert_eq!((kind, &body[..4]), (b'R', &10i32.to_be_bytes()[..]));
@@ -364,7 +365,7 @@ impl Raw {
         self.send(&bytes).await;
     }
 
-    /// The challenge; an error instead is put back for the caller to see.
+    /// Reads the SCRAM challenge. Any other message is pushed back for the caller to read.
     async fn peek_challenge(&mut self) -> Option<(u8, Vec<u8>)> {
         let (kind, body) = self.frame().await?;
         if kind == b'R' {
@@ -411,7 +412,7 @@ fn connector(server: &Server, alpn: Option<&str>) -> tokio_rustls::TlsConnector 
     tokio_rustls::TlsConnector::from(Arc::new(client_config(server, alpn)))
 }
 
-/// RFC 5929 for certificates signed with SHA-256.
+/// The `tls-server-end-point` binding data (RFC 5929) of a certificate signed with SHA-256.
 pub fn end_point(server: &Server) -> Vec<u8> {
     Sha256::digest(&server.certificate).to_vec()
 }

@@ -1,4 +1,4 @@
-//! Lets the commit index travel with the next entries, if the follower does not need it sooner.
+//! Piggybacks the commit index on the next entries, unless the follower needs it sooner.
 //!
 //! When an entry commits, openraft sends each follower an append without entries. That doubles the messages of a busy journal.
 //! The leader therefore holds such a *commit update* back, and drops it when the next append replaces it:
@@ -32,7 +32,7 @@ pub(crate) struct CoalescedAppends<S> {
     input: Fuse<S>,
     follower: u64,
     reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    /// Started by the last entries.
+    /// Restarted by every append that carries entries.
     quiet_timer: Option<Pin<Box<Sleep>>>,
     is_busy: bool,
 }
@@ -55,7 +55,7 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         }
         if !append.entries.is_empty() {
             let mut timer = Box::pin(tokio::time::sleep(DELAY_MAX));
-            // The first poll registers it with the runtime.
+            // The first poll registers the timer with the runtime.
             timer.as_mut().now_or_never();
             let previous = self.quiet_timer.replace(timer);
             self.is_busy = previous.is_some_and(|timer| timer.now_or_never().is_none());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_replace_commit_updates_and_the_last_update_is_sent_after_the_delay() {
+    async fn commit_updates_are_coalesced_and_sent_after_delay() {
         let (leader, mut output) = after_entries(DELAY_MAX / 2).await;
         for (entries, committed) in [(0, 1), (0, 2), (1, 2), (0, 3), (0, 4)] {
             leader.send(entries, committed);
@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_quiet_journal_delays_nothing() {
+    async fn commit_update_is_immediate_on_quiet_journal() {
         let (leader, mut output) = after_entries(DELAY_MAX).await;
         leader.send(0, 1);
         assert_eq!(next(&mut output).await, (0, 1, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_on_the_follower_ends_the_delay() {
+    async fn commit_update_is_immediate_once_follower_has_readers() {
         let (leader, mut output) = after_entries(Duration::ZERO).await;
         leader.send(0, 1);
         {

@@ -1,20 +1,24 @@
-//! Delivery before the leader says that a quorum has an entry.
+//! Early commit: a follower commits an entry without waiting for the leader's commit index.
+//!
+//! With at most three voters, the leader and one follower are a quorum. So after each WAL sync the
+//! leader sends its followers a [`Synced`] notice. A follower that has the notice and has synced the
+//! same entry knows that the entry is committed, and advances its own commit index:
 //!
 //! ```text
-//!  leader    ──entry──▶ synced ──"I have it"──▶                         ◀── answer: a quorum has it ── "decided" ──▶
-//!  follower       ──▶ synced      two of three have it: deliver                                     far too late
+//!  normal   leader ──entry──▶ follower ──ack──▶ leader ──commit index──▶ follower delivers
+//!  early    leader ──entry, Synced──▶ follower delivers
 //! ```
 //!
-//! Of three voters two are a quorum. A follower that has synced an entry, and hears that the leader has, knows as much as
-//! the leader will know when its answer has arrived there, half a round trip earlier than the leader and a whole one
-//! before it would be told. It tells its own group, as the leader will. Raft's proof counts who has the entry, not who
-//! knows of it (Ongaro and Ousterhout, 2014, section 5.4): whoever is elected later needs the vote of one of the two.
+//! This saves a round trip. It is safe because Raft's proof counts the nodes that store an entry, not
+//! those that know it is committed (Ongaro and Ousterhout, 2014, section 5.4): any later leader needs
+//! the vote of one of the two.
 //!
-//! That holds for entries of the leader's own term, and while the membership that the follower knows, decided or not, has
-//! at most three voters, both among them. Otherwise nothing is done here, and the leader's word comes later.
+//! The rule applies only to entries of the leader's own term, and only if the follower's latest
+//! configuration, committed or not, has at most three voters and includes both nodes. Otherwise the
+//! follower waits for the leader's commit index as usual.
 //!
-//! Leaders say so only while somebody far away reads ([`crate::JournalConfig::far_readers`]): it is one more message for
-//! each fsync and follower.
+//! A notice costs one message per fsync and follower, so leaders send them only while there are
+//! remote readers ([`crate::JournalConfig::has_remote_readers`]).
 //!
 //! Upholds: D1, F2
 
@@ -33,10 +37,10 @@ use super::types::{LogId, Vote, entry_id};
 use crate::log::EntryId;
 use crate::node::Group;
 
-/// Two of so many are a quorum.
+/// The largest group in which two voters are a quorum.
 const VOTERS_MAX: usize = 3;
 
-/// What a leader says: all entries up to this one are synced here.
+/// The leader's notice that it has synced all entries up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Synced {
     pub vote: Vote,
@@ -46,14 +50,14 @@ pub struct Synced {
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     leader: Option<Synced>,
-    /// The last entry that the leader's appends have brought here, synced.
+    /// The last entry that this node has received from a leader and synced.
     own: Option<LogId>,
-    /// What the group was told last.
+    /// The highest commit position that was passed to the local Raft group.
     told: Option<EntryId>,
 }
 
 impl Known {
-    /// What the group does not know yet.
+    /// Returns the common prefix if it has grown since the last call.
     fn news(&mut self) -> Option<Synced> {
         let shared = self.shared()?;
         let last = Some(entry_id(&shared.last));
@@ -62,7 +66,7 @@ impl Known {
         (!is_known).then_some(shared)
     }
 
-    /// Up to where both have all of the leader's own entries.
+    /// The last entry that both nodes have synced, if both logs end in the leader's term.
     fn shared(&self) -> Option<Synced> {
         let leader = self.leader?;
         let (theirs, own) = (entry_id(&leader.last), entry_id(&self.own?));
@@ -72,14 +76,14 @@ impl Known {
     }
 }
 
-/// What this node knows of each journal. Cheap to clone.
+/// The sync state of each journal on this node. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Early {
     known: Arc<Mutex<HashMap<JournalId, Known>>>,
 }
 
 impl Early {
-    /// This node has answered an append: it is synced.
+    /// Records that this node has synced the entries up to `last`.
     pub async fn synced_here(&self, journal: JournalId, raft: &Group, last: LogId) {
         let news = {
             let mut all = self.known.lock();
@@ -90,7 +94,7 @@ impl Early {
         decide(raft, news).await;
     }
 
-    /// The leader says that it has synced.
+    /// Records a [`Synced`] notice from `node`, unless that node is not the leader that it names.
     pub async fn synced_there(&self, journal: JournalId, raft: &Group, node: u64, synced: Synced) {
         if synced.vote.leader_id.voted_for != node {
             return;
@@ -117,11 +121,11 @@ async fn decide(raft: &Group, news: Option<Synced>) {
         leader_commit: Some(last),
     };
     metrics::counter!("quorate_journal_early_total").increment(1);
-    // A newer leader's follower refuses it, as it refuses everything of the old one.
+    // Raft rejects the request if this node follows a newer leader by now.
     let _ = raft.append_entries(request).await;
 }
 
-/// Whether this node and `leader` are enough.
+/// Whether this node and `leader` together are a quorum.
 fn are_quorum(raft: &Group, leader: u64) -> bool {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -134,7 +138,8 @@ fn are_quorum(raft: &Group, leader: u64) -> bool {
         && voters.contains(&leader)
 }
 
-/// Tells the other voters what this node has synced as leader, while that is wanted.
+/// While this node leads and `enabled` is true, sends a [`Synced`] notice to the other voters after
+/// each WAL sync.
 pub(crate) async fn tell(
     raft: Group,
     journal: JournalId,
@@ -177,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_both_have_of_the_leaders_own_term_counts() {
+    fn early_commit_covers_only_common_entries_of_leader_term() {
         assert_eq!(known(3, (3, 9), (3, 7)), Some((3, 7)));
         assert_eq!(known(3, (3, 7), (3, 9)), Some((3, 7)));
         assert_eq!(known(3, (2, 7), (2, 7)), None, "an entry of an earlier term");

@@ -1,8 +1,8 @@
-//! Hands one journal's committed entries to the sink, no faster than the sink takes them.
+//! Delivers one journal's committed entries to the sink, with back-pressure.
 //!
-//! Normally the state machine passes entries straight through. When the sink applies back-pressure, the feed remembers
-//! only a log index, and a task reads on from there whenever there is room. So replay, catch-up and join need bounded
-//! memory however long the log is.
+//! Normally the state machine passes entries straight through. When the sink applies back-pressure,
+//! the feed records only a range of log indexes, the backlog, and a task reads it from the WAL as
+//! the sink drains. So replay, catch-up and join need bounded memory however long the log is.
 //!
 //! The state machine itself must not wait: the sink drains only when every journal has a leader that can append.
 
@@ -25,7 +25,7 @@ pub(super) struct Committed {
     pub entry: Arc<JournalEntry>,
 }
 
-/// Log indexes that are committed and not delivered.
+/// The inclusive range of log indexes that are committed but not yet delivered.
 #[derive(Clone, Copy)]
 struct Held {
     first: u64,
@@ -56,7 +56,7 @@ impl Feed {
         Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, held: None }) })
     }
 
-    /// Delivers the next entries, now or later.
+    /// Delivers the next entries, or adds them to the backlog.
     pub fn push(self: &Arc<Feed>, mut entries: Vec<Committed>) {
         let mut state = self.state.lock();
         entries.retain(|one| one.position > state.delivered);
@@ -73,7 +73,8 @@ impl Feed {
         }
     }
 
-    /// A snapshot replaces the log up to `position`. It holds no rows, so what the sink lacks of it never comes.
+    /// Skips the entries up to `position`, which a Raft snapshot has replaced. The snapshot
+    /// contains no rows, so the sink is notified of the gap.
     pub fn skip_to(&self, position: Position) {
         let mut state = self.state.lock();
         if position > state.delivered {
@@ -101,7 +102,8 @@ impl Feed {
         }
     }
 
-    /// Delivers what was read from index `first` on, unless a snapshot has overtaken it.
+    /// Delivers the entries that were read from index `first`, unless a snapshot has replaced the
+    /// backlog meanwhile.
     fn deliver_held(&self, first: u64, read: io::Result<Vec<Entry>>) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(held) = state.held.filter(|held| held.first == first) else { return Ok(()) };

@@ -1,11 +1,13 @@
-//! Heartbeats whose answers take longer than the time between two of them.
+//! Tolerates heartbeat round trips that are longer than the heartbeat interval.
 //!
-//! openraft waits for a heartbeat's answer only until the next one is due, and a leader that a majority has not answered takes no
-//! appends. Its intervals are fixed when a group starts, and the founder of a cluster starts before it knows how far away the
-//! others will be. So a yes that comes late is kept, and given as the answer to the next heartbeat.
+//! openraft waits for a heartbeat's response only until the next heartbeat is due, and a leader
+//! without recent responses from a quorum rejects appends. The interval is fixed when a group
+//! starts, and the first node of a cluster starts before the distance to the others is known. So a
+//! late acknowledgement is kept and returned as the response to the next heartbeat.
 //!
-//! The leader then believes in its followers for a round trip longer than it would. Nothing rests on that belief: a heartbeat's
-//! yes confirms no entry, and no read is served on a lease (`docs/internals/commit-protocol.md`).
+//! The leader may then consider a follower alive for one round trip too long. That is safe:
+//! acknowledging a heartbeat confirms no entry, and no read relies on a leader lease
+//! (`docs/internals/commit-protocol.md`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +18,20 @@ use tokio::sync::Notify;
 
 use super::network::{GroupResponse, TransportError};
 
-/// An answer that takes longer does not count. It also bounds how many heartbeats are on their way.
+/// A later response is ignored. This also bounds the number of heartbeats in flight.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 type Answer = Result<GroupResponse, TransportError>;
 
-/// Those of one leadership to one follower.
+/// The heartbeats to one follower during one term.
 #[derive(Default)]
 pub(crate) struct Heartbeats {
     late_yes: Arc<Notify>,
 }
 
 impl Heartbeats {
-    /// The answer to a heartbeat that is on its way, or a yes to an earlier one that nobody has waited for.
+    /// Returns the response to `sent` or a late acknowledgement of an earlier heartbeat, whichever
+    /// is available first.
     pub async fn answer(&self, sent: BoxFuture<Answer>) -> Answer {
         let (tell, told) = tokio::sync::oneshot::channel();
         let late_yes = self.late_yes.clone();

@@ -1,19 +1,23 @@
-//! Going on, without losing an entry, when exactly half of the voters are lost for good.
+//! Restores a quorum, without losing an entry, after exactly half of the voters are permanently
+//! lost.
 //!
-//! Of six voters four are a majority. Three that are left can neither elect nor decide, but they have everything: whatever four
-//! had, one of any three has. Quorums need only meet each other (Howard, Malkhi and Spiegelman, *Flexible Paxos*, 2016), and *all
-//! three survivors* meets every four. So that is made a quorum: each survivor answers its own group in the name of one lost voter,
-//! always with yes, and sends nothing to any of the lost ones.
+//! Six voters have a quorum of four. Three survivors can neither elect a leader nor commit, but
+//! every committed entry is on at least one of them. Quorums only need to intersect (Howard, Malkhi
+//! and Spiegelman, *Flexible Paxos*, 2016), and the set of all three survivors intersects every set
+//! of four. To make that set a quorum, each survivor sends nothing to the lost voters, and
+//! simulates one of them, the *stand-in*, which grants every request.
 //!
 //! ```text
 //!  voters 1 2 3 4 5 6      lost 1 4 6      a majority is now: 2, 3, 5 and the stand-in for 1
 //! ```
 //!
-//! Only the survivor with the longest log gets the votes of all three, and what it decides is on all three. Its first decision is
-//! that the survivors are the voters, by Raft's usual change of members; a yes of somebody without a vote then means nothing.
-//! Nothing of this is on disk: a survivor that restarts before is told again.
+//! A candidate needs the votes of all three survivors, so only the most advanced log wins, and
+//! every new commit is on all three. The new leader first makes the survivors the only voters, by
+//! an ordinary membership change. The stand-in's responses then no longer count. This state is not
+//! persisted: if a survivor restarts before the change, the loss must be declared to it again.
 //!
-//! The other half is a quorum by the same argument, and the two do not meet. Only an operator can know that it is gone.
+//! The other half could form a quorum in the same way, and the two would not intersect. So only an
+//! operator may declare voters lost.
 //!
 //! Upholds: D1, F1
 
@@ -25,7 +29,7 @@ use parking_lot::RwLock;
 
 use super::network::{GroupRequest, GroupResponse, TransportError, UNREACHABLE_PAUSE};
 
-/// The lost half of a group's voters; empty as a rule. Cheap to clone.
+/// The voters that an operator has declared lost; normally empty. Clones share the set.
 #[derive(Clone, Default)]
 pub(crate) struct Loss(Arc<RwLock<BTreeSet<u64>>>);
 
@@ -38,7 +42,8 @@ impl Loss {
         self.0.read().contains(&node)
     }
 
-    /// What a lost voter is taken to say.
+    /// Simulates the response of a lost voter. The stand-in, which has the lowest id, grants the
+    /// request; the others are unreachable.
     pub async fn answer(
         &self,
         node: u64,

@@ -1,13 +1,21 @@
-//! A group's state machine: counts positions, remembers the highest ceiling and the last commit, and delivers.
+//! The Raft state machine of a journal. It assigns positions to committed entries, tracks the
+//! highest ceiling and the last commit timestamp, and passes the entries to the [`Feed`].
 //!
-//! Positions count journal entries only; the entries that Raft makes for itself (a new leader's blank entry, changes of
-//! membership) have none. So positions grow by one without gaps, except for a replica that was caught up by a snapshot:
-//! a snapshot holds no rows, so this replica's sink sees the position jump and must get the rows elsewhere.
+//! - A *position* counts journal entries only. Raft's own entries (a new leader's blank entry,
+//!   membership changes) have none, so positions are consecutive.
+//! - A Raft snapshot contains this state but no rows. On a replica that installs one, the sink sees
+//!   the position jump and must copy the rows from another node.
+//! - The durable snapshot is never ahead of what storage has persisted, because a restart can only
+//!   deliver the entries after it.
 //!
-//! The durable snapshot is not of the newest state but of the state at the trim position, because after a restart
-//! everything behind the trim position must be delivered again. To know that older state without reading the log
-//! twice, the machine keeps a mark of its state every so many entries and takes the newest one that may be trimmed.
-//! It also marks each new log segment: all journals share the log, and a quiet one must not pin old segments.
+//! The last rule needs past states. The state machine therefore keeps a copy of its state, a *trim
+//! point*, every few positions, and builds a snapshot from the newest one that storage has passed.
+//! It also adds a trim point in each WAL segment: all journals share the WAL, and a quiet one must
+//! not pin old segments.
+//!
+//! Example: position 1,000 is applied, storage has persisted 900, and the snapshot is of the trim
+//! point at 896. After a crash the state machine loads that snapshot and replays the WAL from 897.
+//! The feed drops 897 to 900 and delivers the rest again.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,15 +35,15 @@ use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
 use crate::reader::PositionIndex;
 
-/// So many marks are kept; when there are more, every other one goes.
+/// Above this number of trim points, every second one is dropped and the stride doubles.
 const MARKS_MAX: usize = 4096;
 /// At most this many entries are delivered at once.
 const DELIVERY_MAX: usize = 1024;
-/// A delivery ends with the entry that takes it beyond this.
+/// A delivery ends with the entry that reaches this size.
 const DELIVERY_BYTES_MAX: usize = 1 << 20;
 const SNAPSHOT_VERSION: u8 = 1;
 
-/// All that a group remembers of its entries.
+/// The replicated state of a journal, which is also the content of its Raft snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MachineState {
     pub applied: Option<LogId>,
@@ -67,10 +75,10 @@ impl MachineState {
     }
 }
 
-/// What the machine and the journal's front share.
+/// The part of the state machine that the [`crate::Node`] and the journal's handle also use.
 pub(crate) struct MachineShared {
     marks: Mutex<Marks>,
-    /// The last entry of the durable snapshot; locked while one is written.
+    /// The last entry covered by the durable snapshot. Locked while a snapshot is written.
     saved: tokio::sync::Mutex<Option<LogId>>,
     /// The state at the beginning of the latest term whose first entry was applied.
     pub leadership: watch::Sender<Option<Leadership>>,
@@ -78,15 +86,15 @@ pub(crate) struct MachineShared {
 
 #[derive(Default)]
 struct Marks {
-    /// Ascending; only states that a snapshot may be made of.
+    /// The states from which a snapshot may be built, in ascending order.
     states: VecDeque<MachineState>,
-    /// A mark is made every so many positions.
+    /// The number of positions between two trim points.
     stride: u64,
-    /// The newest log segment that has a mark.
+    /// The newest WAL segment that has a trim point.
     segment: Option<u64>,
-    /// What storage has persisted.
+    /// The position up to which the journal may be trimmed: `requested`, capped by `limit`.
     trim: Position,
-    /// The highest position that trimming was asked for.
+    /// The highest position that storage has reported as persisted.
     requested: Position,
     /// A reader still needs the entries after this position.
     limit: Option<Position>,
@@ -94,8 +102,9 @@ struct Marks {
 }
 
 impl MachineShared {
-    /// Makes a snapshot durable, unless a newer one is. Builders run beside the machine, which may have installed the leader's
-    /// snapshot meanwhile; the log is then purged up to that one.
+    /// Makes a snapshot durable, unless a newer one already is. A snapshot builder runs
+    /// concurrently with the state machine, which may have installed the leader's snapshot and
+    /// purged the log up to it.
     async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
         let mut saved = self.saved.lock().await;
         if state.applied >= *saved {
@@ -105,8 +114,8 @@ impl MachineShared {
         Ok(())
     }
 
-    /// The entries up to `position` are not needed any more. Returns the index that the log may be cut at, if a newer
-    /// snapshot than before is possible.
+    /// Allows trimming up to `position`. Returns the log index of the newest trim point that is
+    /// allowed, if any.
     pub fn trim(&self, position: Position) -> Option<u64> {
         let marks = &mut *self.marks.lock();
         marks.requested = marks.requested.max(position);
@@ -117,7 +126,8 @@ impl MachineShared {
         applied.map(|id| id.index)
     }
 
-    /// Returns whether the limit has changed while it held trimming back.
+    /// Sets the position after which a reader still needs entries. Returns true if the limit
+    /// changed while it was blocking a requested trim.
     pub fn limit_trimming(&self, limit: Option<Position>) -> bool {
         let marks = &mut *self.marks.lock();
         std::mem::replace(&mut marks.limit, limit) != limit && marks.requested > marks.trim
@@ -133,14 +143,14 @@ impl MachineShared {
         self.marks.lock().positions.end()
     }
 
-    /// The newest mark at or before a position, and the last commit up to that mark.
+    /// The position and last commit timestamp of the newest trim point at or before `position`.
     pub fn mark_before(&self, position: Position) -> Option<(Position, Timestamp)> {
         let marks = self.marks.lock();
         let mark = marks.states.iter().rfind(|state| state.position <= position)?;
         Some((mark.position, mark.last_commit))
     }
 
-    /// The newest position at or before a log index that the journal can be trimmed to.
+    /// The position of the newest trim point at or before a log index.
     pub fn mark_at(&self, index: u64) -> Option<Position> {
         let marks = self.marks.lock();
         let is_before = |state: &&MachineState| state.applied.is_some_and(|id| id.index <= index);
@@ -149,7 +159,7 @@ impl MachineShared {
 }
 
 impl Marks {
-    /// The newest mark that may be trimmed. Older ones are dropped.
+    /// Returns the newest trim point at or before `self.trim`, and drops the older ones.
     fn trimmable(&mut self) -> Option<&MachineState> {
         while self.states.get(1).is_some_and(|next| next.position <= self.trim) {
             self.states.pop_front();
@@ -157,7 +167,8 @@ impl Marks {
         self.states.front().filter(|state| state.position <= self.trim)
     }
 
-    /// `segment` holds the state's last entry, if that is known.
+    /// Records an applied entry, and adds a trim point if one is due. `segment` is the WAL segment
+    /// of that entry, if known.
     fn add(&mut self, state: &MachineState, segment: Option<u64>) {
         if let Some(id) = state.applied {
             self.positions.applied(state.position, id.index);
@@ -166,7 +177,8 @@ impl Marks {
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         match self.states.back_mut() {
-            // Raft's own entries: nobody needs them again.
+            // Only Raft's own entries were applied since this trim point. They are never delivered,
+            // so it can move past them.
             Some(mark) if mark.position == state.position => {
                 mark.clone_from(state);
                 return;
@@ -189,14 +201,14 @@ impl Marks {
 pub(crate) struct Machine {
     log: GroupLog,
     feed: Arc<Feed>,
-    /// A term whose first entry was taken in, and that is not announced yet.
+    /// A term whose first entry is applied but not yet published in `shared.leadership`.
     begun: Option<Leadership>,
     state: MachineState,
     pub shared: Arc<MachineShared>,
 }
 
 impl Machine {
-    /// Starts from the durable snapshot. `persisted` is what the sink has already.
+    /// Starts from the durable snapshot. The sink already has the entries up to `persisted`.
     pub fn open(
         journal: JournalId,
         log: GroupLog,
@@ -222,7 +234,8 @@ impl Machine {
         Ok(Machine { log, feed, begun: None, state, shared: Arc::new(shared) })
     }
 
-    /// Applies what was committed before a restart. openraft would too, but it reads 64 entries at a time, whatever their size.
+    /// Applies the entries that were committed before a restart. openraft would do so too, but it
+    /// reads 64 entries at a time regardless of their size.
     pub async fn replay(&mut self) -> Result<(), io::Error> {
         let mut log = self.log.clone();
         let Some(committed) = log.log.committed(log.group) else { return Ok(()) };
@@ -235,7 +248,8 @@ impl Machine {
         self.apply(Box::pin(entries.map_ok(|entry| (entry, None)))).await
     }
 
-    /// Takes one entry in; returns it with its position if it is a journal entry.
+    /// Applies one entry to the state. Returns it with its position, unless it is one of Raft's
+    /// own.
     fn fold(
         &mut self,
         id: LogId,
@@ -274,7 +288,8 @@ impl Machine {
         }
     }
 
-    /// Entries up to here cannot be delivered any more.
+    /// The position of the durable snapshot, up to which nothing can be delivered again. Valid only
+    /// before [`StateMachine::replay`].
     pub fn trimmed(&self) -> Position {
         self.state.position
     }
@@ -294,7 +309,8 @@ impl RaftStateMachine<JournalTypes> for Machine {
     {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
-            // What is ready is taken together: one delivery, then the answers.
+            // Batch the entries that are ready: deliver them in one call, then complete their
+            // appends.
             let (mut deliveries, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut next = Some(first);
             let mut is_full = false;
@@ -313,7 +329,8 @@ impl RaftStateMachine<JournalTypes> for Machine {
                 }
             }
             self.feed.push(deliveries);
-            // Only now: whoever is told that a term has begun may rely on the feed having everything before it.
+            // Publish a new term only after the push: a caller of `lead` relies on the feed having
+            // all entries of earlier terms.
             if let Some(begun) = self.begun.take() {
                 self.shared.leadership.send_replace(Some(begun));
             }
@@ -328,7 +345,8 @@ impl RaftStateMachine<JournalTypes> for Machine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        // A snapshot beyond what storage has persisted would keep it from being delivered again.
+        // A snapshot ahead of storage would purge entries that must be delivered again after a
+        // crash.
         let possible = self.shared.marks.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }
@@ -380,7 +398,7 @@ impl RaftStateMachine<JournalTypes> for Machine {
     }
 }
 
-/// Makes a snapshot durable.
+/// Builds a snapshot from one trim point and makes it durable.
 pub(crate) struct Builder {
     shared: Arc<MachineShared>,
     log: GroupLog,

@@ -1,7 +1,8 @@
-//! How a group's messages reach the other nodes.
+//! Raft RPCs between the replicas of a journal.
 //!
-//! [`Transport`] is the seam: it takes a message for one group on another node and returns the answer. The one here,
-//! [`InProcessTransport`], calls the other node's groups directly; one over TCP encodes the same messages with serde.
+//! A [`Transport`] sends a request to one group on another node and returns the response.
+//! [`InProcessTransport`] calls the other node's [`Receiver`] directly; [`super::wire`] encodes the
+//! same messages for TCP.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -34,27 +35,28 @@ use super::types::{JournalTypes, SnapshotMeta, Vote};
 use crate::log::Log;
 use crate::log::space::Room;
 
-/// Before the group is told that a node cannot be reached: it tries again at once, thousands of times a second.
+/// The delay before reporting a node as unreachable. openraft retries immediately, and would
+/// otherwise spin.
 pub(crate) const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// A message to a group on another node.
+/// A Raft RPC to a group on another node.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum GroupRequest {
     Append(AppendEntriesRequest<JournalTypes>),
     Vote(VoteRequest<JournalTypes>),
     PreVote(VoteRequest<JournalTypes>),
-    /// A whole snapshot: it is a few hundred bytes.
+    /// A complete snapshot, which is only a few hundred bytes.
     Snapshot {
         vote: Vote,
         meta: SnapshotMeta,
         state: Vec<u8>,
     },
-    /// The leader asks this node to stand for election.
+    /// A leader transfer: asks the target to start an election.
     Transfer(TransferLeaderRequest<JournalTypes>),
 }
 
-/// Its answer.
+/// The response to a [`GroupRequest`].
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum GroupResponse {
@@ -64,15 +66,16 @@ pub enum GroupResponse {
     Transfer(TransferLeaderResponse<JournalTypes>),
 }
 
-/// Why there is no answer. The request may have been carried out.
+/// Why an RPC got no response. The target may still have executed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransportError {
     pub reason: String,
 }
 
-/// Carries messages between nodes.
+/// Carries Raft RPCs between nodes.
 pub trait Transport: Send + Sync {
-    /// Sends a request to a journal's group on node `target` and waits for the answer. The future may be dropped.
+    /// Sends a request to a journal's group on node `target` and waits for the response. The future
+    /// may be dropped.
     fn send(
         &self,
         target: u64,
@@ -81,8 +84,8 @@ pub trait Transport: Send + Sync {
         timeout: Duration,
     ) -> BoxFuture<Result<GroupResponse, TransportError>>;
 
-    /// A way for many appends to one group, each sent without waiting for the answers before it. `None` if there is
-    /// none: then each append is a request.
+    /// Opens a stream on which appends to one group are pipelined. Returns `None` if the transport
+    /// has no streams; each append is then a separate request.
     fn open_appends(
         &self,
         target: u64,
@@ -93,36 +96,37 @@ pub trait Transport: Send + Sync {
         None
     }
 
-    /// Whether connecting to the node fails. A hint, on which only the speed of elections depends.
+    /// Whether connecting to the node fails. This is a hint that only speeds up elections.
     fn is_down(&self, node: u64) -> bool {
         let _ = node;
         false
     }
 
-    /// Tells another voter what this node has synced as leader. May be lost.
+    /// Sends a [`Synced`] notice to another voter. The notice may be lost.
     fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let _ = (target, journal, synced);
     }
 }
 
-/// Appends out, their answers in, in the same order. An answer acknowledges all earlier appends too.
+/// A stream of appends and their responses, in order. A response also acknowledges all earlier
+/// appends.
 pub struct AppendStream {
     pub(crate) sender: StreamSender,
     pub(crate) receiver: StreamReceiver,
 }
 
-/// The receiving side of a node: hands requests to its groups.
+/// Dispatches incoming RPCs to the node's Raft groups.
 #[derive(Clone)]
 pub struct Receiver {
     pub(crate) log: Log,
     pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, Machine>>>>,
     pub(crate) early: Early,
-    /// The highest term, with its leader, in which each journal was sent a heartbeat.
+    /// The term and leader of the newest heartbeat received for each journal.
     pub(crate) announced: Arc<Mutex<HashMap<JournalId, (u64, u64)>>>,
 }
 
 impl Receiver {
-    /// Carries out a request from another node.
+    /// Executes a request from another node.
     pub async fn receive(
         &self,
         journal: JournalId,
@@ -164,7 +168,8 @@ impl Receiver {
         *known = (*known).max((vote.leader_id.term, vote.leader_id.voted_for));
     }
 
-    /// An append that fails for lack of space would stop the group, so room comes first.
+    /// Reserves WAL space for the entries before Raft sees them, because a failed log write would
+    /// stop the group.
     pub(crate) async fn make_room(
         &self,
         request: &mut AppendEntriesRequest<JournalTypes>,
@@ -183,7 +188,7 @@ impl Receiver {
     }
 }
 
-/// The first entry that is a proposal carries the room of all.
+/// Attaches the reservation for the whole request to its first proposal.
 fn hold_room(request: &mut AppendEntriesRequest<JournalTypes>, room: Arc<Room>) {
     let first = request.entries.iter_mut().find_map(|entry| match &mut entry.payload {
         EntryPayload::Normal(proposal) => Some(proposal),
@@ -194,7 +199,7 @@ fn hold_room(request: &mut AppendEntriesRequest<JournalTypes>, room: Arc<Room>) 
     }
 }
 
-/// Nodes in one process: calls instead of messages. Nodes can be cut off.
+/// A transport between nodes in one process, by function calls.
 #[derive(Clone, Default)]
 pub struct InProcessTransport {
     receivers: Arc<Mutex<HashMap<u64, Receiver>>>,
@@ -205,7 +210,7 @@ impl InProcessTransport {
         self.receivers.lock().insert(node, receiver);
     }
 
-    /// From now on the node receives nothing.
+    /// Makes all later requests to the node fail.
     pub fn disconnect(&self, node: u64) {
         self.receivers.lock().remove(&node);
     }
@@ -233,7 +238,7 @@ impl Transport for InProcessTransport {
     }
 }
 
-/// Answers to a stream of appends.
+/// The responses to a stream of appends.
 pub(crate) type AppendAnswers<'s> = RaftFuture<
     's,
     Result<
@@ -242,7 +247,7 @@ pub(crate) type AppendAnswers<'s> = RaftFuture<
     >,
 >;
 
-/// openraft's network on a transport, for one group.
+/// Adapts a [`Transport`] to openraft's network factory, for one group.
 #[derive(Clone)]
 pub(crate) struct GroupNetwork {
     pub transport: Arc<dyn Transport>,
@@ -251,11 +256,11 @@ pub(crate) struct GroupNetwork {
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
 }
 
-/// The same towards one node.
+/// openraft's client for one target node.
 pub(crate) struct GroupPeer {
     network: GroupNetwork,
     target: u64,
-    /// If nothing but heartbeats goes this way.
+    /// Set if this client sends only heartbeats.
     heartbeats: Option<Heartbeats>,
 }
 

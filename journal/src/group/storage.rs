@@ -18,10 +18,10 @@ use super::types::{
 use crate::error::LogFailure;
 use crate::log::{Completion, Log};
 
-/// Entries are read from the disk in pieces of about this size.
+/// The approximate size of one read from the WAL.
 const READ_BYTES_MAX: u64 = 4 << 20;
 
-/// One group's part of the log.
+/// One group's view of the shared WAL.
 #[derive(Clone)]
 pub(crate) struct GroupLog {
     pub log: Log,
@@ -32,13 +32,14 @@ impl GroupLog {
     async fn durable(&self, request: impl FnOnce(Completion)) -> Result<(), io::Error> {
         let (sender, receiver) = oneshot::channel();
         request(Box::new(move |result| {
-            // Whoever no longer listens does not need to know.
+            // The caller may have stopped waiting.
             let _ = sender.send(result);
         }));
         Ok(receiver.await.unwrap_or(Err(LogFailure::Closed))?)
     }
 
-    /// Founds the group: its first entry says who votes. All founders write the same one. The group must be new.
+    /// Writes the first entry of a new group, which lists its voters. All initial voters write the
+    /// same entry.
     pub async fn found(&self, voters: BTreeSet<u64>) -> Result<(), io::Error> {
         let membership = Membership::new_with_defaults(vec![voters], []);
         let entry = Entry {
@@ -106,7 +107,7 @@ impl RaftLogReader<JournalTypes> for GroupLog {
     {
         let (start, end) = bounds(range);
         let reader = self.clone();
-        // Piece by piece: a long range need not fit into memory.
+        // Read in chunks, because a long range may not fit in memory.
         let pieces = futures::stream::unfold(start, move |start| {
             let piece = match reader.entries(start, end, READ_BYTES_MAX) {
                 Ok(entries) if entries.is_empty() => None,
@@ -164,7 +165,8 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
         let done: Completion =
             Box::new(move |result| callback.io_completed(result.map_err(io::Error::from)));
         self.log.append(self.group, entries, done);
-        // After `Ok`, openraft may read the entries back before the callback has reported their refusal.
+        // After `Ok`, openraft may read the entries back before the callback reports that the WAL
+        // rejected them. So report a stopped WAL here as well.
         self.log.refusal().map_or(Ok(()), |failure| Err(failure.into()))
     }
 

@@ -1,11 +1,14 @@
-//! An election at once when the leader's process has ended.
+//! Starts an election as soon as the leader's process exits, without waiting for the election
+//! timeout.
 //!
-//! Raft notices a dead leader by its silence, which has to last many round trips. But a process that dies closes its
-//! connections, and its machine refuses new ones. A voter that sees this stops counting on the leader, and voters stand one after
-//! the other, a heartbeat apart, so that they do not split the vote.
+//! The timeout must span many round trips. But when a process exits, its connections close and its
+//! machine refuses new ones. A voter that observes this ends the leader's lease and campaigns.
+//! Voters do so one heartbeat interval apart, to avoid a split vote.
 //!
-//! They stand by pre-vote, and a voter that still hears the leader refuses it. So a node that alone cannot reach the leader
-//! deposes nobody. Safety never rested on the wait (`docs/internals/commit-protocol.md`). A machine that falls silent is noticed by its silence, as ever.
+//! The campaign starts with a pre-vote, which a voter rejects while it still receives heartbeats.
+//! So a node that is alone in losing contact cannot depose the leader. Safety does not depend on
+//! the timeout (`docs/internals/commit-protocol.md`). A machine that stops responding altogether is
+//! still detected by the timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,16 +21,17 @@ use super::network::Transport;
 use super::types::Vote;
 use crate::node::Group;
 
-/// When a voter stands among the others.
+/// When a voter campaigns, relative to the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Candidacy {
-    /// In the order of node numbers.
+    /// In the order of node ids.
     InTurn,
-    /// After all who stand in turn.
+    /// After all voters that are `InTurn`.
     Last,
 }
 
-/// The vote of the leader that this node follows as a voter, and how many stand before it.
+/// The current leader's vote, and the number of voters that campaign before this node. `None`
+/// unless this node is a voter that follows a leader.
 fn following(raft: &Group, candidacy: Candidacy) -> Option<(Vote, u32)> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -38,7 +42,8 @@ fn following(raft: &Group, candidacy: Candidacy) -> Option<(Vote, u32)> {
     Some((metrics.vote, u32::try_from(before).ok()?))
 }
 
-/// Watches the leader until the group stops. Asleep while this node follows nobody.
+/// Monitors the connection to the leader until the group stops. Sleeps while this node follows no
+/// leader.
 pub(crate) async fn watch(
     raft: Group,
     transport: Arc<dyn Transport>,
@@ -62,14 +67,15 @@ pub(crate) async fn watch(
         if !transport.is_down(leader) {
             continue;
         }
-        // A hand-over to somebody else is openraft's one way to end a leader's lease here. Its next word would renew it.
-        // Errors mean that the group has stopped, which the next round sees.
+        // A transfer request to another node is the only way to make openraft end the leader's
+        // lease locally. A live leader's next message renews the lease. An error means that the
+        // group has stopped, which the next iteration detects.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await;
-        // By then the others have looked too.
+        // Wait until the other voters have noticed too, and then for this node's turn.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
         if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
             let _ = raft.trigger().elect(true).await;
-            // Standing again would discard the answers that are on their way.
+            // Campaigning again too soon would discard the votes in flight.
             tokio::time::sleep(heartbeat * 2).await;
         }
     }

@@ -1,4 +1,4 @@
-//! openraft's own storage tests on the shared log.
+//! Runs openraft's storage test suite, and further storage tests, on the shared WAL.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,7 +22,7 @@ impl JournalSink for Nowhere {
     fn deliver(&self, _journal: JournalId, _entries: Vec<(Position, Arc<JournalEntry>)>) {}
 }
 
-/// Each store is another group of one log.
+/// Builds each store as a new group of the same WAL.
 struct Builder {
     log: Log,
     next: AtomicU32,
@@ -50,7 +50,7 @@ fn open_log() -> Log {
 }
 
 #[tokio::test]
-async fn a_late_snapshot_does_not_replace_one_installed_meanwhile() {
+async fn stale_snapshot_does_not_replace_installed_snapshot() {
     let stores = Builder { log: open_log(), next: AtomicU32::new(0) };
     let ((), _, mut machine) = stores.build().await.expect("opens");
     let mut late = machine.get_snapshot_builder().await;
@@ -64,7 +64,7 @@ async fn a_late_snapshot_does_not_replace_one_installed_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_stopped_log_fails_an_append_before_raft_can_apply_it() {
+async fn stopped_wal_fails_append_synchronously() {
     let mut store = GroupLog { log: open_log(), group: 0 };
     let entry =
         |index| Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank };
@@ -75,7 +75,7 @@ async fn a_stopped_log_fails_an_append_before_raft_can_apply_it() {
 }
 
 #[test]
-fn the_log_passes_openrafts_storage_suite() {
+fn wal_passes_openraft_storage_suite() {
     let log = open_log();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let builder = Builder { log: log.clone(), next: AtomicU32::new(0) };

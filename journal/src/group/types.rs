@@ -1,4 +1,4 @@
-//! The types that openraft is told to work with, and how its entries become bytes.
+//! openraft's type configuration, and the conversion between Raft entries and WAL entries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// How a journal uses openraft: one leader per term, journal entries as data, positions as answers.
+/// openraft's type configuration: one leader per term, journal entries as requests, positions as
+/// responses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JournalTypes {}
 
@@ -46,7 +47,7 @@ impl openraft::RaftTypeConfig for JournalTypes {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// What an entry's identity says of its leader: the term.
+/// The leader id inside a log id, which is only the term.
 pub(crate) type CommittedLeader = <leader_id_std::LeaderId<u64, u64> as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<JournalTypes>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<JournalTypes>;
@@ -54,13 +55,13 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<JournalTypes>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<JournalTypes>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<JournalTypes>;
 
-/// A journal entry on its way through the group.
+/// A journal entry as it is proposed to Raft.
 #[derive(Clone)]
 pub struct Proposal {
     pub entry: Arc<JournalEntry>,
-    /// The entry as it is written; made once, by whoever appends.
+    /// The entry's bytes in the WAL and on the wire, encoded once by the leader.
     pub encoded: Bytes,
-    /// Room in this node's log.
+    /// The space reserved for the entry in this node's WAL.
     pub room: Option<Arc<Room>>,
 }
 
@@ -110,7 +111,7 @@ impl<'de> Deserialize<'de> for Proposal {
     }
 }
 
-/// Called with the answer to a proposal. If it is never called, openraft has stopped.
+/// Receives the result of a proposal. openraft drops it without a call when the group stops.
 pub struct Callback<T>(pub Box<dyn FnOnce(T) + Send>);
 
 impl<T: Send + 'static> Responder<JournalTypes, T> for Callback<T> {

@@ -1,18 +1,18 @@
-//! Groups' messages over the transport between machines.
+//! Encodes Raft RPCs for the node-to-node transport.
 //!
 //! ```text
-//! request   u8 version │ u32 journal │ postcard GroupRequest      answer: postcard GroupResponse
-//! appends   opened with u8 version │ u32 journal; then one postcard append per message, and postcard answers
+//! request   u8 version │ u32 journal │ postcard GroupRequest      response: postcard GroupResponse
+//! appends   opened with u8 version │ u32 journal; then one postcard append per message, and postcard responses
 //! notice    u8 version │ u32 journal │ postcard Synced
 //! ```
 //!
-//! All groups share the connections to a node. Votes, heartbeats and handing over go with the control class, so that
-//! they do not wait behind entries; appends with entries go over a stream of the journal class, one per group, without
-//! waiting for answers; snapshots with the bulk class. A snapshot is a few hundred bytes (it holds no rows), so it is
-//! one request.
+//! All groups share the connections to a node. Votes, heartbeats and leader transfers use the
+//! control class, so that they do not queue behind entries. Appends with entries are pipelined on
+//! one stream per group, in the journal class. Snapshots use the bulk class; they contain no rows,
+//! so one request is enough.
 //!
-//! openraft treats the answers of a stream as cumulative. So a follower omits one that would repeat the previous one, which is the
-//! case for an append that carries only the commit index.
+//! openraft treats the responses on a stream as cumulative. So a follower omits a response that
+//! would repeat the previous one, as for an append that carries only the commit index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,8 @@ use super::network::{
 use super::types::JournalTypes;
 
 const WIRE_VERSION: u8 = 1;
-/// Appends of one stream that the group works on; the stream's window bounds their bytes.
+/// The maximum number of responses handled in one batch. The stream's window bounds the bytes of
+/// the appends in flight.
 const APPENDS_AHEAD: usize = 64;
 
 fn failed(reason: impl ToString) -> TransportError {
@@ -66,7 +67,7 @@ fn encode(message: &impl Serialize) -> Result<Bytes, String> {
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Carries groups' messages.
+/// The [`Transport`] between machines.
 #[derive(Clone)]
 pub struct WireTransport {
     wire: Arc<dyn Wire>,
@@ -128,13 +129,13 @@ impl Transport for WireTransport {
     fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
-            // Lost: the leader's next append says more.
+            // A lost notice is harmless: the leader's next append carries the commit index.
             let _ = self.wire.notify(route, body.into());
         }
     }
 }
 
-/// Ends the sending of appends when nobody wants their answers any more.
+/// Aborts the task that sends appends when their response stream is dropped.
 struct Sending(tokio::task::JoinHandle<()>);
 
 impl Drop for Sending {
@@ -143,7 +144,7 @@ impl Drop for Sending {
     }
 }
 
-/// Sends appends as they come and gives their answers as those come.
+/// Sends appends without waiting for responses, and returns the stream of responses.
 pub(crate) fn pipeline<S>(
     appends: AppendStream,
     mut input: CoalescedAppends<S>,
@@ -173,7 +174,7 @@ where
                 }
             }
             Err(ended) => {
-                // As when there is no connection: the group tries again at once.
+                // Pause as after a failed connection, because openraft retries immediately.
                 tokio::time::sleep(UNREACHABLE_PAUSE).await;
                 Some((Err(unreachable(ended.reason)), None))
             }
@@ -182,7 +183,7 @@ where
     Box::pin(answers)
 }
 
-/// The journals as a service for other nodes.
+/// The RPC service that receives Raft messages from other nodes.
 pub struct JournalService {
     receiver: Receiver,
 }
@@ -245,7 +246,8 @@ async fn take_appends(
     let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
     let early = receiver.early.clone();
-    // What cannot be read or has no room ends the stream; the leader opens another later.
+    // An append that cannot be decoded, or gets no WAL space, ends the stream. The leader opens a
+    // new one.
     let appends = futures::stream::unfold((messages, receiver), |(mut messages, receiver)| async {
         let message = messages.next().await.ok()??;
         let mut append = postcard::from_bytes(&message).ok()?;

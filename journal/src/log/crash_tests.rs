@@ -1,11 +1,13 @@
-//! Crash tests: random work on several groups, power loss at a random operation, and what must hold afterwards.
+//! Crash tests: random requests on several groups, with a power loss at a random file operation.
 //!
-//! The model is the list of all records in the order of the requests. The log's promise is that a restart finds exactly
-//! a prefix of that list, at least up to the last acknowledged record. So the check is strict: entries, truncations,
-//! purge positions, votes and snapshots of all groups must together be the state after one prefix.
+//! The model is the list of all records in request order. Recovery must find exactly a prefix of
+//! that list, which includes the last acknowledged record. So the entries, truncations, purge
+//! positions, votes and snapshots of all groups must together equal the state after a single
+//! prefix.
 //!
-//! The seed decides the requests, the operation at which the power goes and what the disk keeps. How requests fall into
-//! batches depends on the writer's thread as well, so a seed replays the work, not always the same instant.
+//! The seed determines the requests, the operation at which power fails and which unsynced writes
+//! survive. Batching also depends on the timing of the writer's thread, so a seed does not always
+//! reproduce the same crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +98,8 @@ fn found(log: &Log, seed: u64) -> Model {
     model
 }
 
-/// Random requests until the power goes; returns the records in order and how many were acknowledged.
+/// Sends random requests until the WAL fails. Returns the records in order, and the number that
+/// were acknowledged.
 fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, Step)>, usize) {
     let mut model = start.clone();
     let mut steps: Vec<(u32, Step)> = Vec::new();
@@ -170,7 +173,7 @@ fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, 
             let _ = sender.send(());
         }));
         if random.random_bool(0.3) {
-            // An error means that nobody will ever answer, which is an answer too.
+            // An error means that the completion was dropped, which also ends the wait.
             let _ = receiver.recv();
         }
     }
@@ -178,7 +181,8 @@ fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, 
     (steps, acknowledged.load(Ordering::SeqCst))
 }
 
-/// Several rounds of work and power loss on one disk.
+/// Runs several rounds of requests, crash and recovery on one disk. Returns the number of
+/// acknowledged records.
 fn rounds(seed: u64, fault: impl Fn(&SimulatedFiles, &mut StdRng)) -> usize {
     let mut random = StdRng::seed_from_u64(seed);
     let files = SimulatedFiles::new();
@@ -194,7 +198,7 @@ fn rounds(seed: u64, fault: impl Fn(&SimulatedFiles, &mut StdRng)) -> usize {
         fault(&files, &mut random);
         let (steps, acknowledged) = work(&log, &model, 1 + 1000 * round, &mut random);
         files.crash(random.random());
-        // Half of the time the power goes again while the log is opened.
+        // In half of the rounds, power fails again during recovery.
         if random.random_bool(0.5) {
             files.lose_power_after(random.random_range(0..12));
             if let Ok(log) = open(&files) {
@@ -235,29 +239,29 @@ fn survive_power_loss(seeds: std::ops::Range<u64>) {
     assert!(acknowledged > least, "only {acknowledged} acknowledged, so little was tested");
 }
 
-// Three parts, so that they run at the same time.
+// The seeds are split over three tests, which run in parallel.
 
 /// Checks: D1, D2
 #[test]
-fn every_acknowledged_append_survives_power_loss_and_nothing_is_half_there() {
+fn wal_recovers_acknowledged_prefix_after_power_loss_1() {
     survive_power_loss(0..100);
 }
 
 /// Checks: D1, D2
 #[test]
-fn every_acknowledged_append_survives_power_loss_and_nothing_is_half_there_second_part() {
+fn wal_recovers_acknowledged_prefix_after_power_loss_2() {
     survive_power_loss(100..200);
 }
 
 /// Checks: D1, D2
 #[test]
-fn every_acknowledged_append_survives_power_loss_and_nothing_is_half_there_third_part() {
+fn wal_recovers_acknowledged_prefix_after_power_loss_3() {
     survive_power_loss(200..300);
 }
 
 /// Checks: D1, D2
 #[test]
-fn every_acknowledged_append_survives_a_failing_fsync_and_power_loss() {
+fn wal_recovers_acknowledged_prefix_after_failed_fsync() {
     for seed in 1000..1100 {
         rounds(seed, |files, random| {
             files.fail_syncs(random.random_range(0..60), random.random_range(1..3));
@@ -267,7 +271,7 @@ fn every_acknowledged_append_survives_a_failing_fsync_and_power_loss() {
 
 /// Checks: D1
 #[test]
-fn a_restart_after_a_failed_fsync_makes_what_it_has_read_durable() {
+fn recovery_after_failed_fsync_makes_recovered_records_durable() {
     for seed in 2000..2030 {
         let mut random = StdRng::seed_from_u64(seed);
         let files = SimulatedFiles::new();

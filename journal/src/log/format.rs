@@ -1,4 +1,4 @@
-//! The log's bytes.
+//! The on-disk format of the WAL.
 //!
 //! ```text
 //! segment file   | header (4096 bytes, of which 64 are used) | record | record | ... | never written or stale |
@@ -7,39 +7,42 @@
 //!                | group | kind and 3 zeros | term | index |
 //! ```
 //!
-//! All numbers are little-endian. Both checksums are CRC-32C seeded with the segment's sequence number, so that stale
-//! records in a reused file do not look valid. A *batch* is what one fsync made durable: each record says where its
-//! batch started, and the next batch is written only after the one before is durable. That is what tells a torn tail
-//! from damage: if a valid record behind the damaged place belongs to a batch that started behind it, then the damaged
-//! bytes were durable once.
+//! All numbers are little-endian. Both checksums are CRC-32C, seeded with the segment's sequence
+//! number, so stale records in a recycled file are invalid.
+//!
+//! A *batch* is the records that one fsync makes durable. Each record stores the offset of its
+//! batch, and a batch is written only after the previous one is durable. This distinguishes a torn
+//! tail from corruption: if a valid record belongs to a batch that starts after the damaged bytes,
+//! those bytes had been durable.
 
 /// The version that this program writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
-/// Where the first record of a segment starts.
+/// The offset of a segment's first record.
 pub const DATA_START: u64 = 4096;
 pub const RECORD_HEADER_BYTES: usize = 40;
-/// No payload is longer (`docs/reference/limits.md`: a transaction writes at most 64 MiB; keys and framing come on top).
+/// The largest payload. A transaction writes at most 64 MiB (`docs/reference/limits.md`), plus keys
+/// and framing.
 pub const PAYLOAD_BYTES_MAX: usize = 384 << 20;
 const SEGMENT_HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"QUORATEJ";
 
-/// What a record is.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
     /// An entry of the group's log.
     Entry = 1,
-    /// Entries of the group above `index` are void; `index` is [`NOTHING`] if all are.
+    /// Removes the group's entries after `index`, or all of them if `index` is [`KEEP_NONE`].
     Truncate = 2,
-    /// The group's vote: `term`, and in the payload whom for and whether it is committed.
+    /// The group's vote. The payload has the candidate's id and whether the vote is committed.
     Vote = 3,
     /// Entries of the group up to `index` are no longer needed.
     Purged = 4,
-    /// Entries of the group up to `index` are committed. A hint.
+    /// The group's commit index. It is only a hint, and may lag.
     Committed = 5,
     /// The group's latest snapshot, in the payload.
     Snapshot = 6,
-    /// All groups' votes, purge positions and snapshots are repeated between the segment's start and here.
+    /// Ends the copy of every group's vote, purge position and snapshot at the start of a segment.
     Checkpoint = 7,
 }
 
@@ -58,10 +61,10 @@ impl Kind {
     }
 }
 
-/// The index of a [`Kind::Truncate`] that keeps nothing.
+/// The index of a [`RecordKind::Truncate`] that removes all entries.
 pub const NOTHING: u64 = u64::MAX;
 
-/// A record's header without its checksums.
+/// A record's header, without the header's own checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
     pub payload_bytes: u32,
@@ -73,7 +76,7 @@ pub struct RecordHeader {
     pub index: u64,
 }
 
-/// The bytes that a record with this payload takes.
+/// The size on disk of a record with a payload of this size.
 pub fn record_bytes(payload_bytes: usize) -> u64 {
     (RECORD_HEADER_BYTES + payload_bytes).next_multiple_of(8) as u64
 }
@@ -102,7 +105,7 @@ impl RecordHeader {
     pub fn decode(sequence: u64, bytes: &[u8]) -> Option<RecordHeader> {
         let bytes: &[u8; RECORD_HEADER_BYTES] = bytes.first_chunk()?;
         let payload_bytes = word(bytes, 4);
-        // Cheap tests first: recovery tries this at every eighth byte of a segment.
+        // Cheap checks first: recovery tries to decode a header at every eighth byte of a segment.
         if payload_bytes as usize > PAYLOAD_BYTES_MAX || bytes[21..24] != [0; 3] {
             return None;
         }
@@ -122,17 +125,17 @@ impl RecordHeader {
     }
 }
 
-/// What the start of a segment says.
+/// The header at the start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The log that the segment belongs to.
+    /// The identity of the WAL that the segment belongs to.
     pub identity: u64,
     pub sequence: u64,
-    /// Where the records of the segment before end.
+    /// The offset at which the previous segment's records end.
     pub previous_end: u64,
 }
 
-/// Why a segment's header was not accepted.
+/// Why a segment header is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub enum HeaderProblem {
     NotASegment,
@@ -189,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_survive_the_round_trip_and_no_flipped_bit_does() {
+    fn record_header_round_trips_and_detects_bit_flips() {
         let header = RecordHeader {
             payload_bytes: 5,
             payload_crc: 6,
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_a_foreign_and_a_damaged_segment_are_told_apart() {
+    fn segment_header_distinguishes_newer_foreign_and_damaged() {
         let header = SegmentHeader { identity: 1, sequence: 2, previous_end: 3 };
         let bytes = header.encode();
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header));

@@ -1,5 +1,5 @@
-//! The housekeeper: a thread that prepares spare segments and removes obsolete ones, so that the writer never waits for
-//! either unless the disk is full. It sleeps until it is asked.
+//! The housekeeper: a background thread that preallocates spare segments and removes obsolete ones,
+//! so that the writer waits for neither unless the disk is full.
 
 use std::io;
 use std::path::PathBuf;
@@ -37,7 +37,8 @@ pub(crate) fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Does what is to be done now, where there is no thread for it.
+/// Runs all pending tasks on the caller's thread. For simulations, which have no housekeeper
+/// thread.
 pub(crate) fn work_off(shared: &Shared) {
     loop {
         let task = next_task(&mut shared.state.lock());
@@ -47,7 +48,7 @@ pub(crate) fn work_off(shared: &Shared) {
     }
 }
 
-/// `false`: that was the end.
+/// Runs one task. Returns false if the housekeeper must exit.
 fn perform(shared: &Shared, task: Task) -> bool {
     match task {
         Task::End => return false,
@@ -69,7 +70,7 @@ fn next_task(state: &mut State) -> Option<Task> {
     if state.failure.is_some() || state.writer_ended {
         return Some(Task::End);
     }
-    // Removing first: it makes room.
+    // Removals come first, because they free disk space.
     if let Some((sequence, segment)) = state.obsolete.pop_front() {
         return Some(Task::Remove(sequence, segment));
     }
@@ -83,7 +84,8 @@ fn next_task(state: &mut State) -> Option<Task> {
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
     let known = shared.state.lock().space.problem.as_ref().map(|error| error.kind());
-    // Without the lock: the process's log may be on the same disk. Every append retries, so only changes are logged.
+    // Log without holding the lock: the server's log file may be on the same disk. Every append
+    // retries the allocation, so only changes are logged.
     match &result {
         Err(error) if known != Some(error.kind()) => {
             tracing::warn!(%error, "could not preallocate a WAL segment");
@@ -107,14 +109,15 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
     };
     drop(state);
     if let Some(spare) = replaced {
-        // A larger one was needed. What is left is thrown away at the next start.
+        // The new spare replaces a smaller one. If this removal fails, recovery removes the file.
         let _ = shared.files.remove(&spare.path);
     }
     shared.room.notify_waiters();
     shared.rotation.notify_all();
 }
 
-/// Removes the oldest segment, or makes it the spare if there is none: its blocks are written already.
+/// Removes an obsolete segment. If there is no spare, recycles it instead, since its blocks are
+/// already allocated.
 fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
     reached(Mark::LogSegmentRemoved);
     let directory = &shared.config.directory;
@@ -128,12 +131,14 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         if reuse {
             let path = next_spare(shared);
             shared.files.rename(&segment.path, &path)?;
-            // Durable before the file changes: the old name must not come back with new contents.
+            // Sync the rename before the file is reused, or a crash could restore the old name with
+            // new contents.
             shared.files.sync_directory(directory)?;
             return Ok(Some(Spare { path, file: segment.file.clone(), bytes: size }));
         }
         shared.files.remove(&segment.path)?;
-        // Durable before the next one goes: a gap in the sequence would look like damage.
+        // Sync before removing the next segment: recovery treats a gap in the sequence as
+        // corruption.
         shared.files.sync_directory(directory)?;
         Ok(None)
     })();
@@ -142,7 +147,8 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         Ok(None) => shared.room.notify_waiters(),
         Err(error) => {
             let error: io::Error = error;
-            // Removed at the next trimming after a restart; the order must be kept, so the others wait too.
+            // Segments must be removed in order, so drop the rest of the queue too. They are found
+            // obsolete again after a restart.
             tracing::warn!(%error, sequence, "could not remove an obsolete WAL segment");
             shared.state.lock().obsolete.clear();
         }

@@ -1,22 +1,22 @@
-//! What the log is waiting for, for whoever judges the disk. It reads no clock: an observer who gets the same number twice
-//! knows that nothing has finished in between.
+//! Reports the WAL's pending I/O to the disk monitor. The WAL reads no clock for this: the monitor
+//! detects a stall by seeing the same batch or allocation number in two samples.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Log, housekeeper};
 
-/// Kept by the writer.
+/// Updated by the writer.
 #[derive(Default)]
 pub(crate) struct WriterProgress {
     pub is_writing: AtomicBool,
     pub batches: AtomicU64,
 }
 
-/// A sample of the log's work.
+/// A sample of the WAL's pending I/O.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogProgress {
-    /// The number of the batch that is being written or waits to be.
+    /// The number of the batch that is being written or is queued.
     pub pending_batch: Option<u64>,
     /// The number of the segment allocation in progress.
     pub pending_segment: Option<u64>,
@@ -25,7 +25,7 @@ pub struct LogProgress {
 }
 
 impl Log {
-    /// Does not touch the disk.
+    /// Samples the pending I/O without touching the disk.
     pub fn progress(&self) -> LogProgress {
         let (state, writer) = (self.shared.state.lock(), &self.shared.progress);
         let is_busy = !state.queue.is_empty() || writer.is_writing.load(Ordering::Relaxed);
@@ -37,7 +37,8 @@ impl Log {
         }
     }
 
-    /// Repeats a failed allocation in the background. Otherwise only an append that lacks room does.
+    /// Retries a failed segment allocation in the background. Otherwise only an append that needs
+    /// the space retries it.
     pub fn retry_allocation(&self) {
         {
             let space = &mut self.shared.state.lock().space;
@@ -45,7 +46,8 @@ impl Log {
                 return;
             }
             if space.spare.is_some() {
-                // What failed was a larger segment for one entry, which has been refused.
+                // The failed allocation was an oversized segment for one entry, which has been
+                // rejected.
                 space.problem = None;
                 return;
             }

@@ -1,12 +1,15 @@
-//! Reading the log at the start.
+//! Crash recovery: reads the WAL at startup and rebuilds the index of each group.
 //!
-//! Every segment but the last must hold valid records up to exactly the end that the next one's header gives. In the
-//! last one the records may stop anywhere: what the fsync in flight at the crash left is cut off, whatever it looks
-//! like. It is damage instead if behind it there is a record of a batch that was started later (see the format), and
-//! damage is refused: nothing is cut that was acknowledged and is provably missing.
+//! - Every segment but the last must contain valid records up to exactly the offset given in the
+//!   next segment's header.
+//! - The last segment ends at its first invalid record. The rest is a torn tail, left by the batch
+//!   in flight at the crash, and is truncated.
+//! - If a record of a later batch follows the invalid one (see [`super::format`]), the damaged
+//!   bytes had been durable. Recovery then fails instead of dropping acknowledged entries.
 //!
-//! Reads come from the page cache, which keeps a batch whose fsync failed although no later fsync will store it. The log stops at
-//! such a failure, so this can only be the last batch. It is kept for the caller to write again.
+//! Reads come from the page cache, which keeps a batch whose fsync failed although no later fsync
+//! will store it. The WAL stops at such a failure, so only the last batch can be affected. Recovery
+//! returns that batch for the caller to write again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -24,19 +27,19 @@ use super::segment::{is_spare_name, parse_segment_name, segment_path};
 use super::state::{EntryId, GroupMetadata, Slot, StoredVote};
 use crate::error::OpenError;
 
-/// A segment as found.
+/// A segment that recovery has read.
 pub(crate) struct RecoveredSegment {
     pub sequence: u64,
     pub path: PathBuf,
     pub file: Arc<dyn File>,
-    /// Where its records end.
+    /// The offset at which its valid records end.
     pub end: u64,
     pub has_checkpoint: bool,
-    /// The highest index of each group's entries in it.
+    /// For each group, the highest entry index in this segment.
     pub highest: BTreeMap<u32, u64>,
 }
 
-/// A group as found.
+/// The recovered state of one group.
 #[derive(Default)]
 pub(crate) struct RecoveredGroup {
     pub metadata: GroupMetadata,
@@ -49,13 +52,13 @@ pub(crate) struct RecoveredGroup {
 pub(crate) struct Recovered {
     pub segments: Vec<RecoveredSegment>,
     pub groups: BTreeMap<u32, RecoveredGroup>,
-    /// Bytes cut off the last segment's end, as far as they were written at all.
+    /// Whether the last segment has a partly written record after its valid ones.
     pub torn: bool,
     /// The valid records of the last segment's last batch. They end where that segment does.
     pub last_batch: Vec<u8>,
 }
 
-/// Reads everything. Changes nothing but removing spare segments.
+/// Reads and verifies all segments. Its only change to the disk is to remove spare segments.
 pub(crate) fn recover(
     files: &dyn Files,
     directory: &Path,
@@ -206,7 +209,8 @@ fn record_at(sequence: u64, bytes: &[u8], offset: u64) -> Option<(RecordHeader, 
     (checksum(sequence, payload) == header.payload_crc).then_some((header, payload))
 }
 
-/// Where behind `damaged` there is a record of a batch that was started behind it.
+/// Searches after the offset `damaged` for a record whose batch also starts after it, and returns
+/// that record's offset.
 fn later_batch(sequence: u64, bytes: &[u8], damaged: u64) -> Option<u64> {
     let mut offset = damaged + 8;
     while let Some(rest) = bytes.get(offset as usize..) {
@@ -240,8 +244,9 @@ fn replay(
         Kind::Entry => {
             let next = group.first + group.slots.len() as u64;
             let purged_next = group.metadata.purged.map_or(0, |purged| purged.index + 1);
-            // The first entry may be any one that is not purged: those before it may have been in segments that are
-            // gone, because of a purge position further behind. `finish` checks that there is one.
+            // The first entry may have any index that is not purged: its predecessors may have been
+            // in removed segments, covered by a purge record that comes later. `finish` checks that
+            // such a record exists.
             let fits =
                 if group.slots.is_empty() { id.index >= purged_next } else { id.index == next };
             if !fits {
@@ -286,7 +291,8 @@ fn replay(
     Ok(())
 }
 
-/// Checks what can only be checked at the end: that no group misses entries between its purge position and its first.
+/// Checks that no group has a gap between its purge position and its first entry, which is known
+/// only after all segments are read.
 fn finish(recovered: &mut Recovered) -> Result<(), OpenError> {
     let path = recovered.segments.first().map(|segment| segment.path.clone()).unwrap_or_default();
     for (number, group) in &mut recovered.groups {
@@ -304,7 +310,7 @@ fn finish(recovered: &mut Recovered) -> Result<(), OpenError> {
                 ),
             });
         }
-        // The hint may be ahead of what is left after entries were truncated.
+        // After a truncation, the recorded commit index may be past the last entry.
         let last = group.slots.back().map(|slot| EntryId {
             term: slot.term,
             index: group.first + group.slots.len() as u64 - 1,

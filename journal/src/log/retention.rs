@@ -1,4 +1,4 @@
-//! Which segments hold which entries, for deciding how far to trim.
+//! Maps entries to segments, to decide how far the journals must be trimmed.
 
 use super::Log;
 
@@ -10,7 +10,8 @@ impl Log {
         (segment != 0).then_some(segment)
     }
 
-    /// The oldest of the newest segments that together hold `bytes`; `None` if no segment is older than that.
+    /// The oldest segment to keep in order to retain `bytes` of WAL; `None` if that leaves nothing
+    /// to remove.
     pub(crate) fn oldest_segment_within(&self, bytes: u64) -> Option<u64> {
         let newest_first: Vec<_> = {
             let state = self.shared.state.lock();

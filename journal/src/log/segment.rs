@@ -1,8 +1,9 @@
-//! Segment files: their names, how one comes to be and how it goes.
+//! Names, preallocates and activates segment files.
 //!
-//! A segment is prepared under another name (`spare-N.segment`), gets its header, is synced, and only then renamed to
-//! `N.log` and the directory synced. So a file named `.log` always has a valid header, and everything else may be
-//! thrown away. The next segment's header says where the records of this one end.
+//! A segment is prepared as `spare-N.segment`. To activate it, the writer writes and syncs its
+//! header, renames it to `N.log` and syncs the directory. So a `.log` file always has a valid
+//! header, and recovery may delete any spare. The header also records where the previous segment's
+//! records end.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,10 +13,10 @@ use runtime::files::{File, Files};
 
 use super::format::SegmentHeader;
 
-/// Zeros are written in pieces of this many bytes.
+/// The size of each write when zero-filling a segment.
 const ZEROS_BYTES: usize = 1 << 20;
 
-/// An empty segment file without a place in the log yet.
+/// A preallocated segment file that is not yet part of the WAL.
 pub(crate) struct Spare {
     pub path: PathBuf,
     pub file: Arc<dyn File>,
@@ -42,8 +43,8 @@ pub(crate) fn is_spare_name(name: &str) -> bool {
     name.starts_with("spare-") && name.ends_with(".segment")
 }
 
-/// Makes an empty segment with room for `bytes`. All of them are written, so that later writes change no metadata of the
-/// file system and fsync is as cheap as it can be.
+/// Creates a spare segment of `bytes` bytes. It is zero-filled, so that later writes change no file
+/// system metadata and fsync is cheap.
 pub(crate) fn prepare(files: &dyn Files, path: PathBuf, bytes: u64) -> io::Result<Spare> {
     let file = files.create(&path)?;
     let filled = (|| {
@@ -60,14 +61,14 @@ pub(crate) fn prepare(files: &dyn Files, path: PathBuf, bytes: u64) -> io::Resul
     match filled {
         Ok(()) => Ok(Spare { path, file, bytes }),
         Err(error) => {
-            // Best effort: what is left is thrown away at the next start.
+            // Best effort: recovery removes any spare that remains.
             let _ = files.remove(&path);
             Err(error)
         }
     }
 }
 
-/// Gives an empty segment its place in the log. Durable on return.
+/// Makes a spare the next segment of the WAL. The change is durable on return.
 pub(crate) fn activate(
     files: &dyn Files,
     directory: &Path,

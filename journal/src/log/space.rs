@@ -1,10 +1,10 @@
-//! Room for entries, set aside before they are offered to the group.
+//! Reserves WAL space for an entry before it is proposed to Raft.
 //!
-//! Once an entry is in a Raft group's hands its append must not fail: that would stop the group. So room is set aside
-//! first. It is granted if everything set aside fits into what is left of the current segment or into the prepared one,
-//! with a reserve on top for votes, purge positions and snapshots. If not, a segment is prepared; if that fails for lack
-//! of space, the caller hears [`NoRoom::Full`] and nothing has been appended. The next caller tries again, so the log
-//! recovers by itself as soon as there is space.
+//! A log write that fails stops the Raft group, so a full disk must be detected earlier. A
+//! reservation is granted if all reservations together fit in the rest of the current segment or in
+//! the spare, with a margin for votes, purge positions and snapshots. Otherwise the housekeeper
+//! prepares a segment. If that fails, the caller gets [`ReserveError::Full`] and nothing is
+//! appended. The next caller retries, so the WAL resumes as soon as space is freed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +15,10 @@ use super::format::{DATA_START, record_bytes};
 use super::{Log, Shared};
 use crate::error::LogFailure;
 
-/// No reservation is larger.
+/// The largest reservation.
 const ROOM_BYTES_MAX: u64 = 512 << 20;
 
-/// Room set aside; given back when the entry is written, or when dropped.
+/// Reserved WAL space. It is released when the entry is written, or on drop.
 pub struct Room {
     bytes: u64,
     returned: AtomicBool,
@@ -31,17 +31,18 @@ impl std::fmt::Debug for Room {
     }
 }
 
-/// Why no room was granted.
+/// Why a reservation failed.
 #[derive(Debug)]
 pub enum NoRoom {
     /// No segment could be prepared.
     Full { reason: String },
-    /// The log has stopped.
+    /// The WAL has stopped.
     Failed(LogFailure),
 }
 
 impl Room {
-    /// The room as the writer gives it back, under its own lock.
+    /// Makes the writer responsible for releasing the reservation. Returns its bytes, or zero on a
+    /// second call.
     pub(crate) fn take_back(&self) -> u64 {
         if self.returned.swap(true, Ordering::AcqRel) { 0 } else { self.bytes }
     }
@@ -58,20 +59,22 @@ impl Drop for Room {
 
 enum Answer {
     Granted,
-    /// Others hold the room: wait until they are written.
+    /// Other reservations hold the space. Retry when their entries are written.
     Wait,
-    /// A segment must be prepared; the number of the attempt to wait for.
+    /// A new segment is needed. Holds the number of the allocation attempt to wait for.
     Prepare(u64),
 }
 
 impl Log {
-    /// Sets room aside for an entry with a payload of this size. Waits while entries before it are being written.
+    /// Reserves space for an entry with a payload of this size. May wait for earlier entries to be
+    /// written.
     pub async fn reserve(&self, payload_bytes: usize) -> Result<Room, NoRoom> {
         self.reserve_together([payload_bytes]).await
     }
 
-    /// The same for several entries that are appended together. Never piece by piece: who holds some room while waiting
-    /// for more can wait for ever. Very much at once is granted as if it were less; the writer then waits for space.
+    /// Reserves space for several entries in one step, because holding one reservation while
+    /// waiting for another can deadlock. The reservation is capped at `RESERVATION_BYTES_MAX`; the
+    /// writer waits for any space beyond that.
     pub async fn reserve_together(
         &self,
         payloads: impl IntoIterator<Item = usize>,
@@ -83,7 +86,7 @@ impl Log {
         loop {
             let notified = shared.room.notified();
             tokio::pin!(notified);
-            // From here on no notification is missed.
+            // Register before checking, so that no notification is missed.
             notified.as_mut().enable();
             match shared.ask_for_room(bytes, asked)? {
                 Answer::Granted => {
@@ -135,7 +138,7 @@ impl Shared {
         let wanted = (bytes + 2 * reserve + DATA_START).max(self.config.segment_bytes);
         space.wanted = Some(space.wanted.unwrap_or(0).max(wanted));
         self.housekeeping.notify_all();
-        // An attempt may be under way for less: only one that begins after now counts.
+        // An attempt in progress may be for a smaller segment, so wait for one that starts later.
         let attempt = asked.unwrap_or(space.attempts + 1 + u64::from(space.preparing));
         Ok(Answer::Prepare(attempt))
     }

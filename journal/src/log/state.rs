@@ -1,4 +1,5 @@
-//! What the log keeps in memory, shared by its callers, its writer and its housekeeper.
+//! The WAL's in-memory state: each group's index, the request queue, free space and the entry
+//! cache.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
@@ -41,18 +42,18 @@ impl StoredVote {
     }
 }
 
-/// An entry as it goes in and comes out.
+/// An entry as it is appended and read.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
     pub id: EntryId,
     pub payload: Bytes,
-    /// The payload in memory, so that recent entries need no decoding.
+    /// The decoded payload, cached so that recent entries need no decoding.
     pub decoded: Option<Arc<JournalEntry>>,
-    /// Room set aside for the entry, given back when it is written.
+    /// The space reserved for the entry, released when it is written.
     pub room: Option<Arc<super::space::Room>>,
 }
 
-/// Everything of a group but its entries. Repeated at the start of each segment.
+/// A group's persistent state other than its entries. Repeated at the start of each segment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupMetadata {
     pub vote: Option<StoredVote>,
@@ -61,16 +62,16 @@ pub(crate) struct GroupMetadata {
     pub snapshot: Option<Bytes>,
 }
 
-/// Where an entry is.
+/// The location of one entry, in a group's in-memory index.
 pub(crate) struct Slot {
     pub term: u64,
-    /// Tells entries with the same index apart; 0 for those found at the start.
+    /// Distinguishes an entry from a truncated one with the same index. Zero for recovered entries.
     pub ticket: u64,
-    /// 0 until written.
+    /// The segment's sequence number; zero until the entry is written.
     pub segment: u64,
     pub offset: u32,
     pub payload_bytes: u32,
-    /// Always there until written; afterwards as long as the cache has room.
+    /// Always set until the entry is written, and afterwards until it is evicted.
     pub cached: Option<Arc<Cached>>,
 }
 
@@ -104,10 +105,10 @@ impl Group {
     }
 }
 
-/// Called once, when what it belongs to is durable or never will be.
+/// Called exactly once, when its request is durable or has failed.
 pub type Completion = Box<dyn FnOnce(Result<(), LogFailure>) + Send>;
 
-/// What waits for the writer.
+/// A request in the writer's queue.
 pub(crate) enum Request {
     Append { group: u32, entries: Vec<(LogEntry, u64)>, done: Completion },
     Truncate { group: u32, keep: Option<EntryId> },
@@ -121,21 +122,22 @@ pub(crate) struct LiveSegment {
     pub file: Arc<dyn File>,
 }
 
-/// The room for records.
+/// Accounting of free and reserved WAL space.
 #[derive(Default)]
 pub(crate) struct Space {
-    /// Left in the segment that is written now.
+    /// The free bytes in the current segment.
     pub current_left: u64,
     pub spare: Option<Spare>,
-    /// Asked of the housekeeper: a spare of at least this many bytes.
+    /// The minimum size of the spare that the housekeeper is asked to prepare.
     pub wanted: Option<u64>,
-    /// The housekeeper is at work on a spare.
+    /// Whether the housekeeper is preparing a spare.
     pub preparing: bool,
-    /// Counts the housekeeper's attempts, so that a waiter knows that its own has been made.
+    /// The number of finished allocation attempts, by which a waiter recognizes the one that it
+    /// asked for.
     pub attempts: u64,
     /// Why the last attempt failed, if it did.
     pub problem: Option<Arc<std::io::Error>>,
-    /// Set aside for entries that are not written yet.
+    /// The bytes reserved for entries that are not yet written.
     pub reserved: u64,
 }
 
@@ -143,13 +145,13 @@ pub(crate) struct State {
     pub groups: BTreeMap<u32, Group>,
     pub segments: BTreeMap<u64, LiveSegment>,
     pub queue: VecDeque<Request>,
-    /// Groups whose committed position changed since the last batch: written along with the next one.
+    /// The commit indexes that changed since the last batch. They are written with the next one.
     pub committed: HashMap<u32, EntryId>,
     pub space: Space,
-    /// For the housekeeper: segments that no group needs, oldest first.
+    /// Segments that no group needs, oldest first, for the housekeeper to remove.
     pub obsolete: VecDeque<(u64, LiveSegment)>,
     pub failure: Option<LogFailure>,
-    /// No more requests; the writer ends when the queue is empty.
+    /// New requests are rejected, and the writer exits when the queue is empty.
     pub closing: bool,
     pub writer_ended: bool,
     pub housekeeper_ended: bool,
@@ -157,7 +159,7 @@ pub(crate) struct State {
     pub cache: Cache,
 }
 
-/// Where the writer has put an entry.
+/// The offset at which the writer has placed an entry.
 pub(crate) struct Placed {
     pub group: u32,
     pub index: u64,
@@ -165,20 +167,21 @@ pub(crate) struct Placed {
     pub offset: u32,
 }
 
-/// Which written entries are kept in memory; the oldest go first.
+/// Tracks the written entries that are cached, for eviction in FIFO order.
 #[derive(Default)]
 pub(crate) struct Cache {
     pub bytes: u64,
     pub order: VecDeque<(u32, u64, u64)>,
-    /// At least as many as there are places in `order` whose entries have left their groups.
+    /// An upper bound on the elements of `order` whose entries were truncated or purged.
     forgotten: usize,
 }
 
-/// What a cached entry costs besides its payload.
+/// The memory charged for a cached entry in addition to its payload.
 const CACHED_ENTRY_BYTES: u64 = 128;
 
 impl State {
-    /// Notes that entries have been written to a segment and drops the oldest ones if the cache is too large.
+    /// Records the location of written entries, and evicts the oldest cached entries while the
+    /// cache exceeds `maximum` bytes.
     pub fn written(&mut self, placed: &[Placed], segment: u64, maximum: u64) {
         for run in placed.chunk_by(|one, next| one.group == next.group) {
             let Some(group) = run.first().and_then(|first| self.groups.get_mut(&first.group))
@@ -210,7 +213,7 @@ impl State {
         }
     }
 
-    /// Takes slots out of the cache's account when they leave the group.
+    /// Removes truncated or purged entries from the cache's accounting.
     pub fn forget(&mut self, slots: impl IntoIterator<Item = Slot>) {
         for slot in slots {
             if slot.segment != 0 && slot.cached.is_some() {
@@ -218,7 +221,7 @@ impl State {
                 self.cache.forgotten += 1;
             }
         }
-        // Their places in the order are passed over; if most are such, the order is cleaned.
+        // Eviction skips stale elements of `order`. Compact the queue when most of it is stale.
         if self.cache.order.len() > 4096 && self.cache.forgotten > self.cache.order.len() / 2 {
             self.cache.forgotten = 0;
             let groups = &self.groups;

@@ -1,7 +1,7 @@
-//! The writer as a task of a runtime, for simulations in which one thread is everything and a seed decides what happens.
+//! Runs the writer as a tokio task, for single-threaded deterministic simulation.
 //!
-//! What it writes, syncs and completes, and in which order, is the writer's own code. The housekeeper's work is done
-//! between batches. A full disk cannot be waited for here: it stops the log.
+//! The task uses the production writer, and does the housekeeper's work between batches. It cannot
+//! block on a full disk, so that stops the WAL.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use super::housekeeper;
 use super::state::State;
 use super::writer::Writer;
 
-/// How long the disk takes for each batch; what is requested meanwhile goes with it.
+/// Returns the simulated time that the disk takes for a batch. Requests that arrive during this
+/// time join the batch.
 #[derive(Clone)]
 pub struct Pace(pub Arc<dyn Fn() -> Duration + Send + Sync>);
 
@@ -24,7 +25,7 @@ impl fmt::Debug for Pace {
     }
 }
 
-/// Wakes the writer, thread or task.
+/// Wakes the writer, whether it is a thread or a task.
 #[derive(Default)]
 pub(crate) struct Bell {
     thread: Condvar,
@@ -41,13 +42,13 @@ impl Bell {
         }
     }
 
-    /// For a thread.
+    /// Blocks the writer's thread until it is notified.
     pub fn wait(&self, state: &mut MutexGuard<'_, State>) {
         self.thread.wait(state);
     }
 }
 
-/// Runs until the log is closed or broken.
+/// Writes batches until the WAL is closed or poisoned.
 pub(crate) async fn write(mut writer: Writer, pace: Pace) {
     let shared = writer.shared.clone();
     loop {

@@ -1,4 +1,4 @@
-//! Tests of the log by itself: what it keeps, what it refuses, what it costs.
+//! Tests of the WAL without Raft: persistence, group commit, full disks and corruption.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) fn open(files: &SimulatedFiles) -> Result<Log, OpenError> {
     Log::open(Arc::new(files.clone()), config())
 }
 
-/// A payload that says which entry it belongs to.
+/// A deterministic payload that identifies its entry.
 pub(super) fn payload(group: u32, id: EntryId, length: usize) -> Bytes {
     let mut bytes = format!("{group}/{}/{}/", id.term, id.index).into_bytes();
     let mut state = (u64::from(group) << 40) ^ (id.term << 20) ^ id.index ^ 0x9e37_79b9;
@@ -69,7 +69,7 @@ fn segment_files(files: &SimulatedFiles) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_log_returns_everything_after_reopening_over_many_segments() {
+fn wal_reopens_with_all_records_across_segments() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     for index in 0..400 {
@@ -96,7 +96,7 @@ fn the_log_returns_everything_after_reopening_over_many_segments() {
 }
 
 #[test]
-fn truncated_entries_stay_away_and_others_take_their_place() {
+fn wal_truncation_survives_reopen() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, (0..10).map(|index| entry(1, 1, index, 50)).collect()).expect("appended");
@@ -113,7 +113,7 @@ fn truncated_entries_stay_away_and_others_take_their_place() {
 }
 
 #[test]
-fn segments_go_when_no_group_needs_them_and_votes_and_snapshots_stay() {
+fn purge_removes_unneeded_segments_and_keeps_metadata() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     let vote = StoredVote { term: 1, node: 1, committed: true };
@@ -128,7 +128,8 @@ fn segments_go_when_no_group_needs_them_and_votes_and_snapshots_stay() {
     wait(|done| log.purge(1, upto, done)).expect("purged");
     assert_eq!(log.segment_count(), before, "group 2 needs the first segment");
     wait(|done| log.purge(2, EntryId { term: 1, index: 0 }, done)).expect("purged");
-    // Segments go after the completion; what is asked next comes after that.
+    // Segments are collected after the purge completes. Waiting for another request waits for that
+    // too.
     wait(|done| log.save_vote(2, vote, done)).expect("saved");
     assert!(log.segment_count() <= 2, "{}", log.segment_count());
     assert_eq!(read_all(&log, 1).len(), 10);
@@ -145,7 +146,7 @@ fn segments_go_when_no_group_needs_them_and_votes_and_snapshots_stay() {
 }
 
 #[test]
-fn many_waiting_appends_share_one_fsync() {
+fn group_commit_shares_one_fsync() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     files.stall_syncs(true);
@@ -169,7 +170,7 @@ fn many_waiting_appends_share_one_fsync() {
 
 /// Checks: D1
 #[test]
-fn a_failed_fsync_poisons_the_log_for_good() {
+fn failed_fsync_poisons_wal() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");
@@ -188,7 +189,7 @@ fn a_failed_fsync_poisons_the_log_for_good() {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_and_recovers_without_a_restart() {
+async fn reservation_fails_on_full_disk_until_space_is_freed() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     files.set_capacity(Some(files.allocated_bytes()));
@@ -224,7 +225,7 @@ async fn a_full_disk_refuses_and_recovers_without_a_restart() {
 }
 
 #[tokio::test]
-async fn room_that_is_not_used_is_given_back() {
+async fn reservation_is_released_on_drop_and_on_write() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     for _ in 0..1000 {
@@ -240,9 +241,9 @@ async fn room_that_is_not_used_is_given_back() {
     assert_eq!(read_all(&open(&files).expect("opens"), 1).len(), 1);
 }
 
-/// Checks: D1. A flipped bit anywhere in what is known to be durable is refused, never silently cut.
+/// Checks: D1. A flipped bit in bytes known to be durable fails recovery and is never truncated.
 #[test]
-fn a_corrupt_middle_is_refused_and_named() {
+fn recovery_reports_file_and_offset_of_corruption() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     for index in 0..200 {
@@ -262,7 +263,7 @@ fn a_corrupt_middle_is_refused_and_named() {
         }
         files.flip_bit(&segments[position], offset, 3);
     }
-    // In the last segment with entries, which a crash left open: damage before a later batch.
+    // Damage in the last segment is corruption too, if a later batch follows it.
     let last = segments.last().expect("there is one");
     files.flip_bit(last, 4200, 1);
     assert!(matches!(open(&files), Err(OpenError::Corrupt { .. })));
@@ -275,7 +276,7 @@ fn a_corrupt_middle_is_refused_and_named() {
 }
 
 #[test]
-fn a_newer_and_a_foreign_segment_are_refused() {
+fn recovery_rejects_newer_and_foreign_segments() {
     let files = SimulatedFiles::new();
     open(&files).expect("opens").close();
     let path = segment_files(&files).remove(0);
@@ -293,7 +294,7 @@ fn a_newer_and_a_foreign_segment_are_refused() {
 }
 
 #[test]
-fn a_read_only_disk_is_refused_with_nothing_changed() {
+fn open_fails_on_read_only_disk_without_changes() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");
@@ -305,7 +306,7 @@ fn a_read_only_disk_is_refused_with_nothing_changed() {
 }
 
 #[test]
-fn an_idle_log_does_nothing() {
+fn idle_wal_does_no_io() {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     append(&log, 1, vec![entry(1, 1, 0, 20)]).expect("appended");

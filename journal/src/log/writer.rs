@@ -1,8 +1,17 @@
-//! The writer: the one thread that writes the log.
+//! The writer: the only thread that writes the WAL. It implements group commit.
 //!
-//! It takes everything that waits, writes it with one vectored write and makes it durable with one `fdatasync`; what
-//! arrives meanwhile is the next batch. So one fsync serves all waiting appends of all groups, and nobody waits for a
-//! timer. When nothing waits the thread sleeps.
+//! The writer takes all queued requests, writes them with one vectored write, calls `fdatasync` and
+//! then runs their completions. Requests that arrive meanwhile form the next batch. So one fsync
+//! serves the appends of all groups, and no request waits for a timer.
+//!
+//! - A batch is written only after the previous one is durable. Recovery depends on this.
+//! - A failed fsync is never retried. It poisons the WAL before any completion reports it.
+//! - A new segment starts with a checkpoint of every group's metadata. An older segment is removed
+//!   only after a later checkpoint is durable and all its entries are purged.
+//!
+//! Example: the process dies after activating segment 8 and before syncing its checkpoint. Segment
+//! 7 has not been removed, so recovery reads the votes and snapshots from there, and writes a new
+//! checkpoint in segment 9.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -30,12 +39,12 @@ use crate::error::LogFailure;
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 /// Payloads up to this size are copied next to their header; larger ones are written from where they are.
 const COPY_BYTES_MAX: usize = 16 << 10;
-/// Memory that the writer keeps from batch to batch.
+/// The buffer capacity that the writer keeps between batches.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
-/// How long the writer waits before it tries again to get space on a full disk.
+/// The interval between retries on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
-/// A segment as the writer sees it.
+/// The information that the writer needs to decide when a segment is obsolete.
 pub(crate) struct WrittenSegment {
     pub sequence: u64,
     pub has_checkpoint: bool,
@@ -47,18 +56,18 @@ pub(crate) struct Writer {
     pub file: Arc<dyn File>,
     pub path: PathBuf,
     pub bytes: u64,
-    /// Where the next record goes.
+    /// The offset of the next record in the current segment.
     pub end: u64,
     /// Oldest first; the last one is being written.
     pub segments: Vec<WrittenSegment>,
-    /// As written, which may be behind what the groups know.
+    /// Each group's metadata as of the last written record. It may lag the shared state.
     pub metadata: BTreeMap<u32, GroupMetadata>,
-    /// Empty between batches; its memory is used again.
+    /// Empty between batches; kept to reuse its buffers.
     pub batch: Batch,
     pub metrics: WriterMetrics,
 }
 
-/// A record that is to be written.
+/// A record to be written.
 struct Record {
     group: u32,
     kind: Kind,
@@ -67,7 +76,8 @@ struct Record {
     ticket: u64,
 }
 
-/// One request's records, which stay together unless they are too many for one segment.
+/// One request's records and its completion. The records may span batches and segments; the
+/// completion runs after the last.
 struct Work {
     records: Records,
     done: Option<Completion>,
@@ -79,7 +89,7 @@ enum Records {
 }
 
 impl Iterator for Records {
-    /// With the room that was set aside for it.
+    /// A record, and the bytes that were reserved for it.
     type Item = (Record, u64);
 
     fn next(&mut self) -> Option<(Record, u64)> {
@@ -95,7 +105,7 @@ impl Iterator for Records {
     }
 }
 
-/// What is written and made durable together.
+/// The records that one write and one fsync make durable.
 #[derive(Default)]
 pub(crate) struct Batch {
     /// Headers, small payloads and padding.
@@ -113,7 +123,7 @@ enum Piece {
 }
 
 impl Batch {
-    /// Forgets the batch but keeps its memory, unless it was an unusual one.
+    /// Empties the batch and keeps up to `KEPT_ARENA_BYTES` of its buffer.
     fn clear(&mut self) {
         self.arena.clear();
         self.arena.shrink_to(KEPT_ARENA_BYTES);
@@ -186,7 +196,7 @@ impl Batch {
 }
 
 impl Writer {
-    /// Runs until the log is closed or broken.
+    /// Writes batches until the WAL is closed or poisoned.
     pub fn run(mut self) {
         while let Some((work, hints)) = self.wait() {
             if !self.write_or_stop(work, hints) {
@@ -196,12 +206,12 @@ impl Writer {
         self.end();
     }
 
-    /// `false`: the log is broken.
+    /// Writes the requests. On an error, poisons the WAL, fails the requests and returns false.
     pub fn write_or_stop(&mut self, work: VecDeque<Request>, hints: HashMap<u32, EntryId>) -> bool {
         let written = self.write(work, hints);
         self.shared.progress.is_writing.store(false, Ordering::Relaxed);
         let Err((failure, waiting)) = written else { return true };
-        // First the log is stopped, then they hear: who hears and asks again must not be accepted.
+        // Poison first, so that a caller who sees the error and retries is rejected.
         self.shared.poison(failure.clone());
         for done in waiting {
             done(Err(failure.clone()));
@@ -209,7 +219,7 @@ impl Writer {
         false
     }
 
-    /// Says that nothing more is written.
+    /// Records that the writer has exited, and wakes everything that waits for it.
     pub fn end(&self) {
         let mut state = self.shared.state.lock();
         state.writer_ended = true;
@@ -219,7 +229,8 @@ impl Writer {
         self.shared.room.notify_waiters();
     }
 
-    /// Sleeps until something waits; takes all of it.
+    /// Blocks until requests are queued, and takes them all, with the changed commit indexes.
+    /// Returns `None` when the WAL is closing or poisoned.
     pub fn wait(&mut self) -> Option<(VecDeque<Request>, HashMap<u32, EntryId>)> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
@@ -297,7 +308,8 @@ impl Writer {
         self.segments.last().map_or(0, |segment| segment.sequence)
     }
 
-    /// Keeps up with what the records say.
+    /// Updates the segment's highest indexes or the group's metadata for a record that joins the
+    /// batch.
     fn note(&mut self, record: &Record) {
         if record.kind == Kind::Entry {
             if let Some(segment) = self.segments.last_mut() {
@@ -317,7 +329,7 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs; then everything in the batch is durable, and whoever waits for it hears so.
+    /// Writes and syncs the batch, releases its `reserved_bytes`, and runs the completions.
     fn write_batch(
         &mut self,
         batch: &Batch,
@@ -353,8 +365,8 @@ impl Writer {
         loop {
             match self.file.write_vectored_at(&slices, self.end) {
                 Ok(()) => return Ok(()),
-                // Space was reserved, but some file systems promise more than they have. Nothing is durable and nothing
-                // was acknowledged: the same bytes can be written again.
+                // Some file systems run out of space even for preallocated blocks. Nothing of this
+                // batch was acknowledged, so it is safe to write the same bytes again.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     let mut state = self.shared.state.lock();
                     if state.closing || self.shared.in_task {
@@ -371,8 +383,8 @@ impl Writer {
         LogFailure::Files { file: self.path.clone(), doing, error: Arc::new(error) }
     }
 
-    /// Goes on in the next segment, which starts with all groups' metadata. Waits on a full disk: entries have their
-    /// room before they get here, so what waits is at most the groups' own bookkeeping.
+    /// Switches to the next segment and writes its checkpoint. Blocks on a full disk. Entries have
+    /// reserved their space, so only metadata records can be blocked here.
     fn rotate(&mut self, record_bytes: u64) -> Result<(), LogFailure> {
         let checkpoint = self.checkpoint_records();
         let checkpoint_bytes: u64 =
@@ -403,7 +415,8 @@ impl Writer {
         self.segments.push(WrittenSegment { sequence, has_checkpoint: false, highest });
     }
 
-    /// Repeats the metadata at the start of the current segment, so that older segments can go.
+    /// Writes every group's metadata at the start of the current segment, so that older segments
+    /// can be removed.
     pub fn write_checkpoint_now(&mut self) -> Result<(), LogFailure> {
         let checkpoint = self.checkpoint_records();
         self.write_checkpoint(checkpoint)
@@ -472,7 +485,7 @@ impl Writer {
             } else {
                 self.shared.rotation.wait(&mut state);
             }
-            // A full disk is waited for; anything else will not get better.
+            // Keep waiting on a full disk. Any other error is permanent.
             if state.space.attempts > attempts
                 && let Some(error) = &state.space.problem
                 && (state.closing
@@ -486,12 +499,12 @@ impl Writer {
         }
     }
 
-    /// Has the next segment prepared when half of this one is used.
+    /// Asks the housekeeper for the next segment once the current one is half full.
     fn ask_for_spare(&self) {
         let mut state = self.shared.state.lock();
         let space = &mut state.space;
         let half_used = self.end > self.bytes / 2;
-        // After a failure only those who need the space ask again.
+        // After a failed allocation, only a request that needs the space retries.
         let idle = space.wanted.is_none() && !space.preparing && space.problem.is_none();
         if half_used && idle && space.spare.is_none() {
             space.wanted = Some(self.shared.config.segment_bytes);
@@ -499,7 +512,8 @@ impl Writer {
         }
     }
 
-    /// Hands segments that no group needs to the housekeeper, oldest first.
+    /// Queues obsolete segments for removal, oldest first. A segment is obsolete when its entries
+    /// are purged and a later segment has a checkpoint.
     pub fn collect_obsolete(&mut self) {
         let mut obsolete = 0;
         for (position, segment) in self.segments.iter().enumerate() {

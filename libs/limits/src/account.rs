@@ -22,7 +22,8 @@ pub trait Supervisor: Send + Sync {
     /// Fails if the statement was cancelled or has timed out.
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>>;
 
-    /// The statement occupies a [`ThreadKind::Shared`] thread for long: moves the other connections elsewhere.
+    /// Called when the statement has occupied a [`ThreadKind::Shared`] thread for too long. Moves
+    /// the other connections to another thread.
     fn unblock_thread(&self);
 }
 
@@ -40,7 +41,7 @@ pub struct Account {
     retained: Retained,
 }
 
-/// A thread's work for an account.
+/// Links the current thread to the account that it works for.
 struct Attachment {
     account: Arc<Account>,
     kind: Cell<ThreadKind>,
@@ -126,7 +127,7 @@ pub fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     }
 }
 
-/// The owner of what the current session retains.
+/// The owner of the current session's retained values.
 pub(crate) fn retained() -> Option<Retained> {
     ATTACHED.with_borrow(|attached| Some(attached.as_ref()?.account.retained.clone()))
 }
@@ -145,7 +146,7 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Work without a session, such as a step of a job, is charged from here on.
+/// Starts a new charge for work without a session, such as a step of a job.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());

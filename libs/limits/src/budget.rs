@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fuller_the_node_the_smaller_the_statements_that_fail() {
+    fn budget_rejects_smaller_statements_as_node_memory_fills() {
         let budget = Budget { statement_bytes: 100 << 20, node_bytes: 800 << 20 };
         for (statement_kib, node_mib, admitted) in [
             (100 << 10, 800, true),

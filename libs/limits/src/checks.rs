@@ -14,7 +14,7 @@ pub const STACK_BYTES: usize = 32 << 20;
 /// With less stack than this, work moves to a new stack.
 const MINIMUM_STACK_BYTES: usize = STACK_BYTES / 4;
 
-/// Smaller allocations are noticed soon enough after the fact.
+/// Smaller allocations are not checked in advance; the next check counts them.
 const RESERVE_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// The value of [`STACK_FLOOR`] outside of [`catch`].

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use crate::account;
 
-/// Owns what was passed to [`retain`] on its behalf. Every [`crate::Account`] has one.
+/// Owns the values that [`retain`] keeps for one session or job. Every [`crate::Account`] has one.
 #[derive(Clone, Default)]
 pub struct Retained(Arc<Mutex<HashMap<usize, Arc<dyn Any + Send + Sync>>>>);
 

@@ -1,4 +1,4 @@
-//! The limits as a statement meets them, with the counting allocator installed.
+//! Tests of the stack, memory and cancellation checks, with the counting allocator installed.
 
 use std::alloc::System;
 use std::error::Error;
@@ -48,7 +48,7 @@ fn endless_recursion_is_an_error() {
 }
 
 #[test]
-fn an_endless_loop_unblocks_its_thread_once_and_sees_the_cancel() {
+fn endless_loop_unblocks_thread_once_and_is_cancelled() {
     let session = Arc::new(Session { cancelled: true, ..Session::default() });
     let result = run(Arc::clone(&session), || (0..u64::MAX).for_each(|_| limits::check()));
     assert!(matches!(result, Err(Exceeded::Interrupted(_))));

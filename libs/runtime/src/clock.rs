@@ -1,4 +1,4 @@
-//! The clock: the only place where time comes from.
+//! The [`Clock`] trait, through which all other crates read the time.
 
 mod kernel;
 mod system;
@@ -11,13 +11,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::{ClockReading, Timestamp};
 
-/// Tells an interval that contains cluster time.
+/// Returns an interval that contains cluster time.
 ///
-/// Contract: `earliest` and `latest` never go back between two calls on one clock object.
+/// Contract: `earliest` and `latest` never decrease between two calls on one clock.
 pub trait Clock: Send + Sync {
     fn now(&self) -> ClockReading;
 
-    /// False while the node has not compared clocks with others for too long: `latest` may then be behind their commits.
+    /// False if the node has not compared clocks with other nodes for too long. `latest` may then
+    /// be behind their commit timestamps.
     fn is_synchronized(&self) -> bool {
         true
     }
@@ -32,19 +33,20 @@ pub trait Clock: Send + Sync {
         Duration::ZERO
     }
 
-    /// What another process of this machine gives to [`SystemClock::import`] to tell the same time.
+    /// The state that another process on this machine passes to [`SystemClock::import`] to follow
+    /// this clock.
     fn export(&self) -> ClockState {
         ClockState::default()
     }
 }
 
-/// The time of day as the machine tells it, jumps and all.
+/// The machine's wall clock, which may jump in either direction.
 pub fn machine_time() -> Timestamp {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX / 2))
 }
 
-/// A clock that a test moves by hand.
+/// A clock that only advances when a test tells it to.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     now: AtomicU64,

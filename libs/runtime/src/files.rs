@@ -1,15 +1,15 @@
-//! Files behind traits, so that tests can lose power, fill the disk and break fsync.
+//! File system traits, so that tests can simulate power loss, a full disk and fsync failures.
 //!
-//! Two implementations: [`SystemFiles`] is the operating system's; [`SimulatedFiles`] lives in memory, remembers which
-//! writes were synced and on a crash keeps, drops, tears or reorders the others, decided by a seed.
+//! [`SystemFiles`] is the operating system's file system. [`SimulatedFiles`] is in memory, and on a
+//! simulated crash keeps, drops or tears each unsynced write.
 //!
-//! The rules that both keep, and that callers may rely on (nothing more):
+//! Callers may rely on these rules and no others:
 //!
-//! - What was written is visible to later reads at once, but survives a power loss only after [`File::sync_data`] or
-//!   [`File::sync_all`] of that file returned `Ok`.
-//! - A file's name survives only after [`Files::sync_directory`] of its directory; syncing the file is not enough.
-//! - A rename is atomic: after a power loss the old name or the new one is there, never half.
-//! - After a failed sync nothing is known about the writes before it. A second sync that succeeds proves nothing.
+//! - A write is visible to later reads immediately, but survives a power loss only after
+//!   [`File::sync_data`] or [`File::sync_all`] has returned `Ok` for that file.
+//! - A file's name is durable only after [`Files::sync_directory`]. Syncing the file is not enough.
+//! - A rename is atomic: after a power loss, either the old or the new name exists.
+//! - After a failed sync, the state of earlier writes is unknown, even if a second sync succeeds.
 
 mod simulated;
 mod system;
@@ -23,7 +23,8 @@ pub use system::SystemFiles;
 
 /// A file system.
 pub trait Files: Send + Sync {
-    /// Creates a directory and its parents; fine if it is there. Its name in its parent is durable on return.
+    /// Creates a directory and its parents, unless it exists. Its entry in its parent is durable on
+    /// return.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a file that must not exist, for reading and writing.
@@ -50,15 +51,17 @@ pub trait Files: Send + Sync {
 
 /// An open file. All offsets are explicit, so that one handle can be shared by threads.
 pub trait File: Send + Sync {
-    /// Writes all of `bytes` at `offset`. After an error any part of them may have been written.
+    /// Writes all of `bytes` at `offset`. After an error, any part of them may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_vectored_at(&[io::IoSlice::new(bytes)], offset)
     }
 
-    /// Writes all slices one after the other from `offset`. After an error any part of them may have been written.
+    /// Writes the slices contiguously from `offset`. After an error, any part of them may have been
+    /// written.
     fn write_vectored_at(&self, slices: &[io::IoSlice<'_>], offset: u64) -> io::Result<()>;
 
-    /// Reads into `buffer` from `offset`; returns how much there was, less than asked only at the file's end.
+    /// Reads into `buffer` from `offset` and returns the number of bytes read, which is short only
+    /// at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Makes the contents (and what is needed to read them back, such as the length) durable.
@@ -67,11 +70,11 @@ pub trait File: Send + Sync {
     /// Makes contents and attributes durable.
     fn sync_all(&self) -> io::Result<()>;
 
-    /// Cuts or extends (with zeros).
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 
-    /// Reserves space for the first `bytes` bytes and makes the file at least that long; what is new reads as zeros.
-    /// Fails with [`io::ErrorKind::StorageFull`] if there is no room.
+    /// Allocates the first `bytes` bytes, extending the file with zeros if necessary. Fails with
+    /// [`io::ErrorKind::StorageFull`] if the disk is full.
     fn preallocate(&self, bytes: u64) -> io::Result<()>;
 
     /// The file's length in bytes.

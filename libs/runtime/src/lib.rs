@@ -1,7 +1,7 @@
-//! The outside world behind traits: clock, files, randomness. Background tasks also start here.
+//! Clock and file system traits, fault injection and task spawning.
 //!
-//! Everything that a test wants to break is here. Production code takes these traits; `clippy.toml` bans the standard
-//! library's own ways elsewhere.
+//! Production code uses these traits, so that tests can substitute simulated implementations.
+//! `clippy.toml` bans the standard library's equivalents elsewhere.
 
 pub mod clock;
 pub mod files;

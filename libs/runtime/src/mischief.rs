@@ -1,33 +1,34 @@
-//! Places where something legal and rare may happen, and marks of what a simulation should reach.
+//! Fault injection sites and coverage marks for simulation tests.
 //!
-//! A batch of one, a connection that breaks, a promise that is refused: all of it may happen at any time, and none of it
-//! happens often enough to be met together with something else. A simulation makes it happen: code asks at such a
-//! place whether it [`fires`], and says when it has [`reached`] something. Whoever simulates decides
-//! ([`install`]), from its seed. Without debug assertions no fault is injected, and the calls compile to nothing.
+//! Some events are legal at any time, but too rare to coincide in a test: a WAL batch of one, a
+//! broken connection, a rejected request to close a timestamp. At each such [`Site`], production
+//! code asks whether the fault [`fires`]. It also reports each [`Mark`] that it has [`reached`]. A
+//! simulator calls [`install`] and decides from its seed. Without debug assertions no fault is
+//! injected, and the calls compile to nothing.
 
 /// Whether this build can inject faults.
 pub const POSSIBLE: bool = cfg!(debug_assertions);
 
-/// A place.
+/// A place in the code at which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Site {
-    /// The log writes one request and leaves the others for the next batch.
+    /// The WAL writes one request and leaves the others for the next batch.
     LogBatchOfOne,
-    /// The log goes on in the next segment although this one has room.
+    /// The WAL switches to the next segment although the current one has space.
     LogSegmentCut,
-    /// The log has no room for an entry.
+    /// A WAL reservation fails as if the disk were full.
     LogNoRoom,
-    /// A connection between nodes breaks with something to be written.
+    /// A connection between nodes breaks with unsent frames.
     LinkBreaks,
-    /// An adjudicator has too much to do to promise.
+    /// An adjudicator rejects a request to close a timestamp, as if overloaded.
     PromiseRefused,
-    /// An outcome is told late.
+    /// An adjudicator delays the outcome of a commit.
     OutcomeLate,
-    /// A leadership is asked for again.
+    /// An adjudicator discards the result of `Journal::lead` and calls it again.
     LeadAgain,
-    /// A delivery is offered again later.
+    /// The crossbar postpones a delivery to storage.
     DeliveryLate,
-    /// Storage takes a delivery in one more part.
+    /// Storage applies a delivery in several batches.
     DeliverySplit,
 }
 
@@ -44,7 +45,7 @@ impl Site {
         Site::DeliverySplit,
     ];
 
-    /// As it stands among what was reached.
+    /// The site's name in a simulation's coverage report.
     pub fn name(self) -> &'static str {
         match self {
             Site::LogBatchOfOne => "buggify: log: a batch of one",
@@ -60,7 +61,7 @@ impl Site {
     }
 }
 
-/// Something that a campaign should have reached; otherwise its silence says nothing about it.
+/// A rare code path that a simulation campaign must reach, to show that it was tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     LogSegmentStarted,
@@ -105,7 +106,8 @@ impl Mark {
     }
 }
 
-/// Who decides, and hears what was reached. Called from any thread, often, and never for long.
+/// Decides which faults fire, and records coverage. It is called often and from any thread, so it
+/// must be fast.
 pub trait Mischief: Send + Sync {
     fn fires(&self, site: Site) -> bool;
     fn reached(&self, mark: Mark);
@@ -113,18 +115,18 @@ pub trait Mischief: Send + Sync {
 
 static INSTALLED: std::sync::OnceLock<Box<dyn Mischief>> = std::sync::OnceLock::new();
 
-/// For the rest of the process; `false` if somebody was installed before.
+/// Installs the injector for the rest of the process. Returns false if one is already installed.
 pub fn install(mischief: Box<dyn Mischief>) -> bool {
     INSTALLED.set(mischief).is_ok()
 }
 
-/// Whether it happens here and now.
+/// Whether to inject the fault on this call.
 #[inline]
 pub fn fires(site: Site) -> bool {
     POSSIBLE && INSTALLED.get().is_some_and(|mischief| mischief.fires(site))
 }
 
-/// It has happened.
+/// Records that the code path was executed.
 #[inline]
 pub fn reached(mark: Mark) {
     if POSSIBLE && let Some(mischief) = INSTALLED.get() {

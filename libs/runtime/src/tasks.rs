@@ -1,4 +1,4 @@
-//! Starts tokio tasks behind a pointer.
+//! Spawns boxed tokio tasks, to reduce code size.
 //!
 //! tokio compiles its task code, some 25 KB without optimization, once for each type of future or closure. Through these
 //! functions it is compiled once for each type of result, at the cost of an allocation per task. Tasks that start for every

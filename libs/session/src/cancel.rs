@@ -1,4 +1,4 @@
-//! How a session is reached from outside: cancelled, terminated, or asked to move.
+//! Signals to a session from outside: statement cancellation, termination and drain.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -32,9 +32,9 @@ pub struct CancelKey(pub Vec<u8>);
 #[repr(u8)]
 pub enum StopReason {
     None = 0,
-    /// The node shuts down, or `pg_terminate_backend`: 57P01 at once.
+    /// A node shutdown or `pg_terminate_backend`: the session fails with 57P01 immediately.
     Terminate = 2,
-    /// The node drains: 57P01 at the next transaction boundary.
+    /// The node is draining: the session fails with 57P01 at its next transaction boundary.
     Drain = 1,
     /// The cluster is no longer the primary, and the session listens or has advisory locks: 57P01 at once.
     Demotion = 3,
@@ -56,11 +56,11 @@ struct Signals {
     stop: AtomicU8,
     /// The session was open when its cluster stopped being the primary.
     has_seen_demotion: AtomicBool,
-    /// Wakes the session's task, which then looks at the others.
+    /// Wakes the session's task, which then checks the other fields.
     wake: Notify,
 }
 
-/// One live session.
+/// A handle for signalling one live session.
 #[derive(Clone)]
 pub struct SessionHandle {
     pub process_id: i32,
@@ -85,7 +85,7 @@ impl SessionHandle {
         self.signals.wake.notify_waiters();
     }
 
-    /// Forgets a cancellation that came while no statement ran.
+    /// Discards a cancellation that arrived while no statement was running.
     pub fn clear_cancel(&self) {
         self.signals.cancel.store(false, Ordering::SeqCst);
     }
@@ -111,13 +111,14 @@ impl SessionHandle {
         }
     }
 
-    /// Resolves when somebody cancels, stops or wakes the session after this call, even before the future is polled: signals
-    /// that are looked at between the two are either seen or heard.
+    /// Resolves on any cancel, stop or wake after this call, even one that precedes the first poll.
+    /// Call this before checking the flags, so that no signal is missed.
     pub fn signalled(&self) -> Notified<'_> {
         self.signals.wake.notified()
     }
 
-    /// Has a session that waits for its client look around.
+    /// Wakes a session that is waiting for its client, so that it checks for signals and other
+    /// pending work.
     pub fn wake(&self) {
         self.signals.wake.notify_waiters();
     }
@@ -132,7 +133,8 @@ pub struct CancelRegistry {
 }
 
 impl CancelRegistry {
-    /// Registers a session; process ids are handed out by the caller. `None` if the id is taken.
+    /// Registers a session under a process id that the caller chooses. Returns `None` if the id is
+    /// in use.
     pub fn register(&self, process_id: i32, key: CancelKey) -> Option<SessionHandle> {
         let handle = SessionHandle {
             process_id,
@@ -163,7 +165,7 @@ impl CancelRegistry {
         self.databases.get(&process_id).map(|database| *database)
     }
 
-    /// The sessions that have a client.
+    /// The process ids of the sessions that have a client.
     pub fn clients(&self) -> HashSet<i32> {
         self.databases.iter().map(|entry| *entry.key()).collect()
     }
@@ -173,7 +175,6 @@ impl CancelRegistry {
         self.sessions.remove(&process_id);
     }
 
-    /// Whether the session lives.
     pub fn contains(&self, process_id: i32) -> bool {
         self.sessions.contains_key(&process_id)
     }
@@ -186,7 +187,8 @@ impl CancelRegistry {
         self.sessions.is_empty()
     }
 
-    /// A CancelRequest: the key is compared in constant time, and nothing tells the caller whether it fitted.
+    /// Handles a CancelRequest. The key is compared in constant time, and the caller does not learn
+    /// whether it matched.
     pub fn cancel(&self, process_id: i32, key: &[u8]) {
         if let Some(session) = self.sessions.get(&process_id) {
             let expected = &session.key.0;
@@ -198,7 +200,7 @@ impl CancelRegistry {
         }
     }
 
-    /// `pg_cancel_backend`; whether there is such a session.
+    /// Implements `pg_cancel_backend`. Returns whether the session exists.
     pub fn cancel_by_process(&self, process_id: i32) -> bool {
         self.sessions.get(&process_id).is_some_and(|session| {
             session.cancel_statement();
@@ -206,7 +208,7 @@ impl CancelRegistry {
         })
     }
 
-    /// `pg_terminate_backend`; whether there is such a session.
+    /// Implements `pg_terminate_backend`. Returns whether the session exists.
     pub fn terminate_by_process(&self, process_id: i32) -> bool {
         self.sessions.get(&process_id).is_some_and(|session| {
             session.stop(StopReason::Terminate);
@@ -214,7 +216,7 @@ impl CancelRegistry {
         })
     }
 
-    /// Ends a session at its next transaction boundary; whether there is such a session.
+    /// Ends a session at its next transaction boundary. Returns whether the session exists.
     pub fn drain_by_process(&self, process_id: i32) -> bool {
         self.sessions.get(&process_id).is_some_and(|session| {
             session.stop(StopReason::Drain);
@@ -258,7 +260,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_signal_between_looking_and_waiting_is_heard() {
+    async fn signal_before_first_poll_is_not_lost() {
         let registry = CancelRegistry::default();
         let handle = registry.register(7, CancelKey(vec![0; 4])).expect("free id");
         for signal in [SessionHandle::wake, SessionHandle::cancel_statement] {
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn process_ids_name_their_node_and_never_overflow() {
+    fn process_id_ranges_identify_node_without_overflow() {
         assert_eq!(process_ids(3), 3_000_000..4_000_000);
         for node in [0, PROCESS_ID_RANGES, PROCESS_ID_RANGES + 1, u32::MAX] {
             let ids = process_ids(node);
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_key_cancels() {
+    fn cancel_requires_matching_key() {
         let registry = CancelRegistry::default();
         let handle = registry.register(7, CancelKey(vec![1, 2, 3, 4])).expect("free id");
         assert!(registry.register(7, CancelKey(vec![0; 4])).is_none());

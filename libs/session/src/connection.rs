@@ -1,4 +1,4 @@
-//! The client's socket with what was read from it and what is still to be sent.
+//! A client's socket with its input and output buffers, and the framing of frontend messages.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -15,17 +15,17 @@ pub trait ByteStream: Any + AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: Any + AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// The largest message a client may send after authentication: 64 MiB.
+/// The largest message that a client may send after authentication.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 520 << 20;
-/// The largest message of those that are always short.
+/// The size limit for message types that carry no SQL text, values or rows.
 pub const SHORT_MESSAGE_BYTES: usize = 10_000;
-/// A read buffer above this is given back once it is empty.
+/// An empty input buffer with a larger capacity is freed.
 const KEPT_BUFFER_BYTES: usize = 64 << 10;
-/// Output is sent when this much has gathered, or when the client waits for it.
+/// Output is sent when this much is buffered, or when the client waits for it.
 pub const FLUSH_BYTES: usize = 64 << 10;
-/// Bytes asked of the socket at a time.
+/// The buffer space reserved for a read from the socket.
 const READ_BYTES: usize = 16 << 10;
-/// How long, and how often, a client that was told to go is read before its connection is closed.
+/// The time and the number of reads for which `close` discards the client's remaining input.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_READS: usize = 64;
 
@@ -33,11 +33,11 @@ const LINGER_READS: usize = 64;
 pub struct ClientConnection {
     stream: Box<dyn ByteStream>,
     input: BytesMut,
-    /// Something was written that may wait inside of the stream.
+    /// The stream may be buffering written bytes, as TLS does.
     is_unflushed: bool,
-    /// Messages to the client, encoded, not yet sent.
+    /// Encoded messages that are not yet sent to the client.
     pub output: BytesMut,
-    /// Bytes of output that are on their way.
+    /// The total bytes written to the stream.
     sent: u64,
     keepalive: Keepalive,
     keepalive_setter: Option<KeepaliveSetter>,
@@ -62,10 +62,10 @@ pub struct Frame {
     pub body: BytesMut,
 }
 
-/// What [`ClientConnection::exchange`] came to.
+/// The result of [`ClientConnection::exchange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exchanged {
-    /// All output is on its way.
+    /// All output was written and flushed.
     Sent,
     Received,
     /// The client has closed its side.
@@ -76,14 +76,15 @@ pub enum Exchanged {
 #[derive(Debug)]
 pub enum FrameError {
     Io(io::Error),
-    /// 08P01: the declared length is impossible.
+    /// The declared length is out of range (08P01).
     InvalidLength {
         kind: u8,
         length: i64,
     },
 }
 
-/// The size of the message at the beginning of `bytes` behind its type byte; `None` while that cannot be known.
+/// The declared length of the first message in `bytes`, which excludes its type byte; `None` if the
+/// header is incomplete.
 fn message_bytes(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     let Some(header) = bytes.get(..5) else { return Ok(None) };
     let kind = header[0];
@@ -94,8 +95,8 @@ fn message_bytes(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     }
 }
 
-/// Whether a query processor that gets these bytes would do something: they begin with a whole message, or with one that
-/// is refused.
+/// Whether a query processor can act on `bytes`: they start with a complete message or an invalid
+/// header.
 pub fn is_message(bytes: &[u8]) -> bool {
     match message_bytes(bytes) {
         Ok(size) => size.is_some_and(|size| bytes.len() > size),
@@ -103,7 +104,8 @@ pub fn is_message(bytes: &[u8]) -> bool {
     }
 }
 
-/// The longest message of a kind: those that carry no text, values or rows are short, as PostgreSQL has it.
+/// The size limit for a message type. As in PostgreSQL, only types that carry SQL text, values or
+/// rows may be long.
 fn maximum_bytes(kind: u8) -> usize {
     match kind {
         b'Q' | b'P' | b'B' | b'F' | b'd' => MAXIMUM_MESSAGE_BYTES,
@@ -157,17 +159,18 @@ impl ClientConnection {
         !self.input.is_empty()
     }
 
-    /// Bytes that were read and not taken.
+    /// The number of buffered input bytes.
     pub fn unread(&self) -> usize {
         self.input.len()
     }
 
-    /// Takes all that was read, for somebody else to cut into messages.
+    /// Takes the buffered input, for a caller that splits it into messages itself.
     pub fn take_input(&mut self) -> BytesMut {
         std::mem::take(&mut self.input)
     }
 
-    /// Gives back what [`ClientConnection::take_input`] took and nobody used.
+    /// Returns the unused part of [`ClientConnection::take_input`] to the front of the input
+    /// buffer.
     pub fn put_back(&mut self, mut bytes: BytesMut) {
         if !bytes.is_empty() {
             bytes.extend_from_slice(&self.input);
@@ -211,7 +214,8 @@ impl ClientConnection {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads more bytes from the socket; `false` at its end. Cancel-safe: bytes are never lost. The buffer grows only as bytes come.
+    /// Reads more bytes from the socket, and returns false at end of stream. Cancel-safe. The
+    /// buffer grows only as bytes arrive.
     pub async fn read_more(&mut self) -> io::Result<bool> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
@@ -234,7 +238,7 @@ impl ClientConnection {
     /// Sends all output.
     pub async fn flush(&mut self) -> io::Result<()> {
         if !self.output.is_empty() {
-            // Not `write_all_buf`: it gathers buffers, which costs more than sending the only one.
+            // `write_all_buf` would use a vectored write, which is slower for a single buffer.
             while !self.output.is_empty() {
                 let sent = self.stream.write(&self.output).await?;
                 if sent == 0 {
@@ -242,7 +246,8 @@ impl ClientConnection {
                 }
                 self.sent += sent as u64;
                 if sent == self.output.len() {
-                    // The next answer is written to the same memory.
+                    // Unlike `advance`, this lets the next response reuse the buffer from its
+                    // start.
                     self.output.clear();
                 } else {
                     self.output.advance(sent);
@@ -256,17 +261,18 @@ impl ClientConnection {
         self.stream.flush().await
     }
 
-    /// Where the next message begins in all that the client is sent, in bytes.
+    /// The offset of the next message in the whole output stream.
     pub fn position(&self) -> u64 {
         self.sent + self.output.len() as u64
     }
 
-    /// What was written since a position; `None` if some of it is on its way.
+    /// The output after `position`; `None` if part of it has been sent.
     pub fn unsent_since(&self, position: u64) -> Option<&[u8]> {
         self.output.get(usize::try_from(position.checked_sub(self.sent)?).ok()?..)
     }
 
-    /// Takes back what was written since a position; `false` if some of it is on its way.
+    /// Discards the output after `position`. Returns false, and discards nothing, if part of it has
+    /// been sent.
     pub fn take_back(&mut self, position: u64) -> bool {
         let Some(unsent) = self.unsent_since(position) else { return false };
         let kept = self.output.len() - unsent.len();
@@ -274,7 +280,7 @@ impl ClientConnection {
         true
     }
 
-    /// Sends output if much has gathered.
+    /// Sends the output if at least [`FLUSH_BYTES`] are buffered.
     pub async fn flush_if_large(&mut self) -> io::Result<()> {
         if self.output.len() >= FLUSH_BYTES {
             return self.flush().await;
@@ -282,13 +288,14 @@ impl ClientConnection {
         Ok(())
     }
 
-    /// Sends what is left and closes the stream in order.
+    /// Sends the remaining output and shuts the stream down gracefully.
     pub async fn close(mut self: Box<Self>) {
-        // The client may be gone already: there is nobody to tell.
+        // The client may have disconnected already.
         if self.flush().await.is_err() || self.stream.shutdown().await.is_err() {
             return;
         }
-        // A socket that is closed with bytes that nobody read resets the connection, and the client loses what was said last.
+        // Closing a socket with unread input resets the connection, and the client could lose the
+        // last messages.
         let rest = async {
             let mut ignored = [0; 1_024];
             let mut left = LINGER_READS;
@@ -299,7 +306,7 @@ impl ClientConnection {
         let _ = tokio::time::timeout(LINGER, rest).await;
     }
 
-    /// Bytes held for this connection.
+    /// The memory allocated for this connection's buffers.
     pub fn buffered_bytes(&self) -> usize {
         self.input.capacity() + self.output.capacity()
     }

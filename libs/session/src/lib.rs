@@ -1,8 +1,9 @@
-//! What a client's session is between transactions, and how gateways and query processors pass it on.
+//! Session state, and the interfaces through which a gateway hands sessions to query processors.
 //!
-//! The gateway owns the client's socket; a query processor borrows it together with the [`SessionState`], serves
-//! statements, and gives both back at a transaction boundary when it is asked to let go. Everything a session owns
-//! between transactions is in [`SessionState`], plain data, so that any query processor can go on with it.
+//! The gateway owns the client's socket. A query processor borrows it together with the
+//! [`SessionState`], executes statements, and returns both at a transaction boundary when it is
+//! drained. Between transactions all of a session's state is plain data in [`SessionState`], so any
+//! query processor can resume it.
 
 pub mod cancel;
 pub mod connection;
@@ -23,19 +24,20 @@ use protocol::journal::BoxFuture;
 
 /// How serving a session ended.
 pub enum Served {
-    /// The client is gone, or was told to go.
+    /// The client disconnected, or the session was terminated.
     Closed,
-    /// The query processor lets go at a transaction boundary; somebody else goes on.
+    /// The query processor released the session at a transaction boundary, for another one to
+    /// resume.
     Detached(Box<ClientConnection>, Box<SessionState>),
-    /// The query processor could not take the session, of which the client was told nothing yet.
+    /// The query processor could not accept the session, and has sent nothing to the client.
     Refused(Box<ClientConnection>, Box<SessionState>),
 }
 
 /// A query processor as the gateway sees it.
 pub trait QueryProcessor: Send + Sync {
-    /// Serves the session until the client leaves or the query processor is drained. The first message of the client
-    /// may already be in the connection's read buffer. `greet`: the session is new, and the client still waits for
-    /// ParameterStatus, BackendKeyData and ReadyForQuery.
+    /// Serves the session until the client disconnects or the query processor is drained. The
+    /// connection's input buffer may already hold a message. For a [`SessionStart::NewSession`],
+    /// the client is still waiting for ParameterStatus, BackendKeyData and ReadyForQuery.
     fn serve(
         &self,
         connection: Box<ClientConnection>,
@@ -45,14 +47,14 @@ pub trait QueryProcessor: Send + Sync {
     ) -> BoxFuture<Served>;
 }
 
-/// Whether a served session has just been authenticated.
+/// Whether a session has just been authenticated or comes from another query processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Greet {
     NewSession,
     Resumed,
 }
 
-/// What authentication needs to know about a role.
+/// The attributes of a role that authentication needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleCredentials {
     pub oid: types::Oid,
@@ -63,18 +65,18 @@ pub struct RoleCredentials {
     /// Microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
     pub connection_limit: i32,
-    /// Names of the roles that it is a member of, through others too; itself is the first.
+    /// The role's own name, followed by the roles that it is a direct or indirect member of.
     pub member_of: Vec<String>,
 }
 
-/// What a database says to a role that wants to connect.
+/// The attributes of a database that decide whether a given role may connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseTerms {
     pub oid: types::Oid,
     pub accepts_connections: bool,
-    /// The role has the privilege CONNECT.
+    /// The role has the CONNECT privilege.
     pub may_connect: bool,
-    /// Of roles that are no superusers, on one node.
+    /// The maximum number of non-superuser sessions on each node.
     pub connection_limit: Option<u32>,
 }
 

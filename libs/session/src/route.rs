@@ -1,4 +1,4 @@
-//! Which query processor serves a session next.
+//! The interfaces between the gateway, the supervisor and query processors.
 
 use std::sync::Arc;
 
@@ -6,51 +6,52 @@ use protocol::journal::BoxFuture;
 
 use crate::QueryProcessor;
 
-/// Where a gateway sends its sessions.
+/// Selects the query processor for a session.
 ///
-/// Contract: `current` never blocks, and answers a query processor that takes sessions; between two calls the answer
-/// may change.
+/// Contract: `current` never blocks and returns a query processor that accepts sessions. The result
+/// may change between calls.
 pub trait Route: Send + Sync {
     fn current(&self) -> Arc<dyn QueryProcessor>;
 
-    /// A session that this query processor served ended in a panic.
+    /// Reports that `processor` panicked while it served a session.
     fn crashed(&self, _processor: &Arc<dyn QueryProcessor>) {}
 }
 
-/// Why a query processor should be replaced before its time.
+/// Why a query processor must be replaced before it reaches its maximum age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// It uses more memory than it may, and goes on.
+    /// It has exceeded its memory limit, but is still serving.
     Large,
-    /// It serves nobody any more.
+    /// Its process has exited.
     Dead,
 }
 
-/// A query processor as an operator sees it.
+/// Identifies a query processor to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessorView {
-    /// The process that it runs in.
+    /// The id of the operating system process that it runs in.
     pub pid: u32,
     pub version: String,
 }
 
 /// A query processor as the supervisor sees it.
 ///
-/// Contract: no call blocks. After `drain` every session is given back at its next transaction boundary, and a session
-/// that arrives later is greeted and given back at once.
+/// Contract: no call blocks. After `drain`, every session is returned at its next transaction
+/// boundary, and a session that arrives later completes its startup and is returned at once.
 pub trait ManagedProcessor: QueryProcessor {
     fn drain(&self);
 
-    /// Sessions that it serves now.
+    /// The number of sessions that it is serving.
     fn sessions(&self) -> usize;
 
     /// Ends the sessions that this query processor still serves, and no others.
     fn terminate(&self);
 
-    /// It is out of service, and whatever it still does is in vain.
+    /// Called when the supervisor discards the query processor. Any work that it still has is
+    /// abandoned.
     fn retire(&self) {}
 
-    /// Resolves when there is trouble that was not told yet.
+    /// Resolves with the next fault that has not been reported yet.
     fn trouble(&self) -> BoxFuture<Trouble> {
         Box::pin(std::future::pending())
     }

@@ -1,4 +1,4 @@
-//! The session between transactions: plain data.
+//! The serializable state of a session between transactions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,17 +11,18 @@ use types::Oid;
 /// Everything a session owns while no transaction is open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionState {
-    /// What `pg_backend_pid()` answers and CancelRequest names; unique in the cluster while the session lives.
+    /// The value of `pg_backend_pid()` and the id in a CancelRequest. Unique among the cluster's
+    /// live sessions.
     pub process_id: i32,
-    /// 3.0 or 3.2: the minor version.
+    /// The minor version of protocol 3: 0 or 2.
     pub protocol_minor: u16,
     pub database: String,
-    /// Fixed at login: a database created later under the same name is another one.
+    /// Fixed at login, so the session never moves to a later database of the same name.
     pub database_oid: Oid,
-    /// Who logged in.
+    /// The role that logged in.
     pub session_user: String,
     pub session_user_oid: Oid,
-    /// Who the session acts as (`SET ROLE`).
+    /// The current role, which `SET ROLE` changes.
     pub current_user: String,
     pub current_user_oid: Oid,
     pub client: Option<SocketAddr>,
@@ -30,19 +31,21 @@ pub struct SessionState {
     pub started_at: i64,
     /// Settings that differ from the default, by lower-case name.
     pub settings: BTreeMap<String, String>,
-    /// What RESET goes back to: values from the startup message and from `ALTER ROLE/DATABASE … SET`.
+    /// The values that RESET restores: those of the startup message and of `ALTER ROLE/DATABASE …
+    /// SET`.
     pub reset_settings: BTreeMap<String, String>,
     /// By name; the unnamed statement has the empty name.
     pub prepared: BTreeMap<String, PreparedStatement>,
-    /// The session sees its own commits: `tau_start` is never below this.
+    /// The timestamp of the session's last commit. `tau_start` is never below it, so the session
+    /// reads its own writes.
     pub last_commit: Timestamp,
-    /// The last value `nextval` gave, by sequence, and the sequence used last.
+    /// The last result of `nextval` for each sequence, for `currval`.
     pub sequence_values: BTreeMap<Oid, i64>,
     pub last_sequence: Option<Oid>,
     pub temporary: TemporaryState,
     /// `WITH HOLD` cursors by name.
     pub cursors: BTreeMap<String, HeldCursor>,
-    /// How many names were generated for cursors of functions.
+    /// The counter for the generated names of unnamed cursors in functions.
     pub unnamed_cursors: u64,
     /// The state of `random()`; `None` in a new session.
     pub random: Option<u64>,
@@ -51,7 +54,7 @@ pub struct SessionState {
     pub server: Option<ServerFacts>,
 }
 
-/// The gateway that admitted a session. Times are microseconds since 2000-01-01 UTC.
+/// Properties of the gateway that admitted a session. Times are microseconds since 2000-01-01 UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerFacts {
     pub address: SocketAddr,
@@ -64,7 +67,8 @@ pub struct ServerFacts {
     pub authentication_timeout_seconds: u64,
 }
 
-/// What `pg_stat_activity` shows of an idle session. Times are microseconds since 2000-01-01 UTC.
+/// The last statement of an idle session, for `pg_stat_activity`. Times are microseconds since
+/// 2000-01-01 UTC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastStatement {
     pub text: String,
@@ -102,23 +106,24 @@ pub struct ResultColumn {
 /// A session's temporary objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemporaryState {
-    /// Their definitions, as the catalog encodes them.
+    /// The objects' descriptors, in the catalog's encoding.
     pub descriptors: Vec<Vec<u8>>,
-    /// Of sequences, by sequence and generation of its definition.
+    /// The counters of temporary sequences, by OID and generation of the definition.
     pub counters: BTreeMap<(Oid, u64), Vec<u8>>,
     /// Encoded results of ANALYZE, by table.
     pub statistics: BTreeMap<Oid, Bytes>,
 }
 
-/// A prepared statement, whichever way it was made; its plan is made again where it is needed.
+/// A prepared statement from PREPARE or a Parse message. It has no plan; each query processor plans
+/// it again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedStatement {
     pub text: String,
-    /// As given by the client; 0 is "to be inferred".
+    /// The parameter types that the client specified. Zero means that the type is inferred.
     pub given_types: Vec<Oid>,
-    /// Made by `PREPARE`, not by a Parse message.
+    /// Created by `PREPARE`, not by a Parse message.
     pub from_sql: bool,
-    /// Which of the statements in `text` it is, from 0.
+    /// The zero-based index of this statement among those in `text`.
     pub position: usize,
     /// Microseconds since 2000-01-01 UTC.
     pub prepared_at: i64,
@@ -130,7 +135,7 @@ pub struct PreparedStatement {
     pub literal_settings: Option<LiteralSettings>,
 }
 
-/// What the values of a statement's literals depended on when it was prepared.
+/// The settings with which a statement's literals were evaluated when it was prepared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiteralSettings {
     /// Microseconds since 2000-01-01 UTC.
@@ -141,7 +146,7 @@ pub struct LiteralSettings {
     pub array_nulls: bool,
 }
 
-/// The second word of `DateStyle`.
+/// The field order component of `DateStyle`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LiteralDateOrder {
     #[default]

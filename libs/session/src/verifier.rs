@@ -1,19 +1,20 @@
-//! What is stored of a password: `SCRAM-SHA-256$<iterations>:<salt>$<stored key>:<server key>`, PostgreSQL's form.
+//! SCRAM password verifiers in PostgreSQL's stored format:
+//! `SCRAM-SHA-256$<iterations>:<salt>$<stored key>:<server key>`.
 
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// Rounds of hashing, PostgreSQL's default (RFC 7677 asks for at least this).
+/// PostgreSQL's default iteration count, which is also the minimum that RFC 7677 recommends.
 pub const DEFAULT_ITERATIONS: u32 = 4_096;
-/// A verifier with more rounds is refused: the client has to do them.
+/// A verifier with more iterations is rejected, because the client must compute them at each login.
 pub const MAXIMUM_ITERATIONS: u32 = 1_000_000;
 /// The longest salt, in bytes.
 const MAXIMUM_SALT_BYTES: usize = 256;
 const PREFIX: &str = "SCRAM-SHA-256$";
 
-/// A parsed verifier. It proves a password and is none, but is kept as secret as one.
+/// A parsed verifier. It does not reveal the password, but must be kept equally secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramVerifier {
     pub iterations: u32,
@@ -23,7 +24,7 @@ pub struct ScramVerifier {
 }
 
 impl ScramVerifier {
-    /// The parts of a stored verifier; `None` if it is none.
+    /// Parses the stored format; `None` if `text` is not a valid verifier.
     pub fn parse(text: &str) -> Option<ScramVerifier> {
         let (head, keys) = text.strip_prefix(PREFIX)?.split_once('$')?;
         let (iterations, salt) = head.split_once(':')?;
@@ -44,7 +45,7 @@ impl ScramVerifier {
         })
     }
 
-    /// The stored form.
+    /// Returns the stored format.
     pub fn encode(&self) -> String {
         format!(
             "{PREFIX}{}:{}${}:{}",
@@ -57,7 +58,7 @@ impl ScramVerifier {
 }
 
 impl fmt::Debug for ScramVerifier {
-    /// Keys never reach a log.
+    /// Omits the keys, so that they never reach a log.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("ScramVerifier").field("iterations", &self.iterations).finish()
     }
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verifier_is_parsed_and_written_back() {
+    fn verifier_round_trips_and_debug_hides_keys() {
         let verifier = ScramVerifier {
             iterations: DEFAULT_ITERATIONS,
             salt: vec![7; 16],
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_verifier_is_refused() {
+    fn invalid_verifiers_are_rejected() {
         let good = ScramVerifier {
             iterations: 1,
             salt: vec![1],

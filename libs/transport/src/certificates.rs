@@ -1,8 +1,9 @@
-//! The certificates of a node, read again while it runs.
+//! A node's TLS certificates, which can be reloaded while it runs.
 //!
-//! A node's certificate carries the name [`node_name`] of its number. The dialer expects the name of the node that it
-//! wants to reach, the acceptor the name of the node that the hello claims; both check that the cluster's authority
-//! signed it. So one node cannot pass for another, and a client's certificate not for a node's.
+//! A node's certificate carries the [`node_name`] of its id. The dialer verifies the name of the
+//! node that it wants to reach, and the acceptor the name of the node that the hello claims. Both
+//! verify the signature of the cluster's CA. So neither another node nor a client can impersonate a
+//! node.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use crate::error::OpenError;
 use crate::revocation::Revocations;
 
-/// Certificates are looked through for nodes up to this number.
+/// The highest node id that [`CertificateStore::node`] tries.
 const NODE_MAX: u64 = 4_096;
 
 /// The name that a node's certificate carries.
@@ -37,16 +38,16 @@ pub(crate) fn server_name(node: u64) -> ServerName<'static> {
     ServerName::try_from(node_name(node)).expect("letters, digits and dots")
 }
 
-/// Whether the certificate is that of the node.
+/// Whether the certificate carries the name of `node`.
 pub(crate) fn is_of_node(certificate: &CertificateDer<'_>, node: u64) -> bool {
     ParsedCertificate::try_from(certificate)
         .is_ok_and(|parsed| verify_server_name(&parsed, &server_name(node)).is_ok())
 }
 
-/// Where the certificates are, as PEM.
+/// The paths of the PEM files.
 #[derive(Clone, Debug)]
 pub struct CertificateFiles {
-    /// The cluster's authorities; several while one is replaced.
+    /// The cluster's CA certificates. There are several during a CA rotation.
     pub authority: PathBuf,
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -67,11 +68,11 @@ pub(crate) struct Configs {
     roots: Arc<RootCertStore>,
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
-    /// For a node that does not know yet whom it will reach.
+    /// The client configuration for dialing an address whose node id is unknown.
     pub stranger: Arc<ClientConfig>,
 }
 
-/// Accepts every certificate that the cluster's authority signed for a server, whatever its name.
+/// Accepts any server certificate that the cluster's CA has signed, regardless of its name.
 #[derive(Debug)]
 struct AnyNode {
     roots: Arc<RootCertStore>,
@@ -122,8 +123,8 @@ impl ServerCertVerifier for AnyNode {
     }
 }
 
-/// Certificates in use. [`CertificateStore::reload`] takes new ones from the same files: new connections use them at
-/// once, and those that this node dialed are replaced without losing a request.
+/// The certificates in use. [`CertificateStore::reload`] reads the files again: new connections use
+/// the new certificates at once, and outgoing connections are replaced without losing a request.
 pub struct CertificateStore {
     files: CertificateFiles,
     configs: ArcSwap<Configs>,
@@ -138,14 +139,14 @@ impl CertificateStore {
         Ok(Arc::new(CertificateStore { files, configs, generation, revocations }))
     }
 
-    /// The node whose certificate it is; `None` if it is no node's.
+    /// The id of the node that the certificate names, if it names one.
     pub fn node(&self) -> Option<u64> {
         let read = CertificateDer::pem_file_iter(&self.files.certificate);
         let certificate = read.ok()?.next()?.ok()?;
         (1..=NODE_MAX).find(|node| is_of_node(&certificate, *node))
     }
 
-    /// The authorities that sign the cluster's certificates.
+    /// The CA certificates that this node trusts.
     pub fn authorities(&self) -> Arc<RootCertStore> {
         self.configs.load().roots.clone()
     }
@@ -157,13 +158,14 @@ impl CertificateStore {
         Ok(())
     }
 
-    /// The same, but open connections are kept. They outlast the expiry of their certificates.
+    /// As [`CertificateStore::reload`], but keeps open connections, even after their certificates
+    /// expire.
     pub fn reload_for_new_connections(&self) -> Result<(), OpenError> {
         self.configs.store(Arc::new(read(&self.files)?));
         Ok(())
     }
 
-    /// Refuses the peers with these certificates, and closes the connections that they have.
+    /// Rejects peers whose certificate satisfies `is_revoked`, and closes their open connections.
     pub fn set_revoked(
         &self,
         is_revoked: impl Fn(&CertificateDer<'_>) -> bool + Send + Sync + 'static,

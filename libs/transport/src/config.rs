@@ -1,4 +1,4 @@
-//! Classes of traffic, and every limit.
+//! Traffic classes, limits and the transport's configuration.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use tokio::sync::watch;
 use crate::certificates::{CertificateStore, certified_id};
 use crate::hello::Identity;
 
-/// Kinds of traffic that must not wait for each other; each has its own connection.
+/// A traffic class. Each has its own connection, to avoid head-of-line blocking between classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
-    /// Votes, heartbeats, prepare and vote of a commit: small and urgent.
+    /// Small, urgent messages: Raft votes, heartbeats and the commit protocol.
     Control,
     /// Journal entries.
     Journal,
     /// Rows for queries.
     Reads,
-    /// Snapshots, backups, moves: large, and never urgent.
+    /// Large transfers that are not urgent, such as snapshots and backups.
     Bulk,
 }
 
@@ -38,7 +38,7 @@ impl Class {
     pub fn frame_bytes_max(self) -> usize {
         match self {
             Class::Control => 1 << 20,
-            // One entry of a journal may be this long, and one row nearly.
+            // Large enough for the largest journal entry or row.
             Class::Journal | Class::Reads | Class::Bulk => (384 << 20) + (64 << 10),
         }
     }
@@ -57,65 +57,68 @@ impl Class {
 pub const VERSION_OLDEST: u16 = 1;
 pub const VERSION_NEWEST: u16 = 1;
 
-/// Requests of one connection that wait for an answer.
+/// The maximum number of requests in flight on one connection.
 pub const REQUESTS_MAX: usize = 4096;
-/// Streams of one connection.
+/// The maximum number of open streams on one connection.
 pub const STREAMS_MAX: usize = 1024;
-/// Bytes of one stream that are on their way or unread; one message may go beyond.
+/// A stream's flow control window: its bytes that are in flight or unread. One message may exceed
+/// it.
 pub const WINDOW_BYTES: usize = 1 << 20;
-/// What a message counts beyond its length, so that empty ones are limited too.
+/// Added to each message's length in the window, so that empty messages are limited too.
 pub const MESSAGE_OVERHEAD: usize = 32;
-/// Bytes that wait to be written to one connection; one frame may go beyond.
+/// The maximum bytes queued for writing to one connection. One frame may exceed it.
 pub const OUTBOX_BYTES_MAX: usize = 8 << 20;
-/// Answers to pings and the like may go this far beyond; a peer that makes more of them wait is cut off.
+/// Extra queue space for control frames such as pongs. If it fills up too, the connection is
+/// closed.
 pub const OUTBOX_SLACK_BYTES: usize = 1 << 20;
-/// Bytes of requests that one connection's services work on; one request may go beyond.
+/// The maximum bytes of requests being served for one connection. One request may exceed it.
 pub const WORK_BYTES_MAX: usize = 32 << 20;
-/// Connections that are in the middle of their handshake; more wait in the listener's queue.
+/// The maximum number of concurrent handshakes. Further connections wait in the listen backlog.
 pub const HANDSHAKES_MAX: usize = 64;
-/// Accepted connections.
+/// The maximum number of accepted connections.
 pub const CONNECTIONS_MAX: usize = 1024;
-/// Accepted connections of one node and class: the one in use, those that drain, and abandoned attempts that arrive
-/// late when a cut link heals.
+/// The maximum number of accepted connections per node and class. It allows for the one in use,
+/// draining ones, and abandoned attempts that arrive late when a partition heals.
 pub const CONNECTIONS_PER_PEER_MAX: usize = 8;
 
 const _: () = assert!(WINDOW_BYTES <= OUTBOX_BYTES_MAX && OUTBOX_SLACK_BYTES <= OUTBOX_BYTES_MAX);
 
-/// Whether connections are encrypted and both sides prove who they are.
+/// Whether connections use mutual TLS.
 #[derive(Clone)]
 pub enum Security {
-    /// Plain text, on loopback addresses only.
+    /// Plaintext, allowed only on loopback addresses.
     Insecure,
     Tls(Arc<CertificateStore>),
 }
 
-/// How a transport behaves.
+/// The identity, security and timeouts of a transport.
 #[derive(Clone)]
 pub struct TransportConfig {
     pub identity: Identity,
     pub security: Security,
-    /// TCP, TLS and hello together take no longer.
+    /// The time allowed for the TCP connect, the TLS handshake and the hello together.
     pub handshake_timeout: Duration,
-    /// A silent connection is asked for a sign of life after this time, and given up after three times it.
+    /// An idle connection is pinged after this time, and closed after three such periods without
+    /// input.
     pub keep_alive: Duration,
     /// Where relaying is allowed, a dialer pings after this much silence and tries another path after three times it.
     pub probe_interval: Duration,
-    /// A peer that takes nothing for this long is cut off.
+    /// A connection is closed if a write makes no progress for this long.
     pub write_timeout: Duration,
-    /// The first pause before another attempt to connect; it doubles with each failure, with jitter.
+    /// The first delay before reconnecting. It doubles with each failure, with jitter.
     pub backoff_first: Duration,
     pub backoff_max: Duration,
-    /// Where to connect instead of an address that a node tells: a tunnel's end, a relay.
+    /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub detours: HashMap<String, String>,
     pub dismissals: Arc<Dismissals>,
-    /// Told to peers while this node has no cluster and is about to create one.
+    /// Sent to peers while this node has no cluster and is about to create one.
     pub claim: Arc<crate::discovery::Claim>,
-    /// How other clusters are reached, if not by TCP.
+    /// Replaces TCP for connections to other clusters, in simulations.
     pub remote_sockets: Option<Arc<dyn crate::Sockets>>,
 }
 
-/// Nodes that were taken out of the cluster: they are not heard any more, and each learns of its own dismissal from the
-/// first that it speaks to.
+/// The nodes that were permanently removed from the cluster. Their handshakes are rejected, and the
+/// rejection tells a node that it has been decommissioned.
 pub struct Dismissals {
     nodes: RwLock<BTreeSet<u64>>,
     /// Every node that has been given an address, including dismissed ones.
@@ -134,7 +137,7 @@ impl Default for Dismissals {
 }
 
 impl Dismissals {
-    /// From now on the node is turned away, unless it comes as a stranger.
+    /// Rejects the node's handshakes from now on, unless it connects as a non-member.
     pub fn add(&self, node: u64) {
         self.nodes.write().insert(node);
     }
@@ -156,12 +159,12 @@ impl Dismissals {
             && !known.difference(&dismissed).any(shares_certificate)
     }
 
-    /// Another node says that this one does not belong to the cluster any more.
+    /// Records that a peer has rejected this node as decommissioned.
     pub(crate) fn note_own(&self) {
         self.own.send_replace(true);
     }
 
-    /// Whether this node was told that it is dismissed.
+    /// Becomes true when a peer reports that this node is decommissioned.
     pub fn own(&self) -> watch::Receiver<bool> {
         self.own.subscribe()
     }

@@ -1,7 +1,8 @@
 //! Finds out whether the node at an address belongs to a cluster, so that a new cluster is not created beside an old one.
 //!
-//! A node that waits to join turns every peer away with [`TurnedAway::NoCluster`]. Any other answer comes from a member.
-//! While it is about to create a cluster, the reason ends with its [`Claim`], which older versions take for plain text.
+//! A node that is waiting to join rejects every handshake with [`RejectCode::NoCluster`], so any
+//! other reply comes from a member. While the node is about to create a cluster, it appends its
+//! [`Claim`] to the reason, which older versions treat as plain text.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -16,14 +17,16 @@ use crate::config::{Class, HANDSHAKES_MAX, Security, TransportConfig};
 use crate::handshake::{self, Accepted, Failure};
 use crate::hello::TurnedAway;
 
-/// After `accept` fails, for lack of file descriptors.
+/// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 const CLAIM_PREFIX: &str = "; it is about to create one, with claim ";
-/// How glibc and musl say that a name does not exist. The standard library gives a failed look-up no kind of its own.
+/// The glibc and musl messages for a host name that does not exist. The standard library has no
+/// `ErrorKind` for this.
 const NO_SUCH_NAME: [&str; 2] = ["Name or service not known", "Name does not resolve"];
 
-/// A random number by which nodes that want to create a cluster at the same time tell each other apart. Zero is none.
+/// A random number that distinguishes nodes that try to create a cluster at the same time. Zero
+/// means no claim.
 #[derive(Debug, Default)]
 pub struct Claim(AtomicU64);
 
@@ -50,7 +53,8 @@ impl Claim {
     }
 }
 
-/// Only a refusal and a name that does not exist show that no node runs. A lost route or resolver may hide one.
+/// Classifies a connect error. Only a refused connection or a nonexistent name proves that no node
+/// is running; a routing or resolver failure may hide one.
 fn presence_after(error: &std::io::Error) -> Presence {
     let reason = error.to_string();
     let is_absent = error.kind() == ErrorKind::ConnectionRefused
@@ -58,7 +62,8 @@ fn presence_after(error: &std::io::Error) -> Presence {
     if is_absent { Presence::Absent } else { Presence::Unknown(reason) }
 }
 
-/// A name may have addresses of a family that this machine cannot use, so one refusal decides.
+/// Tries each address of the host. One refused connection counts as absent, because the other
+/// addresses may be of a family that this machine cannot use.
 async fn connect(address: &str) -> Result<TcpStream, Presence> {
     let found = lookup_host(address).await.map_err(|error| presence_after(&error))?;
     let mut presence = Presence::Unknown("the name has no address".to_owned());
@@ -72,7 +77,7 @@ async fn connect(address: &str) -> Result<TcpStream, Presence> {
     Err(presence)
 }
 
-/// What is at an address.
+/// The result of probing an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// A node that waits to join a cluster.
@@ -83,11 +88,11 @@ pub enum Presence {
     Member,
     /// Nothing listens there, or the name does not exist.
     Absent,
-    /// It may be a member: it does not answer, or the handshake fails.
+    /// The probe timed out or the handshake failed, so there may be a member.
     Unknown(String),
 }
 
-/// Asks the node at `address`. The configuration's cluster must be 0.
+/// Probes the node at `address`. The cluster id in `config` must be zero.
 pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     let asking = async {
         let stream = match connect(address).await {
@@ -114,7 +119,8 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     answer.unwrap_or_else(|_| Presence::Unknown("it did not answer in time".to_owned()))
 }
 
-/// Tells every peer that this node has no cluster, until the future is dropped. The configuration's cluster must be 0.
+/// Rejects every handshake with `NoCluster` until the future is dropped. The cluster id in `config`
+/// must be zero.
 pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {
@@ -136,7 +142,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_probe_sees_a_claim_until_it_is_withdrawn() {
+    async fn probe_reports_claim_until_withdrawn() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let mut config = TransportConfig::new([0; 16], 0, Security::Insecure);
@@ -154,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_route_or_resolver_is_not_an_absent_node() {
+    fn routing_and_resolver_errors_do_not_prove_absence() {
         assert_eq!(presence_after(&ErrorKind::ConnectionRefused.into()), Presence::Absent);
         let resolver = std::io::Error::other("Temporary failure in name resolution");
         for error in [ErrorKind::HostUnreachable.into(), ErrorKind::TimedOut.into(), resolver] {

@@ -1,33 +1,34 @@
-//! Why a call got no answer, and what that says about whether it was carried out.
+//! Transport errors. A [`CallError`] tells the caller whether the request may have been executed.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// A call's outcome when it is not an answer.
+/// Why a call returned no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It was certainly not carried out: it never left, or the peer turned it away before looking at it. Act: retry.
+    /// The request was not executed: it was never sent, or the peer rejected it before dispatch. It
+    /// is safe to retry.
     #[error("refused before it was sent: {0}")]
     Refused(Refusal),
-    /// It left, and no answer came: it may have been carried out, or may yet be. Act: find out, or repeat only what
-    /// may be repeated.
+    /// The request was sent and no response arrived. It may have been executed, or may still be.
+    /// Retry only if it is idempotent.
     #[error("the outcome is unknown: {reason}")]
     Unknown { reason: String },
-    /// The service at the peer answered that it failed.
+    /// The peer's service returned an error.
     #[error("{reason}")]
     Failed { reason: String },
 }
 
-/// Why a call was not sent, or not looked at.
+/// Why a request was not sent or not dispatched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// No address is known for the node.
     UnknownPeer { node: u64 },
-    /// There is no connection now; another attempt is under way.
+    /// There is no connection to the node. The transport keeps trying to connect.
     NotConnected { reason: String },
-    /// Too much waits for this peer, or at it.
+    /// Too many requests or bytes are queued, here or at the peer.
     Overloaded,
-    /// The message is larger than the class of traffic allows.
+    /// The message exceeds the frame size limit of its traffic class.
     TooLarge { bytes: usize, max: usize },
     /// The deadline passed before the call was sent.
     Deadline,
@@ -63,16 +64,16 @@ impl From<Refusal> for CallError {
     }
 }
 
-/// Why a transport could not be opened or its certificates not be read.
+/// Why the transport could not start or load its certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Without TLS only loopback addresses are served. Act: use certificates.
+    /// Without TLS, the listener must be on a loopback address.
     #[error("without TLS, nodes can use only loopback addresses, not {address}")]
     NotLoopback { address: std::net::SocketAddr },
-    /// The address cannot be listened on. Act: choose another, or stop who has it.
+    /// The address could not be bound.
     #[error("cannot listen on {address}: {error}")]
     Bind { address: std::net::SocketAddr, error: std::io::Error },
-    /// A certificate or key cannot be used. Act: make it again.
+    /// A certificate or key file is unreadable or invalid.
     #[error("{file} cannot be used: {reason}")]
     Certificate { file: PathBuf, reason: String },
 }

@@ -1,24 +1,24 @@
-//! The bytes of a frame.
+//! The wire format of frames.
 //!
 //! ```text
 //! u32 length of what follows │ u8 kind │ u64 id │ the rest, by kind
 //! ```
 //!
-//! All numbers are little-endian. A kind that is not known ends the connection: versions are agreed on in the hello, so
-//! it cannot come from an honest peer. Golden bytes of every kind are in `frame_tests.rs`; a change there is a change of
-//! the protocol's version.
+//! All numbers are little-endian. An unknown kind closes the connection: the handshake has fixed
+//! the protocol version, so a correct peer never sends one. `frame_tests.rs` has golden bytes for
+//! every kind, and changing them requires a new protocol version.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Length, kind and id.
 pub const HEADER_BYTES: usize = 4 + 1 + 8;
-/// The longest reason that is sent.
+/// Longer error reasons are truncated.
 const REASON_BYTES_MAX: usize = 512;
 
-/// What is said over an open connection.
+/// A message on an established connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Answer within the time or not at all.
+    /// A request, which the peer abandons after `timeout_ms`.
     Request {
         id: u64,
         service: u16,
@@ -34,7 +34,7 @@ pub enum Frame {
         code: FailureCode,
         reason: String,
     },
-    /// Needs no answer.
+    /// A one-way message.
     Notice {
         service: u16,
         body: Bytes,
@@ -55,16 +55,16 @@ pub enum Frame {
         id: u64,
         body: Bytes,
     },
-    /// The sender of this has nothing more to say on the stream.
+    /// Half-closes a stream: the sender will send no more data.
     End {
         id: u64,
     },
-    /// The stream is over for both sides.
+    /// Aborts a stream in both directions.
     Reset {
         id: u64,
         reason: String,
     },
-    /// So many more bytes may be sent on the stream.
+    /// Flow control: allows the peer to send `bytes` more on the stream.
     Window {
         id: u64,
         bytes: u32,
@@ -74,17 +74,17 @@ pub enum Frame {
 /// How a request ended without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCode {
-    /// The service failed.
+    /// The service returned an error.
     Failed,
-    /// Not carried out: too much is being done.
+    /// Not executed, because too many requests are in progress.
     Overloaded,
-    /// Not carried out: no such service.
+    /// Not executed, because the service does not exist.
     NoService,
-    /// The time was over; it may have been carried out.
+    /// The timeout expired at the peer. The request may have been executed.
     Deadline,
 }
 
-/// Why bytes are not a frame.
+/// Why a frame could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameError {
     TooLarge { bytes: usize, max: usize },
@@ -148,7 +148,7 @@ fn shortened(reason: &str) -> &str {
 }
 
 impl Frame {
-    /// Bytes of the variable part.
+    /// The size of the frame's body or reason.
     pub fn body_bytes(&self) -> usize {
         match self {
             Frame::Request { body, .. }
@@ -215,7 +215,8 @@ impl Frame {
         into[start..start + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Takes one frame off the front; `None` if it is not all there yet. `max` bounds the length.
+    /// Removes one frame from the front of the buffer; `None` if it is incomplete. A frame longer
+    /// than `max` is an error.
     pub fn decode(from: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
         let Some(prefix) = from.first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_le_bytes(*prefix) as usize;

@@ -1,4 +1,4 @@
-//! Golden bytes of every frame and hello, and what is not one.
+//! Golden bytes of every frame and handshake message, and tests of invalid input.
 
 use bytes::{Bytes, BytesMut};
 
@@ -12,7 +12,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// A change here is a new protocol version.
 #[test]
-fn every_frame_has_its_golden_bytes() {
+fn frames_match_golden_bytes() {
     let body = Bytes::from_static(b"ab");
     let reason = "no".to_owned();
     let golden = [
@@ -53,7 +53,7 @@ fn every_frame_has_its_golden_bytes() {
         let mut bytes = BytesMut::new();
         frame.encode(&mut bytes);
         assert_eq!(hex(&bytes), expected.replace(' ', ""), "{frame:?}");
-        // Byte by byte, as a slow sender would.
+        // Decode byte by byte, as from a slow sender.
         let mut arrived = BytesMut::new();
         for byte in &bytes[..bytes.len() - 1] {
             arrived.extend_from_slice(&[*byte]);
@@ -66,7 +66,7 @@ fn every_frame_has_its_golden_bytes() {
 }
 
 #[test]
-fn what_is_no_frame_is_refused() {
+fn invalid_frames_are_rejected() {
     let decode = |bytes: &[u8]| Frame::decode(&mut BytesMut::from(bytes), 1000);
     assert_eq!(
         decode(&[0xff; 20]),
@@ -83,7 +83,7 @@ fn what_is_no_frame_is_refused() {
     for short in [1, 3, 4, 7, 11] {
         assert_eq!(with_kind(short), Err(FrameError::Malformed { kind: short }));
     }
-    // A ping with something behind it.
+    // A ping with a trailing byte.
     assert_eq!(
         decode(&[10, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 7]),
         Err(FrameError::Malformed { kind: 5 })
@@ -92,7 +92,7 @@ fn what_is_no_frame_is_refused() {
 
 /// The layout of a hello never changes.
 #[test]
-fn hellos_have_golden_bytes_and_what_is_appended_is_skipped() {
+fn hello_matches_golden_bytes_and_ignores_trailing_fields() {
     let hello =
         Hello { oldest: 1, newest: 2, class: Class::Journal, cluster: [7; 16], from: 3, to: 4 };
     let bytes = hello.encode();
@@ -115,7 +115,7 @@ fn hellos_have_golden_bytes_and_what_is_appended_is_skipped() {
 }
 
 #[test]
-fn neighbouring_versions_agree_and_strangers_are_turned_away() {
+fn handshake_negotiates_adjacent_versions_only() {
     let identity = |node, oldest, newest| Identity { cluster: [1; 16], node, oldest, newest };
     let hello = |oldest, newest| Hello {
         oldest,

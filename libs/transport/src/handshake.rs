@@ -1,4 +1,7 @@
-//! From a TCP connection to one that both sides trust: TLS, then hello and answer.
+//! Establishes an authenticated connection: TCP, mutual TLS, then the hello and its reply.
+//!
+//! The dialer runs `dial` and the acceptor runs `accept`. Each side verifies that the other's
+//! certificate names the node that it claims to be and is not revoked.
 
 use std::fmt;
 use std::io;
@@ -17,21 +20,21 @@ use crate::hello::{Answer, HELLO_BYTES_MAX, Hello, OTHER_CLUSTER, TurnedAway};
 use crate::revocation::{is_revoked, until_revoked};
 use crate::sockets::{Io, Sockets};
 
-/// A connection whose peer is known.
+/// A connection that has completed the handshake.
 pub(crate) struct Introduced {
     pub io: Box<dyn Io>,
     pub node: u64,
     pub class: Class,
     pub version: u16,
-    /// The dialer is no member of the acceptor's cluster.
+    /// The dialer is not a member of the acceptor's cluster.
     pub is_stranger: bool,
-    /// It is a member of another one.
+    /// The dialer is a member of another cluster.
     pub is_remote: bool,
-    /// From hello to answer.
+    /// The time from sending the hello to receiving the reply. Zero on the accepting side.
     pub round_trip: Duration,
 }
 
-/// Why a peer was not reached.
+/// Why dialing a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     Broken(String),
@@ -53,7 +56,7 @@ impl fmt::Display for Failure {
                 "{reason}: one side does not trust the other's certificate; all nodes need \
                  certificates from the same CA (quorate cert create-node)"
             ),
-            // Whoever knocks does not know at whose door.
+            // The dialer did not know the id of the node at this address.
             Failure::TurnedAway { by: 0, reason, .. } => write!(formatter, "rejected: {reason}"),
             Failure::TurnedAway { by, reason, .. } => {
                 write!(formatter, "rejected by node {by}: {reason}")
@@ -77,7 +80,7 @@ impl Failure {
         }
     }
 
-    /// Whether trying again will not help before an operator has done something.
+    /// Whether retrying is pointless until an operator intervenes.
     pub fn is_final(&self) -> bool {
         match self {
             Failure::Broken(_) => false,
@@ -110,7 +113,8 @@ fn is_loopback(stream: &TcpStream) -> io::Result<bool> {
     Ok(stream.peer_addr()?.ip().is_loopback() && stream.local_addr()?.ip().is_loopback())
 }
 
-/// The dialer's side; over TCP unless there are other sockets.
+/// Connects to `address` and runs the dialer's side of the handshake. Uses TCP unless `sockets` is
+/// given.
 pub(crate) async fn dial(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
@@ -126,7 +130,7 @@ pub(crate) async fn dial(
     }
 }
 
-/// Opens a connection on which nothing has been said yet.
+/// Opens a raw connection, without TLS or hello.
 pub(crate) async fn connect(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
@@ -144,7 +148,7 @@ pub(crate) async fn connect(
     }))
 }
 
-/// TLS and hello over a direct or relayed connection.
+/// Runs the dialer's side of TLS and the hello, on a direct or relayed connection.
 pub(crate) async fn introduce(
     config: &TransportConfig,
     stream: Box<dyn Io>,
@@ -157,7 +161,7 @@ pub(crate) async fn introduce(
         Security::Insecure => stream,
         Security::Tls(store) => {
             let configs = store.configs();
-            // Node 0 is whoever is there.
+            // Node id 0 accepts whichever node is at the address.
             let config = if node == 0 { &configs.stranger } else { &configs.client };
             let connector = tokio_rustls::TlsConnector::from(config.clone());
             let stream = connector.connect(server_name(node), stream).await.map_err(failed)?;
@@ -173,12 +177,12 @@ pub(crate) async fn introduce(
     greet(config, io, certificate, node, class).await
 }
 
-/// A dialer that has no cluster yet, or another one.
+/// Whether this node dials as a non-member: it has no cluster yet, or belongs to another one.
 fn is_stranger(config: &TransportConfig, node: u64) -> bool {
     [[0; 16], OTHER_CLUSTER].contains(&config.identity.cluster) && node == 0
 }
 
-/// Hello, and what the peer says to it.
+/// Sends the hello and validates the reply.
 async fn greet(
     config: &TransportConfig,
     mut io: Box<dyn Io>,
@@ -203,7 +207,8 @@ async fn greet(
     let answer = read_message(&mut *io).await.map_err(failed)?;
     let round_trip = begun.elapsed();
     match Answer::decode(&answer) {
-        // A stranger learns here whom it has reached; the certificate must be that node's.
+        // A non-member learns the peer's id only from the reply, so the certificate's name is
+        // checked here.
         Some(Answer::Welcome { node: there, .. })
             if is_stranger
                 && matches!(config.security, Security::Tls(_))
@@ -232,7 +237,8 @@ async fn greet(
     }
 }
 
-/// Without TLS nobody proves who he is: only this machine's own processes are let in.
+/// Fails unless both ends are on loopback. Without TLS peers are not authenticated, so only local
+/// processes may connect.
 pub(crate) fn on_loopback(stream: TcpStream) -> Result<TcpStream, String> {
     match is_loopback(&stream) {
         Ok(true) => Ok(stream),
@@ -241,13 +247,13 @@ pub(crate) fn on_loopback(stream: TcpStream) -> Result<TcpStream, String> {
     }
 }
 
-/// A connection that was taken.
+/// An incoming connection before its handshake.
 pub(crate) enum Accepted {
     Tcp(TcpStream),
     Other(Box<dyn Io>),
 }
 
-/// The acceptor's side.
+/// Runs the acceptor's side of the handshake, within the handshake timeout.
 pub(crate) async fn accept(
     config: &Arc<TransportConfig>,
     accepted: Accepted,
@@ -281,7 +287,7 @@ async fn welcome(config: &TransportConfig, stream: TcpStream) -> Result<Introduc
     hear(config, io, certificate).await
 }
 
-/// The peer's hello, and the answer.
+/// Reads the peer's hello, checks it against the peer's certificate, and sends the reply.
 async fn hear(
     config: &TransportConfig,
     mut io: Box<dyn Io>,

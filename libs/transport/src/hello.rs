@@ -1,29 +1,30 @@
-//! The first words on a connection: who speaks, which protocol versions, and to whom.
+//! The handshake messages, which identify both nodes and negotiate the protocol version.
 //!
 //! ```text
 //! dialer    u32 length │ "QNTP" │ u16 oldest │ u16 newest │ u8 class │ 16 cluster │ u64 from │ u64 to │ (more later)
-//! acceptor  u32 length │ "QNTP" │ u8 0 │ u16 version │ u64 node                    welcome
-//!           u32 length │ "QNTP" │ u8 1 │ u8 code │ reason                          turned away
+//! acceptor  u32 length │ "QNTP" │ u8 0 │ u16 version │ u64 node                    accepted
+//!           u32 length │ "QNTP" │ u8 1 │ u8 code │ reason                          rejected
 //! ```
 //!
-//! A stranger, that is a node which does not know its cluster yet, says `cluster` 0 and `to` 0; it is heard by
-//! `ServiceId::Join` and by no other service. A node of another cluster says `cluster` all ones and `to` 0,
-//! and is heard by `ServiceId::OtherClusters`.
+//! A node that has not joined a cluster yet sends zero as `cluster` and `to`, and can reach only
+//! `ServiceId::Join`. A node of another cluster sends all ones as `cluster` and zero as `to`, and can
+//! reach only `ServiceId::OtherClusters`.
 //!
-//! The layout never changes; what a later version appends is skipped by an earlier one. The acceptor chooses the newest
-//! version that both know, so neighbouring versions talk to each other.
+//! The layout never changes, and a node ignores fields that a later version appends. The acceptor
+//! chooses the newest version that both sides support, so adjacent releases can communicate.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::config::Class;
 
-/// A hello or an answer is not longer; a peer that claims more is turned away before anything is kept.
+/// The size limit of a hello or reply. A longer one is rejected before any memory is allocated for
+/// it.
 pub const HELLO_BYTES_MAX: usize = 1024;
-/// What a node of another cluster gives as its cluster.
+/// The cluster id that a node sends when it dials another cluster.
 pub(crate) const OTHER_CLUSTER: [u8; 16] = [0xFF; 16];
 const MAGIC: &[u8; 4] = b"QNTP";
 
-/// What the dialer says.
+/// The dialer's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub oldest: u16,
@@ -34,29 +35,30 @@ pub struct Hello {
     pub to: u64,
 }
 
-/// What the acceptor says.
+/// The acceptor's reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Welcome { version: u16, node: u64 },
     TurnedAway { code: TurnedAway, reason: String },
 }
 
-/// Why a peer is turned away. All but `Busy` and `NoCluster` need an operator.
+/// Why a hello is rejected. Only `Busy` and `NoCluster` can clear without an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnedAway {
-    /// No version that both know.
+    /// The two nodes have no protocol version in common.
     Version,
-    /// It belongs to another cluster.
+    /// The dialer belongs to another cluster.
     Cluster,
-    /// It looks for another node, or says it is this one.
+    /// The dialer expects another node at this address, or claims the acceptor's own id.
     Node,
-    /// Its certificate is another node's.
+    /// The dialer's certificate names another node or is revoked.
     Certificate,
-    /// Too many connections.
+    /// The acceptor has too many connections.
     Busy,
-    /// It was taken out of the cluster.
+    /// The dialer was permanently removed from the cluster.
     Dismissed,
-    /// This side waits to join a cluster. Older binaries cannot decode this, and try again.
+    /// The acceptor has not joined a cluster yet. Older binaries cannot decode this code, and
+    /// retry.
     NoCluster,
 }
 
@@ -102,12 +104,12 @@ impl Hello {
         })
     }
 
-    /// Whether the dialer is no member: it has no cluster yet, or another one.
+    /// Whether the dialer has no cluster yet or belongs to another one.
     pub fn is_strangers(&self) -> bool {
         [[0; 16], OTHER_CLUSTER].contains(&self.cluster) && self.to == 0
     }
 
-    /// `body` is what follows the length.
+    /// Decodes the bytes that follow the length prefix.
     pub fn decode(mut body: &[u8]) -> Option<Hello> {
         body = body.strip_prefix(MAGIC)?;
         if body.len() < 2 + 2 + 1 + 16 + 8 + 8 {
@@ -161,7 +163,7 @@ impl Answer {
     }
 }
 
-/// Who this side is, for judging a hello.
+/// This node's cluster, id and range of protocol versions.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub cluster: [u8; 16],
@@ -171,7 +173,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The answer to a hello: a welcome with the version to speak, or why not.
+    /// Accepts a hello with the negotiated version, or rejects it.
     pub fn judge(&self, hello: &Hello) -> Answer {
         let away = |code, reason: String| Answer::TurnedAway { code, reason };
         if self.cluster == [0; 16] {

@@ -1,4 +1,4 @@
-//! [`Transport`] by function calls: nodes in one process, for a single node's roles and for tests.
+//! Implements [`Transport`] with function calls, for the roles of a single node and for tests.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::error::{CallError, Refusal};
 use crate::service::{Caller, Route, Services, Transport};
 use crate::stream::Stream;
 
-/// Messages of a stream that wait in one direction.
+/// The number of messages that a stream buffers in each direction.
 const STREAM_MESSAGES: usize = 64;
 
 #[derive(Default)]
@@ -22,13 +22,13 @@ struct World {
     cut: HashSet<(u64, u64)>,
 }
 
-/// All nodes of a process.
+/// A network of nodes within one process.
 #[derive(Clone, Default)]
 pub struct InProcess {
     world: Arc<RwLock<World>>,
 }
 
-/// One node's way to the others.
+/// One node's [`Transport`] in an [`InProcess`] network.
 #[derive(Clone)]
 pub struct InProcessNode {
     process: InProcess,
@@ -46,7 +46,7 @@ impl InProcess {
         self.world.write().nodes.remove(&node);
     }
 
-    /// From now on nothing that the one sends reaches the other.
+    /// Rejects all later calls from `from` to `to`, until [`InProcess::heal`].
     pub fn cut(&self, from: u64, to: u64) {
         self.world.write().cut.insert((from, to));
     }

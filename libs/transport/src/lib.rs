@@ -1,29 +1,33 @@
-//! How nodes talk to each other.
+//! RPC and streams between nodes, over TCP with mutual TLS.
 //!
 //! ```text
-//!   caller ──Transport──▶ peer keeper ─┬ control ─┐                       ┌─ services by number
+//!   caller ──Transport──▶ peer dialer ─┬ control ─┐                       ┌─ services by number
 //!                                      ├ journal ─┤ TCP, mutual TLS,      │
 //!                                      ├ reads ───┤ hello, then frames ──▶ link ──▶ Service
 //!                                      └ bulk ────┘                       └─ streams with windows
 //! ```
 //!
-//! - [`service`] is the contract: requests with a deadline, messages without answer, streams with back-pressure.
-//! - [`network`] keeps one connection per peer and class of traffic, dialed when first wanted and again when it breaks,
-//!   through a third node if the direct link is cut; [`in_process`] is the same by function calls.
+//! - [`service`] defines the interface: requests with a deadline, one-way notices, and streams with
+//!   back-pressure.
+//! - [`network`] keeps one connection per peer and traffic class. It dials on first use, reconnects
+//!   after a failure, and relays through a third node if the direct link is down. [`in_process`]
+//!   implements the same interface with function calls.
 //! - [`RemoteLink`] is a connection to a node of another cluster, for standbys.
-//! - [`sockets`] is where connections come from if not from TCP: a simulated network.
-//! - `link` is one connection, [`frame`] and [`hello`] its bytes, [`certificates`] who may speak.
-//! - [`config`] has every limit.
+//! - [`sockets`] lets a simulated network replace TCP.
+//! - `link` runs one connection, [`frame`] and [`hello`] define its wire format, and
+//!   [`certificates`] authenticates peers.
+//! - [`config`] has all limits.
 //!
-//! What a caller learns when there is no answer: [`CallError::Refused`] (certainly not carried out) or
-//! [`CallError::Unknown`]. Nothing is sent twice.
+//! A request is sent at most once. If it gets no response, the error is [`CallError::Refused`]
+//! (certainly not executed) or [`CallError::Unknown`] (possibly executed).
 //!
-//! Example with a crash: node 1 asks node 2 to append and node 2 is killed. If the request was still waiting for the
-//! connection, the caller gets `Refused`; if it was written, `Unknown`, at once when the operating system reports the
-//! broken connection, after three silent keep-alive periods if it does not, and never later than the deadline. Node 1
-//! dials again after 10 to 20 ms, then at doubling intervals up to a second, or at once when node 2 dials it.
+//! Example: node 1 sends an append to node 2, which is killed. If the request was still waiting for
+//! a connection, the caller gets `Refused`. If it was sent, the caller gets `Unknown`: immediately
+//! if the operating system reports the broken connection, otherwise after three keep-alive periods,
+//! and never later than the deadline. Node 1 redials after 10 to 20 ms and then at doubling
+//! intervals up to a second, or immediately when node 2 connects to it.
 //!
-//! It does not retry, discover addresses or know what messages mean.
+//! The transport does not retry requests, discover addresses or interpret message bodies.
 
 pub mod certificates;
 pub mod config;

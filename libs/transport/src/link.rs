@@ -1,8 +1,9 @@
-//! One connection after its hello: who waits for which answer, which streams are open, reading and writing.
+//! One established connection: its read and write loops, pending requests and open streams.
 //!
-//! Only the dialer makes requests and opens streams; each side serves what it receives. Everything that a peer can make
-//! this side keep is bounded: a frame's length, requests being worked on, streams, each stream's window, what waits to
-//! be written. A peer that breaks a bound or the protocol loses this connection and nothing else.
+//! Only the dialer sends requests and opens streams. All memory that a peer can make this node hold
+//! is bounded: the frame size, the requests being served, the number of streams, each stream's
+//! window and the write queue. A peer that exceeds a bound or violates the protocol loses only this
+//! connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,13 +26,13 @@ use crate::outbox::{NotTaken, Outbox};
 use crate::service::{Caller, Services};
 use crate::stream::{Shared, Stream};
 
-/// Read at once, at least.
+/// The minimum buffer space for one read.
 const READ_BYTES: usize = 32 << 10;
-/// A write buffer that grew beyond this is given back.
+/// A write buffer with a larger capacity is freed instead of reused.
 const SPARE_BYTES_MAX: usize = 1 << 20;
-/// Silent periods before a connection is given up.
+/// The number of keep-alive periods without input after which the connection is closed.
 const SILENCES_MAX: u32 = 3;
-/// No request is worked on for longer, whatever it asks for.
+/// The upper bound on the timeout that a peer may request.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 type Answer = Result<Bytes, CallError>;
@@ -71,7 +72,7 @@ struct Work {
     bytes: AtomicUsize,
 }
 
-/// One request's part of the work.
+/// Counts one request against the connection's limits until it is dropped.
 struct WorkShare {
     work: Arc<Work>,
     bytes: usize,
@@ -93,7 +94,7 @@ impl Drop for WorkShare {
     }
 }
 
-/// A request that was sent; forgotten when dropped.
+/// A request that awaits its response. After it is dropped, the response is ignored.
 pub(crate) struct Waiting {
     link: Arc<Link>,
     id: u64,
@@ -154,11 +155,12 @@ impl Link {
     }
 
     pub async fn wait_closed(&self) {
-        // The sender lives in self.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.closed.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Ends everything on this connection; the first reason counts.
+    /// Closes the connection, failing its pending requests and streams. Only the first reason is
+    /// kept.
     pub fn close(&self, reason: &str) {
         let is_first = self.closed.send_if_modified(|closed| {
             let is_first = closed.is_none();
@@ -176,22 +178,24 @@ impl Link {
         }
     }
 
-    /// Nothing waits for an answer and no stream is open.
+    /// Whether no request is pending and no stream is open.
     pub fn is_idle(&self) -> bool {
         self.pending.lock().is_empty() && self.streams.lock().is_empty()
     }
 
-    /// Rises whenever something arrives. The peer's own pings do not count: they also come when it hears nothing.
+    /// A counter that rises whenever data arrives. The peer's pings do not count, because it also
+    /// sends them when it receives nothing from this node.
     pub fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
 
-    /// Asks for a sign of life, unless a full outbox is about to cause one.
+    /// Sends a ping, unless the outbox is full. The queued frames then serve as the probe.
     pub fn ping(&self) {
         let _ = self.outbox.push(&Frame::Ping { id: 0 });
     }
 
-    /// Sends a small frame; a peer that does not even take those loses the connection.
+    /// Queues a small control frame, and closes the connection if even the outbox's slack is used
+    /// up.
     pub fn send_urgent(&self, frame: &Frame) {
         if self.outbox.push_urgent(frame) == Err(NotTaken::Full) {
             self.close("the peer has stopped reading");
@@ -207,7 +211,8 @@ impl Link {
         Refusal::NotConnected { reason: self.closed_reason() }
     }
 
-    /// Sends a request at once. `Err` with the frame's body if there is no room now.
+    /// Queues a request without waiting. Fails with `Overloaded` if the outbox is full or too many
+    /// requests are pending.
     pub fn begin(
         self: &Arc<Link>,
         service: u16,
@@ -262,7 +267,7 @@ impl Link {
         streams.insert(id, shared);
         drop(streams);
         if self.is_closed() {
-            // Closing and this may have crossed.
+            // A concurrent `close` may have missed this stream.
             self.streams.lock().remove(&id);
         }
         Some(stream)
@@ -281,7 +286,8 @@ impl Link {
         }
     }
 
-    /// Serves the connection until it ends. `early` was read behind the hello.
+    /// Runs the connection until it closes. `early` holds any bytes that were read past the
+    /// handshake.
     pub async fn run<Io>(self: Arc<Link>, io: Io, early: BytesMut)
     where
         Io: AsyncRead + AsyncWrite + Send + 'static,
@@ -302,7 +308,7 @@ impl Link {
             if fires(Site::LinkBreaks) {
                 return "broken on purpose".to_owned();
             }
-            // Each piece must make progress, not the whole.
+            // The timeout applies to each chunk, so that a large write only needs to make progress.
             for piece in waiting.chunks(OUTBOX_BYTES_MAX / 8) {
                 match tokio::time::timeout(self.pace.write_timeout, writer.write_all(piece)).await {
                     Ok(Ok(())) => {}
@@ -310,7 +316,7 @@ impl Link {
                     Err(_) => return "the peer has stopped reading".to_owned(),
                 }
             }
-            // TLS keeps what it could not write.
+            // TLS buffers the bytes that the socket did not accept.
             if let Err(error) = writer.flush().await {
                 return format!("writing failed: {error}");
             }
@@ -348,14 +354,15 @@ impl Link {
                 }
             }
             if !buffer.is_empty() && silences == 0 {
-                // Part of a long frame has arrived. Pings and pongs queue behind it, so it stands in for both.
+                // Part of a long frame has arrived. Pings and pongs are queued behind it, so count
+                // it as a pong and answer it like a ping.
                 self.answers.fetch_add(1, Ordering::Relaxed);
                 if progress_reported.elapsed() >= self.pace.probe_interval {
                     progress_reported = Instant::now();
                     let _ = self.outbox.push(&Frame::Pong { id: 0 });
                 }
             }
-            // Memory grows with what arrives, not with what a frame announces.
+            // The buffer grows with the bytes received, not with the length that a frame declares.
             buffer.reserve(READ_BYTES);
             let read = reader.read_buf(&mut buffer);
             match tokio::time::timeout(self.pace.keep_alive, read).await {
@@ -410,7 +417,8 @@ impl Link {
             Frame::Open { id, service, body } => self.accept_stream(id, service, body),
             Frame::Data { id, body } => {
                 let stream = self.streams.lock().get(&id).cloned();
-                // A message to a stream that this side has reset may still have been under way.
+                // Data for an unknown stream is ignored: it may have been in flight when this side
+                // reset the stream.
                 if stream.is_some_and(|stream| !stream.received(body)) {
                     return Err("stream window exceeded");
                 }
@@ -436,7 +444,7 @@ impl Link {
 
     fn answered(&self, id: u64, answer: Answer) {
         if let Some(sender) = self.pending.lock().remove(&id) {
-            // Whoever asked may have given up.
+            // The caller may have stopped waiting.
             let _ = sender.send(answer);
         }
     }

@@ -31,12 +31,12 @@ use crate::service::{Caller, Route, Services, Transport};
 use crate::sockets::Sockets;
 use crate::stream::Stream;
 
-/// A stranger's connection is for one question.
+/// The maximum lifetime of a joining node's connection, which carries one request.
 const STRANGER_LIMIT: Duration = Duration::from_secs(60);
-/// A pause after accept failed, for lack of file descriptors.
+/// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Where connections come from.
+/// The source of incoming connections: TCP or a simulated network.
 enum Listener {
     Tcp(TcpListener),
     Other(Arc<dyn Sockets>),
@@ -58,7 +58,7 @@ impl Listener {
 
 struct Inner {
     config: Arc<TransportConfig>,
-    /// Instead of TCP.
+    /// Replaces TCP, in simulations.
     sockets: Option<Arc<dyn Sockets>>,
     services: Services,
     addresses: RwLock<HashMap<u64, String>>,
@@ -69,16 +69,18 @@ struct Inner {
     may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Why nobody heard a stranger.
+/// Why a call from a node that is not a member of the target's cluster failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unheard {
     pub reason: String,
-    /// Trying again does not help before an operator has done something.
+    /// Retrying is pointless until an operator intervenes.
     pub is_final: bool,
 }
 
-/// Asks a node at an address, as one that does not know yet to which cluster it belongs. The configuration's cluster must
-/// be 0; with TLS its node must be the one of the certificate. Answers with the number of the node that was reached.
+/// Sends one request to the join service at `address`, from a node that has no cluster id yet.
+/// Returns the id of the node that responded, and its response.
+///
+/// The cluster id in `config` must be zero, and with TLS its node id must match the certificate.
 pub async fn knock(
     config: &TransportConfig,
     address: &str,
@@ -88,7 +90,7 @@ pub async fn knock(
     knock_over(config, None, address, body, timeout).await
 }
 
-/// Like [`knock`], over `sockets` instead of TCP if they are given.
+/// Like [`call_before_join`], but over `sockets` instead of TCP if they are given.
 pub async fn knock_over(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
@@ -117,10 +119,11 @@ pub async fn knock_over(
     answer.map(|answer| (node, answer)).map_err(|reason| Unheard { reason, is_final: false })
 }
 
-/// Whether the node at an address belongs to another cluster than the configuration's; `None` if nobody there says so or
-/// denies it.
+/// Whether the node at `address` belongs to a cluster other than the one in `config`; `None` if it
+/// is unreachable or has no cluster.
 pub async fn is_foreign(config: &TransportConfig, address: &str) -> Option<bool> {
-    // Nobody has number 0: whoever is there turns this away, and says first whether the cluster is another one.
+    // No node has id 0, so any member rejects this hello. It checks the cluster id first, so the
+    // code shows whether the clusters differ.
     match handshake::dial(config, None, address, 0, Class::Control).await {
         Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. }) => None,
         Err(Failure::TurnedAway { code, .. }) => Some(code == TurnedAway::Cluster),
@@ -136,7 +139,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Takes connections from the listener and dials others when they are needed. Must be called in a tokio runtime.
+    /// Starts accepting connections on `listener`. Peers are dialed on first use. Must be called in
+    /// a tokio runtime.
     pub fn start(
         config: TransportConfig,
         listener: TcpListener,
@@ -152,7 +156,8 @@ impl Network {
         Ok(Network::over(config, Listener::Tcp(listener), None, services, address))
     }
 
-    /// The same over other connections than TCP's, which carry no TLS: the configuration must be insecure.
+    /// Like [`Network::start`], but over `sockets`, which carry no TLS. The configuration must be
+    /// insecure.
     pub fn start_over(
         config: TransportConfig,
         sockets: Arc<dyn Sockets>,
@@ -185,12 +190,12 @@ impl Network {
         Network { inner, address }
     }
 
-    /// Where this node listens.
+    /// The address on which this node listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where a node is, as `HOST:PORT`; a connection to its old address is kept while it lives.
+    /// Sets a node's address, as `HOST:PORT`. An open connection to its old address stays in use.
     pub fn set_address(&self, node: u64, address: impl Into<String>) {
         self.inner.config.dismissals.note_known(node);
         let address = address.into();
@@ -199,14 +204,14 @@ impl Network {
         self.inner.hurry(node);
     }
 
-    /// The round trip to a node as its last connection's hello saw it.
+    /// The shortest round-trip time to a node, as measured by the latest handshake of each class.
     pub fn round_trip(&self, node: u64) -> Option<Duration> {
         let peers = self.inner.peers.lock();
         let of_node = peers.values().filter(|peer| peer.node() == node);
         of_node.filter_map(|peer| peer.round_trip()).min()
     }
 
-    /// Why there is no connection to a node; `None` if there is one or none was wanted.
+    /// Why there is no connection to a node; `None` if there is one or no attempt has failed.
     pub fn problem(&self, node: u64, class: Class) -> Option<String> {
         let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
         peer.problem()
@@ -226,7 +231,8 @@ impl Network {
         }
     }
 
-    /// Cuts all connections with a node, as a broken network would; they come back by themselves.
+    /// Closes all connections to and from a node, as a network failure would. They are
+    /// re-established automatically.
     pub fn cut(&self, node: u64) {
         for peer in self.inner.peers.lock().values().filter(|peer| peer.node() == node) {
             peer.close("cut");
@@ -238,27 +244,28 @@ impl Network {
         }
     }
 
-    /// Turns a node away from now on: it was taken out of the cluster.
+    /// Rejects all connections with a node that was permanently removed from the cluster.
     pub fn dismiss(&self, node: u64) {
         if !self.inner.config.dismissals.contains(node) {
             self.inner.config.dismissals.add(node);
             self.forget_address(node);
-            // Whoever speaks still has to introduce himself again, and hears it.
+            // If the node is still running, it reconnects and learns of its removal from the
+            // rejection.
             self.cut(node);
         }
     }
 
-    /// Becomes true when another node says that this one was taken out of the cluster.
+    /// Becomes true when a peer reports that this node is decommissioned.
     pub fn dismissed(&self) -> watch::Receiver<bool> {
         self.inner.config.dismissals.own()
     }
 
-    /// Forgets where a node is: no attempt to reach it succeeds any more.
+    /// Removes a node's address, so that all later calls to it fail.
     pub fn forget_address(&self, node: u64) {
         self.inner.addresses.write().remove(&node);
     }
 
-    /// Ends all connections and takes no more.
+    /// Closes all connections and stops accepting new ones.
     pub fn close(&self) {
         self.inner.closing.send_replace(true);
         for peer in self.inner.peers.lock().values() {
@@ -299,7 +306,7 @@ impl Inner {
                 }
             };
             let Ok(connection) = self.connections.clone().try_acquire_owned() else {
-                // Dropped: the dialer comes back later.
+                // Over the connection limit: drop the socket. The dialer will retry.
                 continue;
             };
             let inner = self.clone();
@@ -346,7 +353,7 @@ impl Inner {
             let links = accepted.entry((node, class)).or_default();
             links.retain(|link| !link.is_closed());
             if links.len() >= CONNECTIONS_PER_PEER_MAX {
-                // The oldest is most likely half-open: its peer has forgotten it.
+                // The oldest connection is most likely half-open.
                 links.remove(0).close("replaced by a newer connection");
             }
             links.push(link.clone());
@@ -354,7 +361,7 @@ impl Inner {
         if *self.closing.borrow() {
             return;
         }
-        // The node is there: no need to wait until the next attempt to reach it.
+        // The node is up, so skip the back-off of the connections to it.
         self.hurry(node);
         link.clone().run(io, BytesMut::new()).await;
         let mut accepted = self.accepted.lock();
@@ -363,7 +370,7 @@ impl Inner {
         }
     }
 
-    /// The outgoing connection, dialed when it is first wanted.
+    /// The outgoing connection to a node, which is dialed on first use.
     fn peer(self: &Arc<Inner>, node: u64, class: Class) -> Arc<Peer> {
         let mut peers = self.peers.lock();
         peers.entry((node, class)).or_insert_with(|| Peer::start(self.clone(), node, class)).clone()
@@ -403,7 +410,7 @@ impl Transport for Network {
             return Box::pin(async { Err(refusal.into()) });
         }
         let peer = self.inner.peer(route.node, route.class);
-        // Sent at the moment of the call where that is possible, so that the order is that of the calls.
+        // If connected, send before returning the future, so that requests are sent in call order.
         let begun =
             peer.try_send(|link, _| link.begin(route.service.number(), body.clone(), timeout));
         Box::pin(async move {

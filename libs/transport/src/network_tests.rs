@@ -142,7 +142,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
     tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
 }
 
-/// What every transport does.
+/// Checks the behaviour that every [`Transport`] must have.
 async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
     for class in Class::ALL {
         assert_eq!(
@@ -189,7 +189,7 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_transport_conforms() {
+async fn in_process_plaintext_and_tls_transports_meet_contract() {
     let process = InProcess::default();
     let echo = Arc::new(Echo::default());
     let services = Services::default();
@@ -213,7 +213,7 @@ async fn every_transport_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broken_connection_tells_refused_from_unknown_and_comes_back() {
+async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     introduce(&[(1, &one), (2, &two)]);
@@ -230,7 +230,7 @@ async fn a_broken_connection_tells_refused_from_unknown_and_comes_back() {
         ask(&one, control, b"x").await,
         Err(CallError::Refused(Refusal::NotConnected { .. }))
     ));
-    // The node comes back elsewhere.
+    // The node restarts at another address.
     let (back, _) = start(config(2, Security::Insecure)).await;
     assert_ne!(back.address(), address);
     one.set_address(2, back.address().to_string());
@@ -241,7 +241,7 @@ async fn a_broken_connection_tells_refused_from_unknown_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_nobody_reads_stops_its_sender_and_nobody_else() {
+async fn unread_stream_blocks_only_its_sender() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     introduce(&[(1, &one), (2, &two)]);
@@ -261,7 +261,7 @@ async fn a_stream_nobody_reads_stops_its_sender_and_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hostile_peers_lose_their_connection_and_disturb_nobody() {
+async fn protocol_violation_closes_only_offending_connection() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
     introduce(&[(1, &one), (2, &two)]);
@@ -274,7 +274,7 @@ async fn hostile_peers_lose_their_connection_and_disturb_nobody() {
     };
     let is_cut_off = |mut stream: TcpStream| async move {
         let mut rest = Vec::new();
-        // A reset is as good as an end.
+        // A connection reset also counts as closed.
         let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut rest)).await.expect("cut off");
     };
     // Garbage instead of a hello, an oversized hello, silence.
@@ -294,11 +294,11 @@ async fn hostile_peers_lose_their_connection_and_disturb_nobody() {
     for bytes in [&[0xff; 16][..], &unknown, &beyond, b""] {
         let mut stream = dial().await;
         stream.write_all(&hello(9)).await.expect("sent");
-        // It may be cut off before all is taken.
+        // The peer may close the connection before the write completes.
         let _ = stream.write_all(bytes).await;
         is_cut_off(stream).await;
     }
-    // A slow sender is served at its pace.
+    // A hello that arrives byte by byte does not disturb other connections.
     let mut slow = dial().await;
     for byte in hello(8) {
         slow.write_all(&[byte]).await.expect("sent");
@@ -309,7 +309,7 @@ async fn hostile_peers_lose_their_connection_and_disturb_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_turned_away_with_the_reason() {
+async fn handshake_rejection_reports_reason() {
     let authority = authority();
     let (store, _a) = authority.store(1);
     let (store_two, _b) = authority.store(2);
@@ -321,7 +321,7 @@ async fn strangers_are_turned_away_with_the_reason() {
             other => panic!("{other:?}"),
         }
     };
-    // Another cluster with the same authority.
+    // A node of another cluster with the same CA.
     let mut foreign = config(1, Security::Tls(store.clone()));
     foreign.identity.cluster = [6; 16];
     let (told, two) = reason(start(foreign).await.0).await;
@@ -333,17 +333,17 @@ async fn strangers_are_turned_away_with_the_reason() {
             other => panic!("{other:?}"),
         }
     };
-    // Node 1's certificate, but it says it is node 3.
+    // A node that claims id 3 with the certificate of node 1.
     let told = reason(start(config(3, Security::Tls(store.clone()))).await.0, two.clone()).await;
     assert!(told.contains("does not belong to node 3"), "{told}");
-    // Another authority.
+    // A certificate from another CA.
     let (other, _c) = self::authority().store(1);
     let told = reason(start(config(1, Security::Tls(other))).await.0, two.clone()).await;
     assert!(told.contains("certificate") || told.contains("UnknownIssuer"), "{told}");
     // No TLS.
     let told = reason(start(config(1, Security::Insecure)).await.0, two.clone()).await;
     assert!(told.contains("node 2"), "{told}");
-    // A version from the far future.
+    // No protocol version in common.
     let mut newer = config(1, Security::Tls(store));
     (newer.identity.oldest, newer.identity.newest) = (8, 9);
     let told = reason(start(newer).await.0, two).await;
@@ -351,7 +351,7 @@ async fn strangers_are_turned_away_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_certificate_ends_connections_in_both_directions_until_it_is_replaced() {
+async fn revoked_certificate_blocks_both_directions_until_replaced() {
     let signer = authority();
     let ((store_one, _one_files), (store_two, two_files)) = (signer.store(1), signer.store(2));
     let (one, _) = start(config(1, Security::Tls(store_one.clone()))).await;
@@ -376,7 +376,7 @@ async fn a_revoked_certificate_ends_connections_in_both_directions_until_it_is_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_change_without_a_lost_request() {
+async fn ca_rotation_loses_no_request() {
     let old = authority();
     let new = authority();
     let ((store_one, one_files), (store_two, two_files)) = (old.store(1), old.store(2));
@@ -401,7 +401,7 @@ async fn certificates_change_without_a_lost_request() {
             .await;
     };
     let both = format!("{}{}", old.pem, new.pem);
-    // Both authorities are trusted, then the certificates change, then the old authority goes.
+    // Rotate the CA: trust both, replace the node certificates, then drop the old CA.
     for (files, store) in [(&one_files, &store_one), (&two_files, &store_two)] {
         std::fs::write(files.path().join("ca.crt"), &both).expect("written");
         store.reload().expect("readable");
@@ -420,14 +420,14 @@ async fn certificates_change_without_a_lost_request() {
     stop.store(1, Ordering::SeqCst);
     asking.await.expect("no request was lost");
     ask(&one, to(2, Class::Reads), b"x").await.expect("a new connection");
-    // Unreadable certificates change nothing.
+    // A failed reload keeps the old certificates.
     std::fs::write(one_files.path().join("node.key"), "nonsense").expect("written");
     assert!(store_one.reload().is_err());
     ask(&one, to(2, Class::Bulk), b"x").await.expect("the old ones serve on");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
-async fn no_request_is_lost_while_connections_are_replaced_over_and_over() {
+async fn repeated_certificate_reloads_lose_no_request() {
     let authority = authority();
     let ((store_one, _a), (store_two, _b)) = (authority.store(1), authority.store(2));
     let patient = |node, store| TransportConfig::new(CLUSTER, node, Security::Tls(store));
@@ -443,7 +443,7 @@ async fn no_request_is_lost_while_connections_are_replaced_over_and_over() {
 }
 
 #[tokio::test]
-async fn plain_text_stays_on_loopback() {
+async fn plaintext_listener_requires_loopback() {
     let listener = TcpListener::bind("0.0.0.0:0").await.expect("a port");
     let refused = Network::start(config(1, Security::Insecure), listener, Services::default());
     assert!(matches!(refused.err(), Some(crate::OpenError::NotLoopback { .. })));
@@ -451,7 +451,7 @@ async fn plain_text_stays_on_loopback() {
 
 /// Checks: B1
 #[tokio::test]
-async fn a_stranger_is_heard_by_one_service_if_the_authority_knows_it() {
+async fn joining_node_needs_valid_certificate_and_reaches_only_join_service() {
     let ours = authority();
     let (server, _files) = ours.store(4);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -472,7 +472,7 @@ async fn a_stranger_is_heard_by_one_service_if_the_authority_knows_it() {
     services.register(ServiceId::Join, Arc::new(Echo::default()));
     let heard = crate::knock(&known, &address, who.clone(), SECOND).await;
     assert_eq!(heard, Ok((4, Bytes::from_static(b"7"))));
-    // Another authority's certificate, and one that is of another node than it says.
+    // A certificate from another CA, and then one that names another node.
     let (store, _files) = authority().store(7);
     let foreign = stranger(Security::Tls(store));
     let distrusted = crate::knock(&foreign, &address, who.clone(), SECOND).await;
@@ -485,7 +485,7 @@ async fn a_stranger_is_heard_by_one_service_if_the_authority_knows_it() {
 }
 
 #[tokio::test]
-async fn a_dismissed_node_is_turned_away_and_learns_it() {
+async fn decommissioned_node_is_rejected_and_notified() {
     let (first, _) = start(config(1, Security::Insecure)).await;
     let second_config = config(2, Security::Insecure);
     let (second, _) = start(second_config.clone()).await;
@@ -503,7 +503,7 @@ async fn a_dismissed_node_is_turned_away_and_learns_it() {
     .await;
     assert!(ask(&second, to(1, Class::Control), b"x").await.is_err());
     assert!(ask(&first, to(2, Class::Control), b"x").await.is_err(), "nor is it spoken to");
-    // Another cluster's node is told from one of this cluster, and from nobody.
+    // `is_foreign` distinguishes a node of another cluster from one of the same cluster.
     let address = first.address().to_string();
     let foreign = TransportConfig::new([6; 16], 2, Security::Insecure);
     assert_eq!(crate::is_foreign(&foreign, &address).await, Some(true));

@@ -1,4 +1,5 @@
-//! What waits to be written to a connection: frames, encoded one behind the other, so that one write takes them all.
+//! A connection's bounded write queue. Frames are encoded into one buffer, so that a single write
+//! sends them all.
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -13,7 +14,7 @@ struct State {
     closed: bool,
 }
 
-/// Why a frame was not taken.
+/// Why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotTaken {
     Full,
@@ -23,9 +24,9 @@ pub enum NotTaken {
 #[derive(Default)]
 pub struct Outbox {
     state: Mutex<State>,
-    /// For the writer.
+    /// Wakes the connection's write loop.
     filled: Notify,
-    /// For those who wait for room.
+    /// Wakes senders that wait for space.
     emptied: Notify,
 }
 
@@ -47,21 +48,21 @@ impl Outbox {
         Ok(())
     }
 
-    /// Takes the frame if there is room.
+    /// Queues the frame, unless the outbox is full.
     pub fn push(&self, frame: &Frame) -> Result<(), NotTaken> {
         self.push_below(frame, OUTBOX_BYTES_MAX)
     }
 
-    /// Takes a small frame that keeps the connection in order, somewhat beyond the limit.
+    /// Queues a small control frame, which may exceed the limit by `OUTBOX_SLACK_BYTES`.
     pub fn push_urgent(&self, frame: &Frame) -> Result<(), NotTaken> {
         self.push_below(frame, OUTBOX_BYTES_MAX + OUTBOX_SLACK_BYTES)
     }
 
-    /// Waits for room; false if the connection closed.
+    /// Waits for space and queues the frame. Returns false if the connection has closed.
     pub async fn push_waiting(&self, frame: &Frame) -> bool {
         loop {
             let mut emptied = std::pin::pin!(self.emptied.notified());
-            // Before looking: a wake-up between the look and the wait is not lost.
+            // Register before checking, so that no wake-up is lost.
             emptied.as_mut().enable();
             match self.push(frame) {
                 Ok(()) => return true,
@@ -71,7 +72,8 @@ impl Outbox {
         }
     }
 
-    /// Waits for something to write and takes it all; `None` when closed.
+    /// Waits for queued bytes and takes them all, leaving `spare` as the new buffer. Returns `None`
+    /// when closed.
     pub async fn take(&self, spare: BytesMut) -> Option<BytesMut> {
         let mut spare = Some(spare);
         loop {

@@ -1,6 +1,7 @@
 //! Ends a connection whose peer's certificate has been revoked since the handshake.
 //!
-//! Each read and write checks first, so nothing more is taken from the peer. Keep-alive messages end an idle connection.
+//! Each read and write checks for a revocation first, so no further data is accepted from the peer.
+//! On an idle connection, the next keep-alive ping triggers the check.
 
 use std::io;
 use std::pin::Pin;
@@ -17,7 +18,7 @@ use crate::sockets::Io;
 
 type IsRevoked = Box<dyn Fn(&CertificateDer<'_>) -> bool + Send + Sync>;
 
-/// The certificates that a node refuses although its authority has signed them.
+/// The certificates that a node rejects although its CA has signed them.
 #[derive(Default)]
 pub(crate) struct Revocations {
     is_revoked: RwLock<Option<IsRevoked>>,
@@ -56,7 +57,7 @@ struct Checked {
     io: Box<dyn Io>,
     certificate: CertificateDer<'static>,
     revocations: Arc<Revocations>,
-    /// The change of the revocations that the certificate has passed.
+    /// The value of `Revocations::changes` when the certificate was last checked.
     checked: u64,
 }
 

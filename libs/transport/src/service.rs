@@ -13,15 +13,15 @@ use crate::config::Class;
 use crate::error::CallError;
 use crate::stream::Stream;
 
-/// Who calls; proven by certificate unless the cluster is insecure.
+/// The sender of a message, authenticated by its certificate unless the cluster is insecure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     pub node: u64,
-    /// The protocol version spoken with it.
+    /// The protocol version negotiated with the caller.
     pub version: u16,
 }
 
-/// Where and how a message goes.
+/// The destination node, traffic class and service of a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     pub node: u64,
@@ -29,11 +29,11 @@ pub struct Route {
     pub service: ServiceId,
 }
 
-/// Carries messages to other nodes. Messages of one caller on one route arrive in the order of the calls; requests are
-/// carried out concurrently all the same. Nothing is repeated: a message arrives once or not at all.
+/// Carries messages to other nodes, at most once each. One caller's messages on one route arrive in
+/// call order, but requests are executed concurrently.
 pub trait Transport: Send + Sync {
-    /// Sends a request and waits for the answer, at most `timeout`. Dropping the future forgets the answer, not the
-    /// request.
+    /// Sends a request and waits at most `timeout` for the response. Dropping the future does not
+    /// cancel the request.
     fn request(
         &self,
         route: Route,
@@ -41,10 +41,12 @@ pub trait Transport: Send + Sync {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>>;
 
-    /// Sends a message that needs no answer. `Ok` means that it is on its way, not that it arrives. Never waits.
+    /// Sends a one-way message without blocking. `Ok` means that it was queued, not that it will
+    /// arrive.
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError>;
 
-    /// Whether the last attempt to connect to the node has failed. A hint: the node may be well, and others may reach it.
+    /// Whether the last attempt to connect to the node failed. This is only a hint: other nodes may
+    /// still reach it.
     fn is_down(&self, node: u64) -> bool {
         let _ = node;
         false
@@ -59,15 +61,16 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'static, Result<Stream, CallError>>;
 }
 
-/// The receiving side. What it does not offer it need not write.
+/// Handles incoming messages. The default methods reject requests and ignore notices and streams.
 pub trait Service: Send + Sync {
-    /// Answers a request; the future is dropped when the request's time is over. `Err` is told to the caller.
+    /// Handles a request. The future is dropped at the request's deadline, and an `Err` reaches the
+    /// caller as [`CallError::Failed`].
     fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let _ = (caller, body);
         Box::pin(async { Err("this service does not accept requests".to_owned()) })
     }
 
-    /// Takes a message that needs no answer. Runs on the connection's task: must not block or take long.
+    /// Handles a one-way message. It runs on the connection's task, so it must return quickly.
     fn notice(&self, caller: Caller, body: Bytes) {
         let _ = (caller, body);
     }
@@ -86,7 +89,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// From now on the service is called; it replaces one of the same number.
+    /// Registers a service, replacing any other with the same id.
     pub fn register(&self, id: ServiceId, service: Arc<dyn Service>) {
         self.by_number.write().insert(id.number(), service);
     }
@@ -95,7 +98,7 @@ impl Services {
         self.by_number.write().remove(&id.number());
     }
 
-    /// These services without all others but one.
+    /// A registry that contains only the service `id`.
     pub(crate) fn only(&self, id: ServiceId) -> Services {
         let only = Services::default();
         if let Some(service) = self.get(id.number()) {

@@ -1,19 +1,19 @@
-//! Connections from elsewhere than the operating system: those of a simulated network.
+//! The traits through which a simulated network replaces TCP.
 
 use std::io;
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Any connection: bytes in order, both ways, until it breaks.
+/// An ordered, bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// One node's way to make and take connections. What goes over them is plain text.
+/// Dials and accepts one node's connections. They carry no TLS.
 pub trait Sockets: Send + Sync {
     /// Connects to a node's address.
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 
-    /// The next connection that another node has made. Asked again after each one, never twice at once.
+    /// Waits for the next incoming connection. It is never called concurrently.
     fn accept(&self) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }

@@ -1,7 +1,8 @@
 //! Streams: messages in both directions over a shared connection, with back-pressure.
 //!
-//! The sender may have [`WINDOW_BYTES`] on the way; the receiver gives more as it takes messages. A receiver that stops
-//! taking stops this sender only, never the connection. Whoever drops an unfinished half resets the stream.
+//! A sender may have [`WINDOW_BYTES`] in flight, and the receiver grants more credit as it consumes
+//! messages. A stalled receiver blocks only its own sender, never the connection. Dropping an
+//! unfinished half resets the stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,17 +15,17 @@ use crate::config::{MESSAGE_OVERHEAD, WINDOW_BYTES};
 use crate::frame::Frame;
 use crate::link::Link;
 
-/// Why a stream ended early. What was sent may have arrived.
+/// Why a stream was aborted. Messages that were already sent may have arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream ended: {reason}")]
 pub struct StreamEnded {
     pub reason: String,
 }
 
-/// A message, the orderly end, or the reason of an early one.
+/// A message, `None` at the normal end of the stream, or the reason that it was aborted.
 pub(crate) type Event = Result<Option<Bytes>, StreamEnded>;
 
-/// What a message takes of the window.
+/// The bytes of the window that a message uses.
 pub(crate) fn cost(body: &Bytes) -> usize {
     body.len() + MESSAGE_OVERHEAD
 }
@@ -34,22 +35,22 @@ pub(crate) struct Shared {
     pub id: u64,
     state: Mutex<State>,
     changed: Notify,
-    /// The queue is bounded by the window, and by closing the connection of who sends beyond it.
+    /// The window bounds this queue, since a peer that exceeds it is disconnected.
     events: mpsc::UnboundedSender<Event>,
     sender_done: AtomicBool,
     receiver_done: AtomicBool,
 }
 
 struct State {
-    /// Bytes that may be sent; a message may make it negative.
+    /// The bytes that may still be sent. The last message may make it negative.
     credit: i64,
-    /// Bytes received and not yet given back.
+    /// The received bytes for which no new credit has been granted.
     unread: usize,
     ended: Option<StreamEnded>,
 }
 
 impl Shared {
-    /// A message from the peer; false if it sent more than it may.
+    /// Queues a message from the peer. Returns false if the peer has exceeded the window.
     pub fn received(&self, body: Bytes) -> bool {
         {
             let mut state = self.state.lock();
@@ -58,7 +59,7 @@ impl Shared {
             }
             state.unread += cost(&body);
         }
-        // Whoever does not listen any more has reset the stream.
+        // The send fails only if the receiver was dropped, which has reset the stream.
         let _ = self.events.send(Ok(Some(body)));
         true
     }
@@ -93,7 +94,7 @@ enum Way {
     Calls(Option<mpsc::Sender<Bytes>>),
 }
 
-/// The half that sends.
+/// The sending half of a stream.
 pub struct StreamSender {
     way: Way,
 }
@@ -108,7 +109,7 @@ enum Source {
     Calls(mpsc::Receiver<Bytes>),
 }
 
-/// The half that receives.
+/// The receiving half of a stream.
 pub struct StreamReceiver {
     source: Source,
     over: Option<Event>,
@@ -132,7 +133,8 @@ impl Stream {
         (Stream { sender, receiver }, shared)
     }
 
-    /// Two ends within one process. So many messages may wait in each direction.
+    /// Creates both ends of an in-process stream that buffers `messages` messages in each
+    /// direction.
     pub(crate) fn pair(messages: usize) -> (Stream, Stream) {
         let (to_there, at_there) = mpsc::channel(messages);
         let (to_here, at_here) = mpsc::channel(messages);
@@ -145,7 +147,7 @@ impl Stream {
 }
 
 impl StreamSender {
-    /// Sends a message; waits while the peer has enough to read.
+    /// Sends a message. Waits while the window is exhausted.
     pub async fn send(&mut self, body: Bytes) -> Result<(), StreamEnded> {
         let ended = |reason: &str| StreamEnded { reason: reason.to_owned() };
         let (link, shared) = match &mut self.way {
@@ -179,7 +181,8 @@ impl StreamSender {
         }
     }
 
-    /// Nothing more follows. The peer's receiver sees the end; the other direction stays open.
+    /// Half-closes the stream. The peer's receiver sees the end, and the other direction stays
+    /// open.
     pub fn finish(mut self) {
         match &mut self.way {
             Way::Calls(sender) => *sender = None,

@@ -1,11 +1,12 @@
-//! What the kernel knows of its clock's error, from whoever keeps the time (chrony, ntpd, systemd-timesyncd).
+//! Reads the kernel's clock error bound, which a time daemon such as chrony or ntpd maintains.
 
 use std::io;
 use std::time::Duration;
 
 /// How far the system's clock may be from true time; `None` if no daemon reports a bound.
 ///
-/// Linux's `maxerror`: the distance to the source of time when it was last heard of, growing by 500 µs a second since.
+/// This is Linux's `maxerror`: the error at the last synchronization, plus 500 µs for each second
+/// since.
 pub fn kernel_clock_error() -> io::Result<Option<Duration>> {
     let (state, times) = read()?;
     Ok(judge(state, times.status, times.maxerror, times.esterror))
@@ -21,7 +22,8 @@ fn judge(state: i32, status: i32, max_error_micros: i64, estimate_micros: i64) -
 
 #[expect(unsafe_code, reason = "no maintained crate wraps adjtimex; reading is its simplest use")]
 fn read() -> io::Result<(i32, libc::timex)> {
-    // SAFETY: the structure holds integers only, for which zero is a value; `modes` zero asks to change nothing.
+    // SAFETY: the structure contains only integers, for which zero is valid. With `modes` zero, the
+    // call changes nothing.
     let mut times: libc::timex = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is to a structure of the right type that lives during the call.
     let state = unsafe { libc::adjtimex(&raw mut times) };
@@ -36,12 +38,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_answers() {
+    fn adjtimex_succeeds() {
         assert!(kernel_clock_error().is_ok());
     }
 
     #[test]
-    fn an_error_counts_only_while_something_keeps_the_time() {
+    fn error_bound_requires_synchronized_kernel_clock() {
         assert_eq!(
             judge(libc::TIME_OK, libc::STA_PLL, 1_500, 9),
             Some(Duration::from_micros(1_500))

@@ -20,7 +20,7 @@ const ANCHOR_STEP_NANOS: u64 = 10_000;
 /// Suspending and resuming runs the raw counter for longer than this, so readings closer together span no suspend.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
-/// What another process of this machine needs to tell the same time.
+/// The serialized state from which another process on this machine follows a clock.
 pub type ClockState = [u64; 8];
 
 fn read(clock: ClockId) -> i64 {
@@ -35,7 +35,8 @@ pub fn counter_nanos() -> i64 {
     let raw = read(ClockId::MonotonicRaw);
     if (raw - CHECKED_AT.get()).abs() >= SUSPEND_CHECK_NANOS {
         CHECKED_AT.set(raw);
-        // Read in this order, the difference is never too large, so the largest one seen is the best.
+        // In this order of reads the difference never overestimates the suspended time, so the
+        // maximum is the best estimate.
         SUSPENDED.fetch_max(read(ClockId::Boottime) - read(ClockId::Monotonic), Ordering::Relaxed);
     }
     raw + SUSPENDED.load(Ordering::Relaxed)
@@ -46,7 +47,7 @@ fn slow_counter_nanos() -> u64 {
     raw - raw / CATCH_UP_DIVISOR
 }
 
-/// How cluster time follows from [`counter_nanos`]. Times are in nanoseconds.
+/// Maps [`counter_nanos`] to cluster time. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Calibration {
     /// The counter when the offsets were determined.
@@ -102,7 +103,7 @@ impl SystemClock {
         self.anchor.fetch_max(time.0.saturating_sub(slow_counter_nanos()), Ordering::Relaxed);
     }
 
-    /// Replaces the calibration, unless the present one is newer.
+    /// Replaces the calibration, unless the current one is newer.
     pub fn calibrate(&self, new: Calibration) {
         if new.at <= self.calibration.read().at {
             return;
@@ -204,7 +205,7 @@ mod tests {
     const HOUR: u64 = 3_600_000_000_000;
 
     #[test]
-    fn no_reading_goes_back_or_begins_after_its_end_however_threads_meet() {
+    fn concurrent_readings_are_monotonic_and_well_ordered() {
         let clock = SystemClock::new(0);
         let read = || {
             let mut last = clock.now();
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_bound_goes_back_when_the_calibration_changes() {
+    fn bounds_stay_monotonic_across_calibrations() {
         let clock = SystemClock::new(0);
         let (hour, start) = (HOUR.cast_signed(), counter_nanos());
         let calibrate = |at, error: i64| {

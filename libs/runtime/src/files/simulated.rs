@@ -1,12 +1,13 @@
-//! Files in memory that lose power on demand.
+//! An in-memory file system that simulates power loss and disk faults.
 //!
-//! Every write since a file's last sync, and every change of names since its directory's last sync, is remembered. On
-//! [`SimulatedFiles::crash`] each of them is kept, dropped or (writes) torn, decided by the seed: a write keeps any
-//! subset of its 512-byte sectors, and one sector may be cut in its middle. That covers reordering too, because a later
-//! write may be kept while an earlier one is not. Handles opened before the crash fail afterwards.
+//! It records every write since a file's last sync, and every name change since a directory's last
+//! sync. [`SimulatedFiles::crash`] keeps, drops or tears each of them, as determined by a seed. A
+//! torn write keeps any subset of its 512-byte sectors, some of them only in part. This also covers
+//! reordering, because a later write may survive an earlier one. Handles opened before the crash
+//! fail afterwards.
 //!
-//! A failed sync behaves as badly as real ones do: the writes before it are never made durable by a later sync that
-//! succeeds, although they stay readable until the crash.
+//! As on Linux, writes that precede a failed sync stay readable until the crash, but no later sync
+//! makes them durable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,10 +22,10 @@ use super::{File, Files};
 
 const SECTOR_BYTES: usize = 512;
 
-/// What has been asked of the files so far.
+/// Counters of the I/O performed so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SimulatedUse {
-    /// Calls that change something or sync, since the beginning.
+    /// The number of calls that modify or sync something.
     pub operations: u64,
     pub writes: u64,
     pub written_bytes: u64,
@@ -40,16 +41,17 @@ pub struct SimulatedFiles {
 #[derive(Default)]
 struct Shared {
     world: Mutex<World>,
-    /// Signalled when stalled syncs may go on.
+    /// Notified when stalled syncs may continue.
     unstalled: Condvar,
 }
 
 #[derive(Default)]
 struct World {
-    /// Raised by each crash; handles of an older generation are dead.
+    /// Incremented by each crash, which invalidates older handles.
     generation: u64,
     inodes: Vec<Inode>,
-    /// Names as seen now, and as they would be after a crash without luck.
+    /// The directory entries that are visible now. `durable_names` has those that are certain to
+    /// survive a crash.
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
     pending_names: Vec<NameChange>,
@@ -59,7 +61,7 @@ struct World {
 
 #[derive(Default)]
 struct Faults {
-    /// Operations left until the power goes; `Some(0)`: it is gone.
+    /// The number of operations until power fails; `Some(0)` once it has.
     power: Option<u64>,
     failing_syncs: u64,
     /// Syncs that succeed before the failing ones.
@@ -111,9 +113,9 @@ enum Change {
 struct Inode {
     current: Vec<u8>,
     durable: Vec<u8>,
-    /// Since the last sync.
+    /// The changes since the last sync.
     pending: Vec<Change>,
-    /// Before a failed sync: no later sync saves them.
+    /// The changes that preceded a failed sync. No later sync makes them durable.
     doubtful: Vec<Change>,
 }
 
@@ -177,7 +179,7 @@ fn lost_power() -> io::Error {
 }
 
 impl World {
-    /// Counts an operation that changes something; fails if the power is gone.
+    /// Counts a modifying operation, or fails if power is off.
     fn operate(&mut self, generation: u64) -> io::Result<()> {
         if generation != self.generation {
             return Err(lost_power());
@@ -221,8 +223,8 @@ impl SimulatedFiles {
         SimulatedFiles::default()
     }
 
-    /// The power goes now and comes back: unsynced changes are kept, dropped or torn as the seed decides, all handles
-    /// are dead, all faults except the capacity are gone.
+    /// Simulates a power cycle. The seed determines which unsynced changes are kept, dropped or
+    /// torn. All handles become invalid, and all faults except the capacity are cleared.
     pub fn crash(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         let world = &mut *self.shared.world.lock();
@@ -242,7 +244,8 @@ impl SimulatedFiles {
         self.shared.unstalled.notify_all();
     }
 
-    /// After `operations` more operations that change or sync something, everything fails until [`Self::crash`].
+    /// Lets `operations` more modifying or syncing calls succeed. All later ones fail until
+    /// [`Self::crash`].
     pub fn lose_power_after(&self, operations: u64) {
         self.shared.world.lock().faults.power = Some(operations);
     }
@@ -254,18 +257,18 @@ impl SimulatedFiles {
         faults.failing_syncs = count;
     }
 
-    /// Syncs of files wait until they are allowed again, or the power goes.
+    /// Blocks file syncs until this is called with `false` or a crash occurs.
     pub fn stall_syncs(&self, stalled: bool) {
         self.shared.world.lock().faults.stalled = stalled;
         self.shared.unstalled.notify_all();
     }
 
-    /// How many bytes all files together may have; `None` for no limit.
+    /// Limits the total size of all files; `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.shared.world.lock().faults.capacity = bytes;
     }
 
-    /// The bytes that all files together have.
+    /// The total size of all files.
     pub fn allocated_bytes(&self) -> u64 {
         self.shared.world.lock().allocated()
     }
@@ -274,7 +277,8 @@ impl SimulatedFiles {
         self.shared.world.lock().faults.read_only = read_only;
     }
 
-    /// Flips one bit of a file, on the disk and in memory. Panics if there is no such byte: a test's mistake.
+    /// Flips one bit in both the cached and the durable contents of a file. Panics if the byte does
+    /// not exist.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u8) {
         let world = &mut *self.shared.world.lock();
         let inode = *world.names.get(path).expect("the file exists");
@@ -285,7 +289,7 @@ impl SimulatedFiles {
         }
     }
 
-    /// What has been asked so far.
+    /// The I/O performed so far.
     pub fn used(&self) -> SimulatedUse {
         self.shared.world.lock().used
     }
@@ -297,7 +301,8 @@ impl SimulatedFiles {
 
 impl Files for SimulatedFiles {
     fn create_directory(&self, _path: &Path) -> io::Result<()> {
-        // Directories exist as soon as a file is in them; their own loss is not simulated.
+        // Directories are implicit in the paths of their files, so the loss of one is not
+        // simulated.
         let world = &mut *self.shared.world.lock();
         world.change(world.generation)
     }
@@ -382,10 +387,10 @@ impl File for SimulatedFile {
         let world = &mut *self.shared.world.lock();
         let offset = offset as usize;
         if let Err(error) = world.change(self.generation) {
-            // The write during which the power goes may have reached the disk in part.
+            // The write that is in progress when power fails may partly reach the disk.
             if self.generation == world.generation && world.faults.power == Some(0) {
                 world.inodes[self.inode].pending.push(Change::Write { offset, bytes });
-                // Only the first one: after it nobody runs.
+                // Invalidate the handles, so that no later write reaches the disk.
                 world.generation += 1;
             }
             return Err(error);
@@ -512,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_never_made_good_by_a_later_one() {
+    fn writes_before_failed_sync_stay_volatile() {
         let mut lost = false;
         for seed in 0..64 {
             let files = SimulatedFiles::new();
@@ -529,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_growth_and_recovers() {
+    fn full_disk_rejects_growth_until_capacity_is_raised() {
         let files = SimulatedFiles::new();
         let file = files.create(Path::new("/d/a")).expect("create");
         files.set_capacity(Some(100));

@@ -1,4 +1,4 @@
-//! The operating system's files.
+//! Implements [`Files`] and [`File`] with system calls.
 
 use std::fs;
 use std::io;
@@ -83,7 +83,8 @@ impl File for SystemFile {
             };
             offset += written as u64;
             if written < wanted {
-                // A short write is rare (a nearly full disk, a signal): the rest goes slice by slice.
+                // A short write is rare (a nearly full disk, a signal), so the rest is simply
+                // written slice by slice.
                 for slice in chunk {
                     if written >= slice.len() {
                         written -= slice.len();
@@ -127,7 +128,8 @@ impl File for SystemFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),
-            // Some file systems cannot reserve: then the length is all there is, and a full disk shows at the write.
+            // Some file systems cannot preallocate. Set only the length; a full disk is then
+            // reported by a later write.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
                 if self.size()? < bytes { self.set_len(bytes) } else { Ok(()) }
             }

@@ -17,7 +17,7 @@ pub enum CallBackError {
     NothingListens,
     #[error("a node that already belongs to a cluster answers there")]
     OtherNode,
-    /// The name, the route or the machine may work later.
+    /// A name resolution, routing or handshake failure, which may be temporary.
     #[error("{0}")]
     NoAnswer(String),
 }
@@ -27,7 +27,7 @@ impl Network {
     pub async fn call_back(&self, address: &str) -> Result<(), CallBackError> {
         let config = &self.inner.config;
         if self.inner.sockets.is_some() {
-            // Other sockets than TCP's accept nothing before their node has joined.
+            // Simulated sockets accept no connections before their node has joined.
             return Ok(());
         }
         let address = config.detours.get(address).map_or(address, String::as_str);

@@ -30,7 +30,8 @@ use crate::service::Caller;
 
 /// How long a replaced connection is kept for its requests and streams.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// The same for a relayed journal connection. Its streams never end, and commits are slower until they are reopened.
+/// The drain limit of a relayed journal connection. Its streams never end, and commits are slower
+/// until they are reopened.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
 /// Probe intervals without an answer after which another path is tried.
@@ -46,13 +47,13 @@ pub(super) enum Path {
 }
 
 enum State {
-    /// The first attempt since it was last up, or ever, is under way.
+    /// A connection attempt is in progress, and none has failed since the last connection closed.
     Connecting,
     Up(Arc<Link>, Path),
     Down(String),
 }
 
-/// What callers see of the connection.
+/// The callers' handle to the outgoing connection.
 pub(super) struct Peer {
     node: u64,
     class: Class,
@@ -241,7 +242,8 @@ impl Dialer {
                 next = self.relayed_after(0) => next,
                 next = self.direct_after(2) => next,
             };
-            // A peer that wakes up answers on both connections at about the same time.
+            // A peer that resumes after a pause responds on both connections at about the same
+            // time, so check once more.
             self.pause(1).await;
             if link.answers() == answers {
                 return next;
@@ -249,7 +251,7 @@ impl Dialer {
         }
     }
 
-    /// Pings an idle link until it fails to answer; returns [`Link::answers`] as of then.
+    /// Pings an idle link until it stops responding, and returns [`Link::activity`] as of then.
     async fn until_silent(&self, link: &Link) -> u64 {
         let (mut answers, mut silent) = (link.answers(), 0);
         while silent < SILENT_PROBES {
@@ -272,14 +274,14 @@ impl Dialer {
         }
     }
 
-    /// Waits so many probe intervals, then dials the node's address until that succeeds.
+    /// Waits `probes` probe intervals, then dials the node's address until that succeeds.
     async fn direct_after(&self, probes: u32) -> Dialed {
         self.pause(probes).await;
         let mut failures = 0_u32;
         loop {
             match self.dial().await {
                 Ok(introduced) => return (introduced, Path::Direct),
-                // A connection that is to be replaced serves on while it can.
+                // The connection that is being replaced is still up, so the peer is not down.
                 Err(_) if self.peer.path().is_some() => {}
                 Err(reason) => drop(self.peer.state.send_replace(State::Down(reason))),
             }
@@ -288,7 +290,7 @@ impl Dialer {
         }
     }
 
-    /// Waits so many probe intervals, then looks for a relay until one connects.
+    /// Waits `probes` probe intervals, then looks for a relay until one connects.
     async fn relayed_after(&self, probes: u32) -> Dialed {
         self.pause(probes).await;
         loop {
@@ -316,7 +318,7 @@ impl Dialer {
     async fn back_off(&self, failures: u32) {
         let config = &self.network.config;
         let doubled = config.backoff_first * 2_u32.pow(failures.saturating_sub(1).min(16));
-        // Jitter: nodes that lost a peer together do not come back together.
+        // Jitter keeps the nodes that lost the same peer from reconnecting at the same time.
         let pause = doubled.min(config.backoff_max).mul_f64(rand::rng().random_range(0.5..=1.0));
         let _ = timeout(pause, self.peer.retry_now.notified()).await;
     }
@@ -336,7 +338,7 @@ async fn changed(generation: &mut Option<watch::Receiver<u64>>) {
 async fn drain(link: Arc<Link>, limit: Duration) {
     let idle = async {
         loop {
-            // Also before the first look: queued notices are written meanwhile.
+            // Sleep before the first check too, so that queued notices are written.
             sleep(DRAIN_STEP).await;
             if link.is_idle() || link.is_closed() {
                 return;

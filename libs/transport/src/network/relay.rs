@@ -120,7 +120,7 @@ async fn splice(stream: Stream, io: Box<dyn Io>) {
     }
 }
 
-/// The relay's side.
+/// The service that forwards probes and connections on the relaying node.
 pub(super) struct RelayService(pub Weak<Inner>);
 
 impl Service for RelayService {

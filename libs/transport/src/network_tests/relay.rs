@@ -70,7 +70,7 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
 }
 
 #[tokio::test]
-async fn a_cut_link_is_bypassed_until_it_heals() {
+async fn broken_link_is_relayed_until_it_heals() {
     for cut in [Fault::DropRequests, Fault::DropAnswers, Fault::Reset] {
         let (nodes, fault) = three_nodes().await;
         let one = &nodes[0].0;
@@ -96,7 +96,7 @@ async fn a_cut_link_is_bypassed_until_it_heals() {
 }
 
 #[tokio::test]
-async fn a_dismissed_node_is_not_heard_through_a_relay() {
+async fn decommissioned_node_is_rejected_through_relay() {
     let (nodes, fault) = three_nodes().await;
     fault.send_replace(Fault::Reset);
     nodes[1].0.dismiss(1);
