@@ -1,7 +1,8 @@
 //! Expressions after names and types are resolved.
 //!
-//! An expression is evaluated over one input row, the statement's parameters (`$1` …) and the *execution parameters*:
-//! slots through which an outer query hands values to a subquery, or a join's left side to its right side.
+//! An expression is evaluated over one input row, the statement's parameters (`$1` …) and the
+//! *execution parameters*: slots through which an outer query passes values to a subquery, or a
+//! join's left side to its right side.
 
 use std::sync::Arc;
 
@@ -54,7 +55,8 @@ pub enum Expr {
         equal: FunctionRef,
         negated: bool,
     },
-    /// The binder turns `CASE x WHEN y` into conditions; an operand that is no column or constant comes by [`Expr::Let`].
+    /// The binder turns `CASE x WHEN y` into conditions. An operand that is not a column or a
+    /// constant is bound by [`Expr::Let`].
     Case {
         branches: Vec<(Expr, Expr)>,
         otherwise: Option<Box<Expr>>,
@@ -120,7 +122,7 @@ pub enum Expr {
         value: Box<Expr>,
         body: Box<Expr>,
     },
-    /// A value becomes one of a domain: fails with 23502 or 23514.
+    /// Converts a value to a domain type. Fails with 23502 or 23514 if a constraint is violated.
     DomainCheck(Box<DomainCheck>),
     /// `SET a[1] = value`, `SET a.b = value`: the new value of the whole column.
     Assign(Box<ElementAssignment>),
@@ -151,7 +153,7 @@ pub struct ElementAssignment {
 
 #[derive(Clone)]
 pub enum AssignmentTarget {
-    /// Field of a composite value, 0-based, of so many with these types.
+    /// A field of a composite value, 0-based. `types` are the types of all its fields.
     Field { index: usize, types: Vec<Oid> },
     /// Subscripts of an array; a slice takes an array value.
     Subscripts { element: Oid, subscripts: Vec<SubscriptBounds> },
@@ -161,7 +163,7 @@ pub enum AssignmentTarget {
 #[derive(Clone)]
 pub struct Call {
     pub function: FunctionRef,
-    /// One per declared argument, variadic ones already gathered into an array.
+    /// One per declared argument. Variadic arguments are already collected into an array.
     pub arguments: Vec<Expr>,
     pub argument_types: Vec<Oid>,
     pub ty: SqlType,
@@ -206,7 +208,8 @@ pub enum RowOperator {
 pub struct SubPlan {
     pub kind: SubPlanKind,
     pub plan: Arc<Plan>,
-    /// Values handed in, evaluated over the outer row. Empty means: run once per statement and remember.
+    /// The subquery's execution parameters, evaluated over the outer row. Without any, it runs once
+    /// per statement and its result is cached.
     pub parameters: Vec<(ExecParameter, Expr)>,
     pub ty: SqlType,
 }
@@ -285,7 +288,8 @@ pub enum FrameMode {
 #[derive(Clone)]
 pub enum FrameBound {
     UnboundedPreceding,
-    /// For RANGE, the function that computes `order key − offset` or `+ offset` and the comparison come with it.
+    /// With RANGE, the offset comes with the functions that add it to and subtract it from the
+    /// order key.
     Preceding(Expr, Option<RangeOffset>),
     CurrentRow,
     Following(Expr, Option<RangeOffset>),

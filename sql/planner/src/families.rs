@@ -15,7 +15,7 @@ use crate::expression::{Cast, Expr};
 use crate::intrinsics;
 use crate::walk::type_of;
 
-/// Types whose values compare with each other as they are.
+/// A set of types whose values compare with each other without conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
     Integer,
@@ -28,7 +28,8 @@ pub enum Family {
     Single(Oid),
 }
 
-/// Types that operators compare across. Of two in one list, the earlier is converted to the later.
+/// Groups of types that have cross-type operators. Within a group, the earlier type is converted to
+/// the later one.
 const CONVERSIONS: [&[Oid]; 4] = [
     &[oid::INT2, oid::INT4, oid::INT8],
     &[oid::FLOAT4, oid::FLOAT8],
@@ -79,7 +80,8 @@ pub fn keeps_comparisons(cast: &Cast) -> bool {
         && is_padded(cast.ty) == is_padded(type_of(&cast.operand))
 }
 
-/// The value as one of type `to`, if that is how an operator compares it with that type. The conversion never fails.
+/// Converts the value to type `to`, if a cross-type operator would convert it so. The conversion
+/// never fails.
 pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
     let (from, ty) = (type_of(value).oid, SqlType::new(to));
     if from == to {
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn conversions_that_lose_information_are_refused() {
+    fn lossy_conversions_are_rejected() {
         for (from, to) in [
             (oid::INT8, oid::INT4),
             (oid::FLOAT8, oid::FLOAT4),

@@ -1,4 +1,4 @@
-//! Functions that the binder adds to plans and that SQL cannot name.
+//! Internal functions that the binder and the optimizer add to plans. SQL cannot call them.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,11 @@ use crate::walk::type_of;
 
 /// `(value, must exist, table ids…)`: turns the handles in a `tid` or `tid[]` into row keys. The executor computes it.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
-/// Its argument: lets any expression stand in FROM.
+/// Returns its argument, so that any expression can appear in FROM.
 pub(crate) static IDENTITY: FunctionDef =
     define("value", FunctionBody::Scalar(|_, arguments| Ok(arguments[0].clone())));
-/// `(record, a NULL of each column's type…)`: the record, if it matches a column definition list.
+/// `(record, a NULL of each column's type…)`: returns the record, or fails if it does not match the
+/// column definition list.
 pub(crate) static CHECK_RECORD: FunctionDef =
     define("check_record", FunctionBody::TypedScalar(check_record));
 
@@ -27,18 +28,19 @@ pub(crate) static CURRENT_STAMP: FunctionDef = define(
 /// A date as operators compare it with a `timestamp`. Unlike the cast, it does not fail if it is out of range.
 pub(crate) static AS_TIMESTAMP: FunctionDef =
     define("timestamp", FunctionBody::Scalar(as_timestamp));
-/// Likewise a date or `timestamp`, as operators compare it with a `timestamptz`.
+/// A date or `timestamp` as operators compare it with a `timestamptz`. It does not fail either.
 pub(crate) static AS_TIMESTAMPTZ: FunctionDef =
     define("timestamptz", FunctionBody::Scalar(as_timestamptz));
 
-/// `(timestamptz, is high)`: a bound on the `timestamp` values that are not below it, or with `is high` not above it.
+/// `(timestamptz, is_high)`: a lower bound on the `timestamp` values that are >= the argument, or
+/// with `is_high` an upper bound on those that are <= it.
 pub(crate) static TIMESTAMP_BOUND: FunctionDef = define(
     "timestamp_bound",
     FunctionBody::Scalar(|session, arguments| {
         Ok(local_bound(session, arguments).map_or(Datum::Null, Datum::Timestamp))
     }),
 );
-/// Likewise on `date` values, for a `timestamp` or `timestamptz`.
+/// As [`TIMESTAMP_BOUND`], but bounds `date` values, for a `timestamp` or `timestamptz` argument.
 pub(crate) static DATE_BOUND: FunctionDef = define(
     "date_bound",
     FunctionBody::Scalar(|session, arguments| {

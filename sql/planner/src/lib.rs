@@ -39,14 +39,14 @@ pub use bind::type_names::resolve_type;
 pub use catalog_view::{CatalogView, ColumnStatistics, Statistics};
 pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, explain};
 
-/// What the caller knows about a statement.
+/// The context in which a statement is planned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlanOptions<'a> {
     /// Declared types of `$1` …; 0 is undeclared.
     pub parameter_types: &'a [Oid],
-    /// The statement fills a materialized view, which nothing else may change.
+    /// The statement populates a materialized view, which other statements may not modify.
     pub fills: bool,
-    /// The statement is the system's own: it sees and writes all rows, whatever policies say.
+    /// The statement is internal and bypasses row-level security.
     pub ignores_policies: bool,
     /// The statement was generated from a bound definition, whose names were checked when it was stored.
     pub is_stored: bool,
@@ -54,9 +54,9 @@ pub struct PlanOptions<'a> {
     pub variables: &'a [bind::Variable],
     /// A variable hides a column of the same name.
     pub prefers_variables: bool,
-    /// There are no parameters: one that is named is an error, not one to be declared.
+    /// The statement takes no parameters: `$n` is an error instead of declaring one.
     pub without_parameters: bool,
-    /// The query is a cursor's, whose first rows should come soon.
+    /// The query belongs to a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
     /// For a custom plan, which is valid for these values of `$1` … only.
     pub parameter_values: &'a [Datum],
@@ -82,7 +82,8 @@ pub fn plan_statement(
     })
 }
 
-/// A table with everything that writes to it must check: for the executor's cascades.
+/// Binds a table's constraints and indexes as a write target. The executor uses it for foreign key
+/// cascades.
 pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::Target> {
     let relation = catalog.relation_by_oid(relation).ok_or_else(|| {
         SqlError::new(
@@ -94,7 +95,7 @@ pub fn bind_target(relation: Oid, catalog: &dyn CatalogView) -> SqlResult<plan::
 }
 
 /// Binds a stored expression (a check, a default, an index key) over the full row of a relation. With
-/// `target`, the result is coerced as for an assignment. Errors tell no place in it.
+/// `target`, the result is coerced as for an assignment. Errors carry no position.
 pub fn bind_expression_for_relation(
     relation: &Arc<Relation>,
     sql: &str,
@@ -142,7 +143,7 @@ fn bind_over_row(
     Ok(bound)
 }
 
-/// Binds an argument of EXECUTE, the `number`th, as a value of its parameter's type.
+/// Binds argument `number` of EXECUTE and coerces it to the parameter's type.
 pub fn bind_argument(
     expr: &syntax::ast::Expr,
     number: usize,
@@ -168,7 +169,7 @@ pub fn bind_argument(
     Ok(bound)
 }
 
-/// Binds the conditions of a domain over a row of one value of the type under it.
+/// Binds a domain's constraints over a row whose only column has the domain's base type.
 pub fn bind_domain_check(domain: Oid, catalog: &dyn CatalogView) -> SqlResult<expression::Expr> {
     let base = functions::type_catalog::base_type(catalog.types(), domain);
     let binder = &mut Binder::new(catalog);

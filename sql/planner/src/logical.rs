@@ -1,12 +1,14 @@
 //! The logical tree between binder and optimizer.
 //!
-//! Every column that any node makes has a number of its own in the statement ([`ColumnId`]), and expressions name
-//! columns by it (`Expr::Column { index }` is a `ColumnId` until the physical plan is built). So moving a condition from
-//! one node to another is moving it, and a derived table that only selects columns leaves no trace.
+//! Every column that a node produces has a [`ColumnId`] that is unique in the statement, and
+//! expressions refer to columns by that id (`Expr::Column { index }` is a `ColumnId` until the
+//! physical plan is built). So a condition can move between nodes unchanged, and a derived table
+//! that only selects columns needs no node.
 //!
-//! Subqueries in expressions are kept beside the tree: until it is planned, a [`crate::expression::SubPlan`]'s plan is
-//! a [`Operator::CteScan`] whose id is the place in [`Columns::subqueries`]. Their outer columns come in as execution
-//! parameters, listed in the `SubPlan`, so that a walk over expressions sees what they need.
+//! Subqueries of expressions are stored outside the tree. Until one is planned, its
+//! [`crate::expression::SubPlan`] holds an [`Operator::CteScan`] whose id is an index into
+//! [`Columns::subqueries`]. Its outer columns are passed as execution parameters that the `SubPlan`
+//! lists, so a walk over expressions finds them.
 
 use std::sync::Arc;
 
@@ -36,37 +38,39 @@ pub fn system_columns(first: ColumnId, width: usize) -> std::ops::Range<ColumnId
     first + width..first + width + SYSTEM_COLUMNS.len()
 }
 
-/// What is known of a column.
+/// The name, type and origin of a column.
 #[derive(Clone, Debug)]
 pub struct ColumnFacts {
     pub name: String,
     pub ty: SqlType,
-    /// The table and column it is, unchanged.
+    /// The source table, if the column is an unchanged table column; otherwise 0.
     pub table: Oid,
     pub attribute: AttributeNumber,
     /// For estimates only: an outer join or a grouping set can still make it NULL.
     pub is_declared_not_null: bool,
 }
 
-/// All that nodes of one statement share.
+/// The state that all nodes of one statement share: columns, subqueries, WITH queries and
+/// dependencies.
 #[derive(Default)]
 pub struct Columns {
     /// Tables whose `ctid` the statement names.
     pub addressed_tables: Vec<Oid>,
-    /// Columns that tell whether an outer join found a row, and that no whole-row reference has needed.
+    /// Marker columns that tell whether an outer join found a match, and that no whole-row
+    /// reference has used.
     pub unused_markers: std::collections::BTreeSet<ColumnId>,
     pub facts: Vec<ColumnFacts>,
     pub subqueries: Vec<Option<Subquery>>,
     pub ctes: Vec<BoundCte>,
     pub exec_parameters: usize,
     pub relations: Vec<RelationUse>,
-    /// Functions that users made and the statement calls.
+    /// The user-defined functions that the statement calls.
     pub routines: Vec<types::Oid>,
-    /// Ids for recursive queries' working tables.
+    /// The number of working table ids allocated to recursive queries.
     pub working_tables: usize,
-    /// How often each recursive term has named itself.
+    /// For each working table, the number of references to it in its recursive term.
     pub working_uses: Vec<usize>,
-    /// For each working table the columns of SEARCH and CYCLE in the one place that reads it.
+    /// For each working table, the hidden SEARCH and CYCLE columns of its single reference.
     pub working_hidden: Vec<Vec<ColumnId>>,
 }
 
@@ -74,7 +78,7 @@ pub struct Columns {
 pub struct Subquery {
     pub input: Logical,
     pub columns: Vec<ColumnId>,
-    /// No row can be missed by reading only the first (EXISTS).
+    /// Only the first row is needed (EXISTS).
     pub first_row_only: bool,
 }
 
@@ -99,7 +103,8 @@ impl Columns {
         self.facts.len() - 1
     }
 
-    /// Columns for a whole stored row, then its system columns: numbers without gaps.
+    /// Adds consecutive ids for a table's columns and then its system columns. Returns the first
+    /// id.
     pub fn add_table(&mut self, relation: &Relation) -> ColumnId {
         limits::check();
         let first = self.facts.len();
@@ -134,7 +139,7 @@ impl Columns {
         Expr::Column { index: id, ty: self.facts[id].ty }
     }
 
-    /// The stand-in for the plan of a subquery that is planned later.
+    /// Stores a subquery for later planning, and returns a placeholder for its plan.
     pub fn unplanned(&mut self, subquery: Subquery) -> Arc<Plan> {
         self.subqueries.push(Some(subquery));
         Arc::new(Plan {
@@ -162,15 +167,15 @@ pub struct Output {
     pub id: ColumnId,
 }
 
-/// A stored or computed relation that is read.
+/// A scan of a stored or virtual relation.
 #[derive(Clone)]
 pub struct Table {
     pub relation: Arc<Relation>,
     pub alias: String,
-    /// Of attribute 0; the system columns follow the attributes.
+    /// The id of the first column. The system columns follow the table's own.
     pub first: ColumnId,
     pub filter: Vec<Expr>,
-    /// The filter hides rows from the reader: other conditions join it only if they cannot tell of them.
+    /// The filter enforces row-level security, so only leakproof conditions may be added to it.
     pub guarded: bool,
 }
 
@@ -191,8 +196,8 @@ impl Table {
     }
 }
 
-/// An operator before it is decided how it is done. `Project`, `ProjectSet` and `Window` *add* columns to their
-/// input's; what nobody needs is dropped when the plan is built.
+/// A relational operator before its algorithm is chosen. `Project`, `ProjectSet` and `Window` *add*
+/// columns to their input's. Unused columns are dropped when the physical plan is built.
 pub enum Logical {
     Values {
         rows: Vec<Vec<Expr>>,
@@ -217,8 +222,8 @@ pub enum Logical {
         input: Box<Logical>,
         conditions: Vec<Expr>,
     },
-    /// What is below hides rows from the reader (policies, views with `security_barrier`): conditions from above go
-    /// further down only if they are leakproof. Leaves no trace in the plan.
+    /// A security barrier (policies, views with `security_barrier`): only leakproof conditions are
+    /// pushed below it. It has no physical operator.
     Barrier {
         input: Box<Logical>,
     },
@@ -290,7 +295,7 @@ pub struct Limit {
 pub struct SetOperation {
     pub kind: SetKind,
     pub all: bool,
-    /// Two inputs; more only for UNION ALL. Each with the columns it gives.
+    /// Two inputs, or more for UNION ALL, each with its output columns.
     pub inputs: Vec<(Logical, Vec<ColumnId>)>,
     pub columns: Vec<ColumnId>,
     /// The inputs are a partitioned table's partitions.
@@ -301,12 +306,14 @@ pub struct SetOperation {
 #[derive(Clone)]
 pub struct PartitionedTable {
     pub alias: String,
-    /// Rows are read to be written: the table itself keeps its name then.
+    /// The table is the target of a modification. EXPLAIN then reserves the plain alias for the
+    /// parent table.
     pub is_target: bool,
     pub levels: Vec<Level>,
-    /// For each input the way to it: level, and position among the level's members.
+    /// For each input, its path in the partition tree: pairs of a level and a position among that
+    /// level's members.
     pub ways: Vec<Vec<(usize, usize)>>,
-    /// Over the table's columns: what holds for all rows that are wanted.
+    /// The conditions used for pruning, over the parent table's columns.
     pub conditions: Vec<Expr>,
 }
 
@@ -538,7 +545,7 @@ impl Bound {
     }
 }
 
-/// A RETURNING list; its expressions name the columns of the blocks below.
+/// A RETURNING list. Its expressions refer to the old, new and input columns of the statement.
 pub struct BoundReturning {
     pub expressions: Vec<Expr>,
     pub outputs: Vec<Output>,
@@ -549,7 +556,8 @@ pub struct BoundInsert {
     pub input: Logical,
     /// One per column of the row.
     pub columns: Vec<ColumnId>,
-    /// The row as stored (RETURNING), and as it was before (ON CONFLICT): first column of the block.
+    /// The first column id of the stored row (RETURNING, or the existing row in ON CONFLICT).
+    /// `proposed` is that of `excluded`.
     pub stored: ColumnId,
     pub proposed: ColumnId,
     pub arbiters: Option<Vec<usize>>,
@@ -571,7 +579,7 @@ pub struct BoundUpdate {
     pub returning: Option<BoundReturning>,
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// Positions of the counters, if the update does nothing but add to them.
+    /// The positions of the delta columns, if the update only increments those.
     pub additions: Vec<usize>,
 }
 
@@ -590,7 +598,7 @@ pub struct BoundMerge {
     /// The column that RETURNING's merge_action() reads.
     pub action: ColumnId,
     pub actions: Vec<(MergeMatch, Option<Expr>, BoundMergeAction)>,
-    /// Over the new row, whichever row is meant.
+    /// Over the `new` columns, which stand for whichever row a check applies to.
     pub policy_checks: Vec<PolicyCheck>,
     pub returning: Option<BoundReturning>,
 }

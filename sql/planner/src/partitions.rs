@@ -1,5 +1,5 @@
-//! Which partitions a condition leaves: decided while planning as far as constants go, and again when the plan runs and the
-//! values of parameters are known.
+//! Partition pruning: at planning time by constants, and again at run time by the values of
+//! parameters.
 
 use std::sync::Arc;
 
@@ -20,28 +20,30 @@ pub struct Level {
     pub members: Arc<Members>,
 }
 
-/// What conditions say of keys.
+/// A restriction on partition keys, derived from a condition.
 #[derive(Clone)]
 pub enum Term {
     Compared {
         level: usize,
         column: usize,
         comparison: Comparison,
-        /// Of no column: one value, or an array of which one must match.
+        /// An expression without columns: a single value or, with `any`, an array of alternatives.
+        /// `None` for a NULL test.
         value: Option<Expr>,
         any: bool,
         /// The length of a `char(n)` key.
         padded_to: Option<usize>,
     },
-    /// One of the arms holds.
+    /// At least one of the arms holds.
     Either(Vec<Vec<Term>>),
 }
 
-/// The conditions on a partitioned table with the places of its inputs.
+/// The restrictions on a partitioned table, and the position of each input in its partition tree.
 #[derive(Clone)]
 pub struct Pruning {
     pub members: Vec<Arc<Members>>,
-    /// For each input the way to it: level, and position among the level's members.
+    /// For each input, its path in the partition tree: pairs of a level and a position among that
+    /// level's members.
     pub ways: Vec<Vec<(usize, usize)>>,
     pub terms: Vec<Term>,
 }
@@ -63,14 +65,14 @@ fn is_free(value: &Expr) -> bool {
         && !walk::is_volatile(value)
 }
 
-/// The keys of all levels, to be found in conditions over the root's columns.
+/// The partition keys of all levels, to be matched with conditions over the root's columns.
 struct Keys<'a> {
     types: &'a dyn TypeCatalog,
     levels: &'a [Level],
 }
 
 impl Keys<'_> {
-    /// What a condition says of the keys.
+    /// The restrictions that a condition puts on the keys.
     fn terms(&self, condition: &Expr) -> Vec<Term> {
         limits::check();
         match condition {
@@ -128,7 +130,8 @@ impl Keys<'_> {
         }
     }
 
-    /// One term for each key that `operand` is. The value, or with `any` its elements, are of the operand's family.
+    /// One term for each partition key that equals `operand`. The value, or with `any` its
+    /// elements, must be of the operand's family.
     fn terms_on(
         &self,
         operand: &Expr,
@@ -160,7 +163,7 @@ impl Keys<'_> {
     }
 }
 
-/// A term that holds if one of the arms does; none if an arm says nothing.
+/// The disjunction of the arms. Empty if one arm restricts nothing.
 fn either(arms: impl Iterator<Item = Vec<Term>>) -> Vec<Term> {
     let arms: Option<Vec<Vec<Term>>> = arms.map(|arm| (!arm.is_empty()).then_some(arm)).collect();
     arms.map(Term::Either).into_iter().collect()
@@ -202,14 +205,16 @@ impl Pruning {
         Pruning { members, ways, terms }
     }
 
-    /// Which inputs may have rows, by what is known of the values; `None` for a value that is not known.
+    /// For each input, whether it may have matching rows. `value` evaluates an expression, or
+    /// returns `None` if it is not known yet.
     pub fn kept(&self, value: &dyn Fn(&Expr) -> SqlResult<Option<Datum>>) -> SqlResult<Vec<bool>> {
         let mut kept = vec![true; self.ways.len()];
         self.narrow(&self.terms, &mut vec![Vec::new(); self.members.len()], value, &mut kept)?;
         Ok(kept)
     }
 
-    /// Drops inputs for which the terms cannot hold together with `known`, restrictions by level.
+    /// Clears `kept` for the inputs that cannot satisfy both the terms and the `known`
+    /// restrictions, which are listed by level.
     fn narrow(
         &self,
         terms: &[Term],
@@ -260,7 +265,7 @@ impl Pruning {
         Ok(())
     }
 
-    /// Whether running the plan may leave out more than planning did.
+    /// Whether run-time pruning may remove more inputs than planning did.
     pub fn has_unknowns(&self) -> bool {
         fn unknown(term: &Term) -> bool {
             match term {
@@ -272,7 +277,7 @@ impl Pruning {
         self.terms.iter().any(unknown)
     }
 
-    /// Each value that a term compares a key with.
+    /// Applies `change` to each value that a term compares a key with.
     pub fn values_mut(
         &mut self,
         change: &mut dyn FnMut(&mut Expr) -> SqlResult<()>,

@@ -12,7 +12,7 @@ use types::{Oid, Row, SqlError, SqlType, sqlstate};
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::partitions::Pruning;
 
-/// A node with what it yields and what it is expected to cost.
+/// An operator with its output columns and its cost estimate.
 pub struct Plan {
     pub operator: Operator,
     pub columns: Arc<[OutputColumn]>,
@@ -23,7 +23,7 @@ pub struct Plan {
 pub struct OutputColumn {
     pub name: String,
     pub ty: SqlType,
-    /// The table and column it comes from unchanged, as RowDescription tells clients; 0 if computed.
+    /// The source table and column that RowDescription reports; 0 for a computed column.
     pub table: Oid,
     pub attribute: AttributeNumber,
 }
@@ -44,14 +44,16 @@ pub enum Operator {
         rows: Vec<Vec<Expr>>,
     },
     Scan(Box<Scan>),
-    /// A relation of pg_catalog or information_schema. `equals` are conditions `column = expression` that the catalog may use to make fewer rows; they are checked again by `filter`.
+    /// A relation of pg_catalog or information_schema. `equals` are conditions `column =
+    /// expression` that the catalog may use to generate fewer rows; `filter` checks them again.
     VirtualScan {
         relation: Arc<Relation>,
         columns: Vec<usize>,
         equals: Vec<(usize, Expr)>,
         filter: Option<Expr>,
     },
-    /// `one_time`: evaluated once, before the input starts (no columns of it used).
+    /// With `one_time`, the condition uses no input column and is evaluated once, before the input
+    /// starts.
     Filter {
         input: Box<Plan>,
         condition: Expr,
@@ -61,7 +63,8 @@ pub enum Operator {
         input: Box<Plan>,
         expressions: Vec<Expr>,
     },
-    /// Set-returning functions in the select list: each input row yields as many rows as the longest function; `None` entries are plain expressions.
+    /// Set-returning functions in the select list: each input row yields as many rows as the
+    /// longest function returns.
     ProjectSet {
         input: Box<Plan>,
         items: Vec<ProjectSetItem>,
@@ -87,7 +90,7 @@ pub enum Operator {
         offset: Option<Expr>,
         with_ties: bool,
     },
-    /// `keys`: for WITH TIES only.
+    /// `with_ties` holds the sort keys of WITH TIES.
     Limit {
         input: Box<Plan>,
         limit: Option<Expr>,
@@ -115,7 +118,7 @@ pub enum Operator {
     NestedLoop(Box<NestedLoop>),
     HashJoin(Box<HashJoin>),
     MergeJoin(Box<MergeJoin>),
-    /// For each left row (in batches) look up rows of a table by an index whose leading columns equal `keys`.
+    /// A nested loop that searches an index of the right table for each left row, in batches.
     IndexJoin(Box<IndexJoin>),
     SetOperation {
         left: Box<Plan>,
@@ -123,7 +126,7 @@ pub enum Operator {
         kind: SetKind,
         all: bool,
     },
-    /// `pruning`: inputs that a run can leave out once it knows its parameters.
+    /// `pruning` skips inputs at run time, once the parameters are known.
     Append {
         inputs: Vec<Plan>,
         pruning: Option<Box<Pruning>>,
@@ -146,7 +149,7 @@ pub enum Operator {
     CteScan {
         id: usize,
     },
-    /// Remembers its input so that it can be read again (the inner side of a nested loop).
+    /// Caches its input so that it can be read again (the inner side of a nested loop).
     Materialize {
         input: Box<Plan>,
     },
@@ -154,7 +157,7 @@ pub enum Operator {
     LockRows {
         input: Box<Plan>,
         tables: Vec<LockTarget>,
-        /// Only the first rows are wanted.
+        /// The consumer may stop early, so rows are locked one at a time.
         is_limited: bool,
     },
     Insert(Box<Insert>),
@@ -166,7 +169,7 @@ pub enum Operator {
 /// A whole statement's plan.
 pub struct Statement {
     pub root: Plan,
-    /// WITH queries by id. Data-modifying ones run to their end even if nobody reads them.
+    /// WITH queries by id. Data-modifying ones run to completion even if their result is not read.
     pub ctes: Vec<Cte>,
     /// How many execution parameter slots the executor provides.
     pub exec_parameters: usize,
@@ -175,11 +178,12 @@ pub struct Statement {
     pub kind: StatementKind,
     /// Relations the plan depends on, for privileges, schema checks and invalidation.
     pub relations: Vec<RelationUse>,
-    /// Functions that users made and the statement calls, for privileges and dependencies.
+    /// The user-defined functions that the statement calls, for privileges and dependencies.
     pub routines: Vec<Oid>,
     /// Small, bounded work (point look-ups, short VALUES): may run on the connection's own task.
     pub is_trivial: bool,
-    /// It never waits and calls no user-defined function, so it may run there too, as long as it is quick.
+    /// The statement never waits and calls no user-defined function, so it may also run on that
+    /// task while it is quick.
     pub is_self_contained: bool,
 }
 
@@ -206,7 +210,7 @@ pub struct RelationUse {
     pub access: Access,
     /// Columns read or written, for column privileges.
     pub columns: Vec<AttributeNumber>,
-    /// The role whose privileges count (a view's owner); `None` is the current user.
+    /// The role whose privileges are checked (a view's owner); `None` is the current user.
     pub check_as: Option<Oid>,
 }
 
@@ -216,44 +220,47 @@ pub enum Access {
     Insert,
     Update,
     Delete,
-    /// SELECT … FOR UPDATE and its like.
+    /// SELECT with a locking clause such as FOR UPDATE.
     Lock,
 }
 
-/// Reading a stored table.
+/// A scan of a stored table.
 #[derive(Clone)]
 pub struct Scan {
     pub relation: Arc<Relation>,
-    /// The name the statement gives the table, if it is another one: for EXPLAIN.
+    /// The table's alias, if it differs from its name. Only EXPLAIN uses it.
     pub alias: Option<String>,
     /// Position in `relation.indexes`; `None` reads the rows in storage order (which is the primary key's order, if there is one).
     pub index: Option<usize>,
-    /// Everything needed is in the index entry: the row is not fetched.
+    /// The index entry has all needed columns, so the row is not fetched.
     pub index_only: bool,
-    /// Ranges of the chosen index (or of the primary key) to read, one after the other; without any, all of it.
+    /// The ranges of the chosen index (or of the primary key), read one after the other. Without
+    /// any, the scan is full.
     pub ranges: Vec<IndexRange>,
     pub direction: protocol::storage::Direction,
-    /// What the scan yields, in this order.
+    /// The output columns.
     pub columns: Vec<ScanColumn>,
-    /// Over the yielded columns; evaluated where the rows are.
+    /// Over the output columns. It is pushed down to storage where possible.
     pub filter: Option<Expr>,
-    /// A constant bound on the rows wanted, after filtering.
+    /// A constant limit on the number of rows, after filtering.
     pub limit: Option<u64>,
-    /// Indexes say which rows to read, in storage order; `index` and `ranges` are empty then.
+    /// A bitmap scan: indexes select the rows, which are read in storage order. `index` and
+    /// `ranges` are then empty.
     pub bitmap: Option<Box<Bitmap>>,
-    /// An approximate index on vectors says which rows are worth a look, for a sort by distance above that wants a few;
-    /// `index` is that index then, and `ranges` are empty.
+    /// An approximate nearest-neighbor search, below a sort by distance with a limit. `index` is
+    /// then the vector index, and `ranges` is empty.
     pub nearest: Option<Box<Nearest>>,
 }
 
-/// What a scan of an approximate index on vectors is after. It yields rows, not yet in order, until there are enough.
+/// An approximate nearest-neighbor search. It yields unordered candidates until there are enough
+/// for the limit.
 #[derive(Clone)]
 pub struct Nearest {
-    /// Where the vector is among the scan's columns.
+    /// The position of the vector among the scan's columns.
     pub column: usize,
-    /// The vector that rows are to be near to.
+    /// The query vector.
     pub query: Expr,
-    /// The rows wanted above: as many, and those skipped before.
+    /// The LIMIT and OFFSET of the sort above the scan.
     pub limit: Expr,
     pub offset: Option<Expr>,
     pub effort: Effort,
@@ -261,17 +268,17 @@ pub struct Nearest {
     pub condition: Expr,
 }
 
-/// How many lists of an approximate index are read at least.
+/// The minimum number of lists that a search of a vector index reads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effort {
-    /// So many: `ivfflat.probes`.
+    /// A fixed number, from `ivfflat.probes`.
     Lists(u32),
-    /// So many times the square root of how many there are: `hnsw.ef_search`, of which 40 are once.
+    /// A multiple of the square root of the number of lists. The factor is `hnsw.ef_search` / 40.
     Root(f64),
 }
 
 impl Effort {
-    /// Of so many lists, at least one.
+    /// The number of lists to read out of `count`; at least one.
     pub fn lists(self, count: usize) -> usize {
         let wanted = match self {
             Effort::Lists(wanted) => wanted as usize,
@@ -281,12 +288,13 @@ impl Effort {
     }
 }
 
-/// How inverted indexes, or several indexes together, find a scan's rows. They find all for which the conditions hold, and perhaps others: the
-/// scan's filter has all conditions, those of the indexes included.
+/// The index searches of a bitmap scan. They may return false positives, so the scan's filter keeps
+/// all conditions, including those that the indexes use.
 #[derive(Clone)]
 pub struct Bitmap {
     pub source: BitmapSource,
-    /// The indexes' conditions over the scan's columns, and what else the filter has: for EXPLAIN.
+    /// For EXPLAIN, over the scan's columns: the conditions that the indexes use, and in `rest` the
+    /// others.
     pub recheck: Expr,
     pub rest: Option<Expr>,
 }
@@ -333,7 +341,7 @@ impl BitmapSource {
 pub enum ScanColumn {
     /// 0-based position in `relation.columns`.
     Attribute(usize),
-    /// The row's key in storage, which is its `ctid`: what Update, Delete and LockRows need.
+    /// The row's storage key, which is its `ctid`. Update, Delete and LockRows need it.
     RowKey,
     TableOid,
     /// The row's version stamp.
@@ -342,7 +350,9 @@ pub enum ScanColumn {
     Xmax,
 }
 
-/// A range of an index: leading columns equal, then at most one column bounded. Values have the column's type, or one whose keys are alike. A NULL bound or equal value matches nothing.
+/// A range of an index: equalities on the leading columns, then bounds on at most one column.
+/// Values have the column's type, or one with the same key encoding. A NULL bound or value matches
+/// nothing.
 #[derive(Clone, Default)]
 pub struct IndexRange {
     pub equal: Vec<EqualTo>,
@@ -350,7 +360,7 @@ pub struct IndexRange {
     pub high: Option<Bound>,
     /// The column after the equal ones is not NULL. A bound implies that.
     pub not_null: bool,
-    /// The one row with this key in storage, of whatever index; the rest is empty.
+    /// Looks up rows by their storage key (`ctid`) instead. The other fields are then empty.
     pub row: Option<Expr>,
 }
 
@@ -379,7 +389,8 @@ pub enum EqualTo {
     /// `= ANY (array)`: one look-up per distinct element, in the index's order.
     AnyOf(Expr),
     IsNull,
-    /// A skip scan: each value that the index has. If there are too many, the later conditions are not applied.
+    /// A skip scan over each distinct value of the column. If there are too many, the later
+    /// conditions are not applied.
     Each,
 }
 
@@ -409,15 +420,16 @@ pub struct SetCall {
 pub struct AggregateNode {
     pub input: Plan,
     pub keys: Vec<Expr>,
-    /// Grouping sets as lists of positions in `keys`; one set with all of them is plain GROUP BY; no keys and one empty set is one row always.
+    /// Grouping sets, as lists of positions in `keys`. Plain GROUP BY is one set with all keys. An
+    /// empty set always yields one row.
     pub sets: Vec<Vec<usize>>,
     pub aggregates: Vec<Aggregate>,
-    /// The input is sorted by the keys: groups come one after the other.
+    /// The input is sorted by the keys, so the rows of a group are adjacent.
     pub sorted: bool,
     /// The executor appends the grouping mask column.
     pub with_grouping_mask: bool,
-    /// An error that the values of a group cause does not fail the statement. The group's aggregates are NULL then, and
-    /// a last, boolean column says so.
+    /// An error caused by a group's values does not fail the statement. That group's aggregates are
+    /// NULL, and an extra boolean column at the end marks it.
     pub marks_failed_groups: bool,
 }
 
@@ -440,7 +452,8 @@ pub struct NestedLoop {
     pub left: Plan,
     pub right: Plan,
     pub kind: JoinKind,
-    /// Handed to the right side before each of its runs (LATERAL, inner index look-ups), over the left row.
+    /// Evaluated over the left row, and passed to the right side before each of its runs (LATERAL,
+    /// inner index lookups).
     pub parameters: Vec<(ExecParameter, Expr)>,
     /// Over left ++ right.
     pub condition: Option<Expr>,
@@ -448,9 +461,9 @@ pub struct NestedLoop {
 
 #[derive(Clone)]
 pub struct HashJoin {
-    /// Probes.
+    /// The probe side.
     pub left: Plan,
-    /// Is built into the hash table.
+    /// The build side.
     pub right: Plan,
     pub kind: JoinKind,
     /// Over the left row and over the right row; pairwise of one type.
@@ -476,7 +489,8 @@ pub struct IndexJoin {
     pub left: Plan,
     /// Inner, Left, Semi or Anti.
     pub kind: JoinKind,
-    /// What is read for each left row; the values of its ranges are over the left row. Its filter is over the scan's columns.
+    /// The scan that runs for each left row. The values of its ranges are over the left row, and
+    /// its filter is over its own columns.
     pub scan: Scan,
     /// Further condition over left ++ scan columns.
     pub condition: Option<Expr>,
@@ -498,7 +512,8 @@ pub struct LockTarget {
     pub wait: LockWait,
 }
 
-/// A table that rows are written to, with all that a write must check. Expressions are over the table's full row (`relation.columns` order, dropped ones NULL).
+/// The target table of a write, with its constraints and indexes. Expressions are over the table's
+/// full row (`relation.columns` order, dropped columns NULL).
 #[derive(Clone)]
 pub struct Target {
     pub relation: Arc<Relation>,
@@ -509,16 +524,16 @@ pub struct Target {
     pub incoming: Vec<IncomingKey>,
     /// Stored generated columns: position in the row, and expression over the row.
     pub generated: Vec<(usize, Expr)>,
-    /// Defaults of columns that a foreign key sets to them: position in the row, and expression.
+    /// The defaults for ON DELETE or ON UPDATE SET DEFAULT: position in the row, and expression.
     pub defaults: Vec<(usize, Expr)>,
     pub exclusions: Vec<Exclusion>,
-    /// Where rows of a partitioned table go.
+    /// The routing of rows, if the table is partitioned.
     pub partitions: Option<Arc<Partitions>>,
-    /// For a partition: what its own rows must be, by its parent and by those above.
+    /// For a partition: its partition constraint in its parent and in each further ancestor.
     pub bounds: Vec<PartitionBound>,
 }
 
-/// Rows that exclude each other: those of an exclusion constraint, and those with the same deferrable key.
+/// An exclusion constraint, or a deferrable unique key, which is checked in the same way.
 #[derive(Clone)]
 pub struct Exclusion {
     pub constraint: Oid,
@@ -531,17 +546,19 @@ pub struct Exclusion {
     pub index: usize,
     /// The index's keys, bound.
     pub keys: TargetIndex,
-    /// So many columns of the index, the first ones, are compared by `=`.
+    /// The number of leading index columns that are compared by `=`.
     pub equal: usize,
-    /// One ascending column is left, of ranges that must not overlap.
+    /// The only remaining column is ascending and holds ranges that must not overlap.
     pub is_ordered: bool,
-    /// Over the index's columns of one row ++ those of the other; none if all that are equal exclude each other.
+    /// The conflict test, over the index columns of one row ++ those of the other. `None` if equal
+    /// leading columns suffice.
     pub condition: Option<Expr>,
-    /// Places among the index's columns, as the constraint names them.
+    /// The positions of the index columns, in the order in which the constraint lists them.
     pub written: Vec<usize>,
 }
 
-/// ON CONFLICT needs to know at once whether there is a conflict.
+/// The error for a deferrable constraint as an arbiter: ON CONFLICT must detect a conflict
+/// immediately.
 pub fn no_arbiter(constraint: &str) -> SqlError {
     SqlError::new(
         sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -556,11 +573,11 @@ pub struct Partitions {
     /// Over the table's row.
     pub key: Vec<Expr>,
     pub members: Arc<Members>,
-    /// All tables below that have rows, in the order of their table ids.
+    /// All leaf partitions, ordered by table id.
     pub leaves: Vec<Arc<Relation>>,
 }
 
-/// The partition of one table that a row must be in.
+/// A partition constraint: the row's key must route to `partition`.
 #[derive(Clone)]
 pub struct PartitionBound {
     /// Over the row of the partition that is written to.
@@ -575,25 +592,27 @@ pub struct Check {
     pub condition: Expr,
 }
 
-/// What row-level security asks of a row, over the table's full row; fails with 42501 unless it holds.
+/// A row-level security check over the table's full row. Fails with 42501 unless the condition
+/// holds.
 #[derive(Clone)]
 pub struct PolicyCheck {
     pub row: CheckedRow,
-    /// Its name, if it is a restrictive policy; otherwise the condition is what some permissive one allows.
+    /// The name of a restrictive policy. If `None`, the condition is the OR of the permissive
+    /// policies.
     pub policy: Option<String>,
     pub condition: Expr,
 }
 
-/// The row that a policy is checked of.
+/// The row that a policy check applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckedRow {
-    /// That INSERT is about to write, even if a conflicting one is updated instead.
+    /// The row that INSERT proposes, even if a conflicting row is updated instead.
     Inserted,
-    /// The new version of one that is updated.
+    /// The new version of an updated row.
     Updated,
-    /// The one that INSERT … ON CONFLICT DO UPDATE found, before it is updated.
+    /// The existing row that INSERT … ON CONFLICT DO UPDATE found, before the update.
     Conflicting,
-    /// The one that MERGE is about to update, or to delete.
+    /// The row that MERGE is about to update.
     MergeUpdated,
     MergeDeleted,
 }
@@ -617,11 +636,12 @@ pub struct OutgoingKey {
     pub columns: Vec<usize>,
 }
 
-/// A foreign key of another table that refers to the target: what happens to the children.
+/// A foreign key that references the target, for its referential actions.
 #[derive(Clone)]
 pub struct IncomingKey {
     pub constraint: Constraint,
-    /// The child as a target of its own (for cascades): resolved one level at a time by the executor through the environment.
+    /// The referencing table. The executor binds it as a write target only when a cascade reaches
+    /// it.
     pub child: Arc<Relation>,
     /// Positions in the child's row.
     pub child_columns: Vec<usize>,
@@ -634,7 +654,8 @@ pub struct IncomingKey {
 #[derive(Clone)]
 pub struct Insert {
     pub target: Target,
-    /// Yields full rows of the table (`relation.columns` order, dropped ones NULL), defaults filled in; followed by nothing else.
+    /// Yields exactly the table's full rows (`relation.columns` order, dropped columns NULL), with
+    /// defaults filled in.
     pub input: Plan,
     pub on_conflict: Option<OnConflict>,
     /// Over the row as stored ++ its system columns.
@@ -664,16 +685,17 @@ pub enum ConflictAction {
 #[derive(Clone)]
 pub struct Update {
     pub target: Target,
-    /// Yields the old full row, then its row key, then whatever else the statement needs.
+    /// Yields the old full row, then its row key, then the other columns that the statement needs.
     pub input: Plan,
     /// Position in the row, and expression over the input row.
     pub assignments: Vec<(usize, Expr)>,
     /// Over new row ++ input row ++ the new row's system columns.
     pub returning: Option<Vec<Expr>>,
-    /// WITH CHECK OPTION and the like: over the new row.
+    /// WITH CHECK OPTION conditions, over the new row.
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
-    /// Positions of the counters, if the update does nothing but add to them: it need not conflict with others that do.
+    /// The positions of the delta columns, if the update only increments those. It then does not
+    /// conflict with other such updates.
     pub additions: Vec<usize>,
 }
 

@@ -19,7 +19,7 @@ pub fn subquery_ids(expr: &Expr, found: &mut Vec<usize>) {
     walk::children(expr, &mut |child| subquery_ids(child, found));
 }
 
-/// Visits a node, then everything below what it has become.
+/// Visits a node, then the subqueries and inputs that it has after the visit.
 pub fn each_node(
     node: &mut Logical,
     subqueries: &mut Subqueries,
@@ -43,7 +43,7 @@ fn each_node_in(expr: &Expr, subqueries: &mut Subqueries, visit: &mut dyn FnMut(
     }
 }
 
-/// Visits every node of a statement, in whichever clause it is.
+/// Visits every node of a statement, including those in the subqueries of any clause.
 pub fn each_statement_node(
     bound: &mut Bound,
     subqueries: &mut Subqueries,
@@ -55,7 +55,7 @@ pub fn each_statement_node(
     }
 }
 
-/// The columns that the expressions of a tree use, its own included.
+/// Collects the columns that a tree's expressions use, including those that the tree produces.
 pub fn used_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| found.push(id)));
     for input in node.inputs_mut() {
@@ -63,7 +63,8 @@ pub fn used_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     }
 }
 
-/// Whether it matters how often the tree is evaluated.
+/// Whether the tree calls a volatile function or locks rows, so that the number of its evaluations
+/// matters.
 pub fn is_volatile(node: &mut Logical, subqueries: &mut Subqueries) -> bool {
     let mut found = false;
     each_node(node, subqueries, &mut |node| found = found || is_volatile_node(node));

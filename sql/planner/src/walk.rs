@@ -32,7 +32,7 @@ fn bounds<'e>(bounds: &'e [SubscriptBounds], visit: &mut dyn FnMut(&'e Expr)) {
     }
 }
 
-/// Calls `visit` with each direct child; constants in long lists are left out.
+/// Calls `visit` with each direct child, except the constants of an IN list.
 pub fn children_mut(expr: &mut Expr, visit: &mut dyn FnMut(&mut Expr)) {
     limits::check();
     match expr {
@@ -205,7 +205,7 @@ pub fn window_mut(call: &mut WindowCall, visit: &mut dyn FnMut(&mut Expr)) {
     }
 }
 
-/// Whether `test` holds for the expression or anything in it.
+/// Whether `test` holds for the expression or any subexpression.
 pub fn any(expr: &Expr, test: &dyn Fn(&Expr) -> bool) -> bool {
     if test(expr) {
         return true;
@@ -231,7 +231,8 @@ pub fn all_columns(expr: &Expr, test: &dyn Fn(ColumnId) -> bool) -> bool {
     all
 }
 
-/// Replaces expressions from the top: where `replace` answers, its answer is not looked into.
+/// Replaces subexpressions from the top down, wherever `with` returns `Some`. A replacement is not
+/// visited.
 pub fn replace(expr: &mut Expr, with: &mut dyn FnMut(&Expr) -> Option<Expr>) {
     if let Some(new) = with(expr) {
         *expr = new;
@@ -240,7 +241,7 @@ pub fn replace(expr: &mut Expr, with: &mut dyn FnMut(&Expr) -> Option<Expr>) {
     children_mut(expr, &mut |child| replace(child, with));
 }
 
-/// How far results may be reused: the worst of all functions.
+/// The highest volatility of any function in the expression.
 pub fn volatility(expr: &Expr) -> Volatility {
     fn rank(volatility: Volatility) -> u8 {
         match volatility {
@@ -303,8 +304,8 @@ pub fn is_volatile(expr: &Expr) -> bool {
     any(expr, &|part| own_volatility(part) == Volatility::Volatile)
 }
 
-/// Whether computing it could tell something of the columns it uses by another way than its value: an error, a message, an
-/// effect. PostgreSQL's `contain_leaked_vars`.
+/// Whether evaluating the expression could reveal column values other than through its result: by
+/// an error, a message or a side effect. Corresponds to PostgreSQL's `contain_leaked_vars`.
 pub fn leaks(expr: &Expr) -> bool {
     use functions::leakproof;
     let is_safe = match expr {
@@ -357,12 +358,14 @@ pub fn is_constant(expr: &Expr) -> bool {
     matches!(expr, Expr::Constant { .. })
 }
 
-/// Whether two expressions are the same text of computation (not volatile ones: each of those is its own).
+/// Whether two expressions are structurally equal and not volatile, so that they have the same
+/// value.
 pub fn same(left: &Expr, right: &Expr) -> bool {
     same_text(left, right) && !is_volatile(left)
 }
 
-/// As [`same`], volatile or not: this is how ORDER BY and GROUP BY match the select list.
+/// Structural equality regardless of volatility, by which ORDER BY and GROUP BY match the select
+/// list.
 pub fn same_text(left: &Expr, right: &Expr) -> bool {
     limits::check();
     let heads = match (left, right) {
@@ -421,7 +424,7 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
             Expr::RowCompare { operator: b, pairs: y },
         ) => a == b && x.len() == y.len(),
         (Expr::SubPlan(a), Expr::SubPlan(b)) => return Arc::ptr_eq(&a.plan, &b.plan),
-        // Each analysis of the same text takes a slot of its own.
+        // Each binding of the same text allocates its own slot, so the slots are unified first.
         (
             Expr::Let { slot: a, value: x, body: left },
             Expr::Let { slot: b, value: y, body: right },

@@ -69,21 +69,21 @@ fn check(name: &str) {
 }
 
 #[test]
-fn plans() {
-    check("plans.txt");
+fn golden_plans() {
+    check("golden_plans.txt");
 }
 
 #[test]
-fn nested() {
+fn golden_plans_of_nested_queries() {
     check("more.txt");
 }
 
 #[test]
-fn errors() {
-    check("errors.txt");
+fn golden_errors() {
+    check("golden_errors.txt");
 }
 
-/// A cascaded CHECK OPTION is that of the views below too, innermost first.
+/// A cascaded CHECK OPTION also checks the underlying views, innermost first.
 #[test]
 fn writes_through_a_view_carry_its_checks() {
     use planner::plan::Operator;
@@ -91,7 +91,7 @@ fn writes_through_a_view_carry_its_checks() {
     let names = |sql: &str| -> Vec<String> {
         let statements = syntax::parse(sql).expect("it parses");
         let options = PlanOptions::default();
-        let plan = plan_statement(&statements[0].statement, &catalog, &options).expect("it plans");
+        let plan = plan_statement(&statements[0].statement, &catalog, &options).expect("it golden_plans");
         let checks = match plan.root.operator {
             Operator::Insert(insert) => insert.view_checks,
             Operator::Update(update) => update.view_checks,
@@ -105,7 +105,7 @@ fn writes_through_a_view_carry_its_checks() {
 }
 
 #[test]
-fn long_lists_are_linear() {
+fn long_in_and_or_lists_plan_in_linear_time() {
     let items: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
     let sql = format!("SELECT name FROM users WHERE id IN ({})", items.join(","));
     assert!(run(&sql).contains("users_pkey") || run(&sql).contains("Seq Scan"));

@@ -1,4 +1,4 @@
-//! Expressions back to text, as EXPLAIN prints them.
+//! Prints expressions as EXPLAIN shows them.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -9,7 +9,7 @@ use types::{Datum, Oid, oid};
 
 use crate::expression::{Expr, RowOperator, SortKey, SubPlanKind, SubscriptBounds};
 
-/// The operator that a function computes.
+/// The name of the built-in operator that a function implements.
 pub fn operator_name(function: Oid) -> Option<&'static str> {
     static NAMES: OnceLock<HashMap<Oid, &'static str>> = OnceLock::new();
     NAMES
@@ -40,7 +40,7 @@ fn literal(value: &Datum, ty: Oid) -> String {
     }
 }
 
-/// Text of an expression whose input columns have these texts.
+/// The text of an expression. `columns` holds the text of each input column.
 pub fn expression(expr: &Expr, columns: &[String]) -> String {
     limits::check();
     let show = |expr: &Expr| expression(expr, columns);
@@ -180,7 +180,7 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
     }
 }
 
-/// Text of sort keys.
+/// The text of a list of sort keys.
 pub fn sort_keys(keys: &[SortKey], columns: &[String]) -> String {
     keys.iter()
         .map(|key| {

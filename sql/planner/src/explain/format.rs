@@ -1,4 +1,4 @@
-//! The tree of nodes in the four formats.
+//! Writes the EXPLAIN tree as text, JSON, YAML or XML.
 
 use std::fmt::Write;
 
@@ -84,7 +84,7 @@ fn text(
     }
     let actual = actuals.and_then(|actuals| actuals(node.plan?));
     let reads = actuals.and_then(|actuals| actuals(node.reader?));
-    // What has no plan of its own (the look-ups of an index join) is counted in the node above.
+    // A node without a plan of its own (the inner scan of an index join) is counted in its parent.
     if actuals.is_some() && node.plan.is_some() {
         match actual {
             Some(actual) if actual.loops > 0 => {
@@ -151,7 +151,8 @@ fn structured(
     if let Some(relationship) = relationship {
         fields.push(("Parent Relationship".to_owned(), Value::Text(relationship.to_owned())));
     }
-    // Tools expect these. A scan by several threads is one node here, and nothing is read ahead by nodes themselves.
+    // Tools that read plans require these fields. Both are always false: a parallel scan is a
+    // single node, and no node runs asynchronously.
     for name in ["Parallel Aware", "Async Capable"] {
         fields.push((name.to_owned(), Value::Number("false".to_owned())));
     }

@@ -20,7 +20,7 @@ pub struct ExplainOptions {
     pub format: ExplainFormat,
     pub verbose: bool,
     pub costs: bool,
-    /// Print the actuals: they must be given.
+    /// Print run-time statistics. The caller must then pass [`Actuals`].
     pub analyze: bool,
     pub timing: bool,
     pub summary: bool,
@@ -46,27 +46,28 @@ impl Default for ExplainOptions {
     }
 }
 
-/// What happened at a node, over all its loops.
+/// The run-time statistics of a plan node, summed over all its loops.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeActuals {
     pub rows: u64,
     pub loops: u64,
-    /// Until the first rows came, in milliseconds.
+    /// The time until the first batch, in milliseconds.
     pub startup_ms: f64,
     pub total_ms: f64,
     /// Rows that the node's filter dropped.
     pub removed: u64,
-    /// What the node itself read from storage: rows and entries of indexes, and the bytes of their keys and values.
+    /// The rows and index entries that the node itself read from storage. `bytes_read` counts their
+    /// keys and values.
     pub rows_read: u64,
     pub bytes_read: u64,
-    /// Written to temporary files.
+    /// Bytes written to temporary files.
     pub spilled_bytes: u64,
 }
 
-/// Tells what a plan node really did; `None` if it never ran.
+/// Returns the run-time statistics of a plan node, or `None` if it never ran.
 pub type Actuals<'a> = &'a dyn Fn(&Plan) -> Option<NodeActuals>;
 
-/// The lines that EXPLAIN returns: for text one per line, otherwise the whole document as one.
+/// The rows that EXPLAIN returns: one per line in the text format, and a single row in the others.
 pub fn explain(
     statement: &Statement,
     options: &ExplainOptions,

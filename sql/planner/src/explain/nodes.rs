@@ -1,4 +1,4 @@
-//! A plan as nodes with names and properties.
+//! Converts a plan to the tree that EXPLAIN prints, with PostgreSQL's node names and properties.
 
 use std::sync::Arc;
 
@@ -15,20 +15,21 @@ use crate::walk;
 
 /// One node of the tree that is printed.
 pub struct Node<'p> {
-    /// The plan node whose rows these are: what was folded into this one included.
+    /// The plan node that yields this node's rows: the topmost one, if filters or projections are
+    /// merged into it.
     pub plan: Option<&'p Plan>,
-    /// The plan node that reads for it, below what was folded.
+    /// The lowest of the merged plan nodes, which has the storage and filter counters.
     pub reader: Option<&'p Plan>,
     pub name: String,
-    /// After the name in text form: `using i on t`.
+    /// Follows the name in the text format: `using i on t`.
     pub suffix: String,
-    /// What the structured formats say instead of the suffix.
+    /// The fields that replace the suffix in the structured formats.
     pub facts: Vec<(&'static str, String)>,
     pub properties: Vec<(&'static str, String)>,
-    /// Partitions that are written to, as the lines below the name have them.
+    /// The partitions that the statement modifies, listed below the name.
     pub targets: Vec<String>,
     pub estimate: Estimate,
-    /// Inputs with what they are called above them in text form (`CTE x`, `SubPlan 1`).
+    /// The inputs, each with its optional heading in the text format (`CTE x`, `SubPlan 1`).
     pub children: Vec<(Option<String>, Node<'p>)>,
     pub outputs: Vec<String>,
 }
@@ -83,9 +84,9 @@ fn count_tables(plan: &Plan) -> usize {
 
 struct Writer {
     ctes: Vec<String>,
-    /// Those shown so far. One plan may stand in several expressions.
+    /// The subplans printed so far. Several expressions may share one subplan.
     subplans: Vec<*const Plan>,
-    /// Columns are qualified.
+    /// The plan reads several tables, so column names are qualified.
     several: bool,
 }
 
@@ -226,7 +227,8 @@ impl Writer {
                     node.properties.push(("One-Time Filter", text));
                     return node;
                 }
-                // PostgreSQL shows a filter at the node below it, as one with that node's own.
+                // As in PostgreSQL, the filter is shown on the input node, combined with that
+                // node's own filter.
                 let mut node = inner;
                 let own = match &input.operator {
                     Operator::Scan(scan) if scan.bitmap.is_none() => scan.filter.as_ref(),
@@ -567,7 +569,7 @@ impl Writer {
             node.properties.push(("Order By", distance));
         }
         if let Some(bitmap) = &scan.bitmap {
-            // A scan's own conditions never say which table.
+            // The conditions of a bitmap scan use unqualified column names.
             let names: Vec<String> = scan
                 .columns
                 .iter()
@@ -673,7 +675,7 @@ fn written_partitions(target: &Target, input: &Plan) -> Vec<String> {
     shown.collect()
 }
 
-/// The part of a bitmap scan that asks the indexes.
+/// The index nodes below a Bitmap Heap Scan.
 fn bitmap_node<'p>(scan: &Scan, source: &BitmapSource, outputs: &[String]) -> Node<'p> {
     let estimate = crate::optimize::bitmap::estimate(source);
     let (name, parts) = match source {

@@ -1,4 +1,4 @@
-//! Ways to read one table: all of it, or ranges of an index.
+//! Access paths for one table: a sequential scan, index ranges or a bitmap.
 
 use catalog::{IndexKey, IndexState};
 use protocol::storage::Direction;
@@ -15,26 +15,26 @@ use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, IndexRange, JoinKind};
 
-/// One way to read a table.
+/// An access path for a table.
 #[derive(Clone)]
 pub struct Access {
     pub index: Option<usize>,
     pub index_only: bool,
-    /// Values are over column ids still.
+    /// The values still refer to column ids, not positions.
     pub ranges: Vec<IndexRange>,
     pub direction: Direction,
     /// Conditions that the range does not guarantee.
     pub rest: Vec<Expr>,
     pub order: Vec<SortKey>,
     pub estimate: Estimate,
-    /// Conditions of the range: for selectivity.
+    /// The conditions that the ranges were derived from.
     pub consumed: Vec<Expr>,
     pub equal_columns: usize,
     /// All columns of a unique index are equal to one value each.
     pub unique: bool,
-    /// Rows of the range, before the other conditions.
+    /// The rows in the ranges, before the other conditions are applied.
     pub read: f64,
-    /// Inverted indexes, or several indexes together, say which rows.
+    /// Set for a bitmap scan.
     pub bitmap: Option<BitmapAccess>,
 }
 
@@ -62,7 +62,8 @@ impl Planner<'_> {
         (rows, (rows / per_page).ceil())
     }
 
-    /// All ways worth a look. `extra` are join conditions whose other side is known when the table is read.
+    /// All candidate access paths, starting with the sequential scan. `extra` are join conditions
+    /// whose other side is known when the table is read.
     pub fn accesses(
         &self,
         table: &Table,
@@ -114,8 +115,9 @@ impl Planner<'_> {
                 let whole = (found[0].estimate, pages);
                 let mut access =
                     self.index_access((of, position), search, &terms, index_only, whole);
-                // One row by its unique key is one point look-up: never dearer than opening a scan, however small the
-                // table. It also leaves less behind that others could change (`SERIALIZABLE`, refreshed snapshots).
+                // A lookup by a unique key is a point read, so it must win over a scan even of a
+                // tiny table. It also leaves a smaller read set to conflict on (`SERIALIZABLE`,
+                // refreshed snapshots).
                 if access.unique && extra.is_empty() {
                     let bound = scan_cost * 0.9;
                     access.estimate.startup_cost = access.estimate.startup_cost.min(bound);
@@ -139,7 +141,8 @@ impl Planner<'_> {
         found
     }
 
-    /// `whole` is the estimate of a scan of all `pages`.
+    /// The access path for one index search. `whole` is the estimate of a sequential scan of all
+    /// `pages`.
     fn index_access(
         &self,
         (of, position): (Searched<'_>, usize),
@@ -201,7 +204,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Rows whose keys are known.
+    /// The access path for `ctid = value` or `ctid = ANY (array)`.
     fn row_access(&self, table: &Table, terms: &[&Expr], whole: &Access) -> Option<Access> {
         let is_key = |expr: &Expr| matches!(stripped(expr), Expr::Column { index, .. } if *index == table.row_key());
         let is_known = |expr: &Expr| is_known(expr, table);
@@ -253,7 +256,8 @@ impl Planner<'_> {
             .sum()
     }
 
-    /// Whether the index entry has all columns needed, as they were: a key drops what equal values differ in.
+    /// Whether an index-only scan can return all needed columns exactly. Some key encodings lose
+    /// the difference between equal values.
     fn covers(&self, table: &Table, position: usize, needed: &dyn Fn(ColumnId) -> bool) -> bool {
         let index = &table.relation.indexes[position];
         let in_key = |index: &catalog::Index, number: i16| {
@@ -280,7 +284,8 @@ impl Planner<'_> {
         })
     }
 
-    /// The order in which rows come; without index it is the primary key's.
+    /// The order of the scan's rows, after the first `skip` key columns. Without an index it is the
+    /// primary key's order.
     fn index_order(
         &self,
         table: &Table,

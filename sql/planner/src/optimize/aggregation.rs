@@ -48,7 +48,7 @@ impl Planner<'_> {
         let sorted = !key_order.is_empty() && {
             let presorted = self.presorted(&planned, &key_order);
             let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
-            // A sort would evaluate a volatile key once more.
+            // A sort would evaluate a volatile key a second time.
             let is_volatile = keys.iter().any(|key| walk::is_volatile(&key.1));
             presorted.is_complete()
                 || stops_early && !is_volatile

@@ -11,7 +11,8 @@ use crate::partitions::Pruning;
 use crate::plan::{Estimate, Operator};
 
 impl Planner<'_> {
-    /// Each input comes with its counterparts of `columns`.
+    /// Plans an Append or a Merge Append. Each input comes with its columns that correspond to
+    /// `columns`.
     pub(super) fn append(
         &mut self,
         inputs: Vec<(Logical, Vec<ColumnId>)>,

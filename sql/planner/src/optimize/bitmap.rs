@@ -1,4 +1,5 @@
-//! Reading the rows that indexes name: one inverted index, several indexes that must all agree, or for OR one for each side.
+//! Bitmap scans: over an inverted index, the intersection of several indexes (AND) or their union
+//! (OR).
 
 use std::collections::BTreeSet;
 
@@ -18,16 +19,16 @@ use crate::plan::{BitmapSource, Estimate, IndexRange};
 use crate::walk;
 use protocol::storage::Direction;
 
-/// What a bitmap of a chosen access is; conditions are over column ids still.
+/// The bitmap of an access path. Its conditions still refer to column ids.
 #[derive(Clone)]
 pub struct BitmapAccess {
     pub source: BitmapSource,
-    /// What the indexes look at, and the conditions that say more.
+    /// The conditions that the indexes use. `rest` holds the others.
     pub recheck: Vec<Expr>,
     pub rest: Vec<Expr>,
 }
 
-/// A column of an inverted index, ready to be compared with conditions.
+/// A column of an inverted index, to be matched with conditions.
 struct InvertedKey {
     index: usize,
     column: usize,
@@ -35,7 +36,7 @@ struct InvertedKey {
     key: Expr,
 }
 
-/// An operator with its sides exchanged.
+/// The commutator of an operator.
 fn swapped(operator: &str) -> Option<&'static str> {
     Some(match operator {
         "@>" => "<@",
@@ -76,7 +77,8 @@ impl Planner<'_> {
         let searches = plain
             .iter()
             .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
-        // A guess could have all rows of one index read, although another has few.
+        // Intersect B-trees only with statistics. A wrong guess could read all of one index
+        // although another is selective.
         if found.len() + searches.clone().count() > 1
             && self.statistics(table.relation.oid).is_some()
         {
@@ -91,7 +93,8 @@ impl Planner<'_> {
                 })
             }));
         }
-        // The most selective first; others join as long as the whole gets cheaper.
+        // Start with the most selective source, and add each further one that lowers the total
+        // cost.
         found.sort_by(|left, right| estimate(left).rows.total_cmp(&estimate(right).rows));
         let (mut sources, mut recheck) = (Vec::new(), Vec::<Expr>::new());
         let mut chosen: Option<(f64, Estimate)> = None;
@@ -227,7 +230,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The best ranges of a B-tree for one side of an OR. They may also use the table's other `terms`.
+    /// The most selective B-tree ranges for one arm of an OR. They may also use the table's other
+    /// `terms`.
     fn ranges_of_side(
         &self,
         table: &Table,
@@ -285,8 +289,9 @@ impl Planner<'_> {
         Estimate { startup_cost: 0.0, total_cost: total, rows: kept, width: 0 }
     }
 
-    /// All of it: the indexes, then the rows in storage order. As in PostgreSQL, a page costs the less the more of
-    /// the table's pages are read (Mackert and Lohman's formula says how many).
+    /// The total cost: the index searches, then the rows in storage order. As in PostgreSQL, the
+    /// cost per page falls as more of the table is read. Mackert and Lohman's formula gives the
+    /// number of pages.
     fn heap_cost(&self, index: &Estimate, pages: f64, terms: usize) -> f64 {
         let settings = &self.settings;
         let rows = index.rows;
@@ -300,7 +305,7 @@ impl Planner<'_> {
     }
 }
 
-/// How many entries are looked up; `None` if the condition is one that the index cannot narrow.
+/// The number of index entries to look up; `None` if the index cannot narrow the condition.
 fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64> {
     fn count(query: &EntryQuery) -> f64 {
         match query {
@@ -320,7 +325,7 @@ fn lookups(class: InvertedClass, operator: &str, argument: &Expr) -> Option<f64>
     }
 }
 
-/// What the indexes of a part of a bitmap look at.
+/// The condition that a bitmap source evaluates.
 fn condition(source: &BitmapSource) -> Expr {
     let all = |parts: &[BitmapSource]| parts.iter().map(condition).collect();
     match source {
@@ -332,7 +337,7 @@ fn condition(source: &BitmapSource) -> Expr {
     }
 }
 
-/// The estimate of a part of a bitmap.
+/// The estimate of a bitmap source.
 pub fn estimate(source: &BitmapSource) -> Estimate {
     match source {
         BitmapSource::Index { estimate, .. } | BitmapSource::Ranges { estimate, .. } => *estimate,
@@ -349,7 +354,7 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
         total.rows = match (place, all) {
             (0, _) => part.rows,
             (_, false) => total.rows + part.rows,
-            // As far as rows of the table are known, conditions are independent.
+            // If the table's size is known, the conditions are assumed to be independent.
             (_, true) if table_rows < f64::MAX => {
                 (total.rows * part.rows / table_rows.max(1.0)).max(1.0)
             }
@@ -359,7 +364,8 @@ fn combined(parts: &[BitmapSource], table_rows: f64, all: bool) -> Estimate {
     total
 }
 
-/// Whether a condition on the same columns is known already, so that this one would not narrow the search as estimated.
+/// Whether the term overlaps with a `known` condition, so that their selectivities are not
+/// independent.
 fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     let columns = |expr: &Expr| {
         let mut found = BTreeSet::new();
@@ -375,7 +381,8 @@ fn is_repeated(term: &Expr, known: &[Expr]) -> bool {
     })
 }
 
-/// Calls `visit` with each expression of a bitmap, and tells whether it is a condition over the scan's columns.
+/// Calls `visit` with each expression of a bitmap. The flag is true for a condition over the scan's
+/// columns, and false for a search value.
 pub fn parts_mut(
     source: &mut BitmapSource,
     visit: &mut dyn FnMut(&mut Expr, bool) -> types::SqlResult<()>,

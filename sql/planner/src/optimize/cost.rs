@@ -30,11 +30,11 @@ pub struct Settings {
     pub is_reference: bool,
 }
 
-/// What is added to the cost of a method that a setting disables.
+/// The cost penalty for a method that an `enable_*` setting turns off.
 pub const DISABLED: f64 = 1.0e10;
 
 impl Settings {
-    /// From the settings as text; `None` is the default.
+    /// Parses the planner's settings. `setting` returns `None` for a default.
     pub fn read(setting: &dyn Fn(&str) -> Option<String>) -> Settings {
         let number = |name: &str, default: f64| {
             setting(name).and_then(|text| text.parse().ok()).unwrap_or(default)
@@ -63,14 +63,14 @@ impl Settings {
         }
     }
 
-    /// Sorting so many rows.
+    /// The cost of sorting `rows` rows.
     pub fn sort_cost(&self, rows: f64) -> f64 {
         let rows = rows.max(2.0);
         2.0 * self.cpu_operator * rows * rows.log2() + if self.sort { 0.0 } else { DISABLED }
     }
 }
 
-/// An estimate as a number of rows: whole, and at least one.
+/// Rounds a row estimate to a whole number of at least one.
 pub fn whole_rows(rows: f64) -> f64 {
     rows.max(1.0).round_ties_even()
 }

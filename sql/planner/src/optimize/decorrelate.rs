@@ -1,11 +1,13 @@
 //! Correlated aggregates as joins.
 //!
-//! `x < (SELECT avg(y) FROM t WHERE t.k = outer.k)` computes the aggregate once for each row outside. If no index leads
-//! to the rows of one `k`, it is cheaper to compute all groups once: an outer join with `SELECT k, avg(y) … GROUP BY k`.
-//! Rows without a group get NULL, which is what these aggregates give for no rows, except `count`, which is 0 then.
+//! `x < (SELECT avg(y) FROM t WHERE t.k = outer.k)` computes the aggregate once per outer row.
+//! Without an index on `k`, it is cheaper to compute all groups once, by an outer join with `SELECT
+//! k, avg(y) … GROUP BY k`. An outer row without a group gets NULL, as these aggregates return for
+//! no rows; `count` is coalesced to 0.
 //!
-//! A group that no outer row asks for must not fail the query. So conditions that may fail become the aggregates' FILTER,
-//! the aggregation marks the groups that fail, and an outer row that meets such a group runs the subquery as written.
+//! A group that matches no outer row must not fail the query. So conditions that may fail become
+//! the aggregates' FILTER, the aggregation marks the groups that fail, and an outer row that
+//! matches such a group runs the original subquery.
 
 use types::{Datum, SqlType, oid};
 
@@ -42,7 +44,7 @@ const NULL_OVER_NOTHING: &[&str] = &[
 /// Replaces correlated aggregates within an expression over `current`, which is joined with their groups.
 pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
     match expr {
-        // What a branch that is not taken would compute stays where it is.
+        // A subquery in a conditionally evaluated branch is not decorrelated.
         Expr::Case { .. } | Expr::Coalesce { .. } | Expr::Or(_) => {}
         Expr::SubPlan(plan) => {
             if let Some(value) = joined(plan, current, columns) {
@@ -164,7 +166,8 @@ fn group_by(
             .into_iter()
             .position(|(inner, outer)| is_correlation(inner, outer))?;
         let inner = &call.arguments[side];
-        // The subquery computes a key for all rows too, but only if no other condition comes before it.
+        // The original subquery also computes the key for all rows, but only if no other condition
+        // precedes it.
         if may_fail(inner)
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {
@@ -183,8 +186,8 @@ fn group_by(
     Some(on)
 }
 
-/// Has the aggregation mark the groups that fail, if some can. `None` if an error could arise that belongs to no group,
-/// or that the statement cannot go on from.
+/// Makes the aggregation mark the groups that fail, if any can. Returns `None` if an error could
+/// belong to no group, or could not be recovered from.
 fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);

@@ -1,7 +1,9 @@
-//! Conditions that OR conceals: what all branches have in common, and what each table must satisfy for any of them.
+//! Extracts conditions from an OR: the terms common to all branches, and the restrictions on each
+//! single table.
 //!
-//! `(a = b AND x = 1) OR (a = b AND x = 2)` is `a = b AND (x = 1 OR x = 2)`, which can be joined by hash. And of
-//! `(x = 1 AND y = 2) OR (x = 2 AND y = 1)` the weaker `x = 1 OR x = 2` holds for the one table alone.
+//! `(a = b AND x = 1) OR (a = b AND x = 2)` is `a = b AND (x = 1 OR x = 2)`, which allows a hash
+//! join. `(x = 1 AND y = 2) OR (x = 2 AND y = 1)` implies `x = 1 OR x = 2`, which can filter the
+//! table of `x`.
 
 use super::failures::may_fail;
 use super::selectivity::{Comparison, comparison};
@@ -9,10 +11,10 @@ use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical};
 use crate::walk::{self, conjuncts, same};
 
-/// More branches than this are left alone.
+/// An OR with more branches is not rewritten.
 const MAXIMUM_BRANCHES: usize = 32;
 
-/// Rewrites the terms of a conjunction.
+/// Factors the common terms out of each OR in a conjunction.
 pub fn factor(terms: &mut Vec<Expr>) {
     let mut result = Vec::with_capacity(terms.len());
     for term in std::mem::take(terms) {
@@ -76,12 +78,12 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
     result.extend(keys);
 }
 
-/// What an OR over several tables says about one of them alone, as a condition that is implied by it.
+/// A condition on `side` alone that an OR over several tables implies.
 pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     let Expr::Or(branches) = term else {
         return None;
     };
-    // What is about this side alone goes there whole.
+    // An OR that uses only this side is pushed down whole.
     if uses_only(term, &|id| side.makes(id)) {
         return None;
     }
@@ -92,7 +94,7 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
     for branch in branches {
         let mut terms = Vec::new();
         conjuncts(branch.clone(), &mut terms);
-        // A term that may fail could be protected by one about the other side.
+        // A term that may fail could be guarded by a term on the other side.
         terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
         match terms.len() {
             0 => return None,
@@ -100,7 +102,7 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
             _ => kept.push(Expr::And(terms)),
         }
     }
-    // Branches that say the same count once.
+    // Remove duplicate branches.
     let mut distinct: Vec<Expr> = Vec::with_capacity(kept.len());
     for branch in kept {
         if !distinct.iter().any(|known| same(known, &branch)) {

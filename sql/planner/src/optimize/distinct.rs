@@ -38,7 +38,7 @@ impl Planner<'_> {
         Ok(self.physical(operator, columns, estimate, Vec::new()))
     }
 
-    /// The binder has put a sort below it.
+    /// Plans DISTINCT ON. The binder has already put a sort into `input`.
     pub(super) fn distinct_on(
         &mut self,
         input: Logical,
@@ -51,7 +51,7 @@ impl Planner<'_> {
         self.first_of_groups(input, keys)
     }
 
-    /// Rows with equal keys are next to each other in the input.
+    /// Keeps the first row of each group. Rows with equal keys must be adjacent in the input.
     fn first_of_groups(&mut self, input: Physical, mut keys: Vec<Expr>) -> SqlResult<Physical> {
         let mut estimate = input.plan.estimate;
         estimate.rows = self.estimator(estimate.rows).groups(keys.iter());

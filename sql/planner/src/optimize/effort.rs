@@ -27,7 +27,7 @@ const QUICK: &[&str] = &[
 const TRIVIAL_ROWS: i64 = 64;
 const TRIVIAL_VALUES: usize = 16;
 
-/// What running a plan involves, in ascending order.
+/// How demanding a plan is to run, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effort {
     /// Small, bounded work: a look-up by a unique key, or a few rows of VALUES.
@@ -111,7 +111,7 @@ fn of_checks(of_views: &[Check], of_policies: &[PolicyCheck]) -> Effort {
     of_all(of_views.chain(of_policies.iter().map(|check| &check.condition)))
 }
 
-/// What writing a row of the table involves.
+/// The effort of writing one row of the table.
 fn of_target(target: &Target) -> Effort {
     if !target.incoming.is_empty()
         || !target.relation.triggers.is_empty()
@@ -129,7 +129,7 @@ fn of_target(target: &Target) -> Effort {
     ])
 }
 
-/// Of a scan's expressions, however many rows it reads.
+/// The effort of a scan's expressions, regardless of how many rows it reads.
 fn of_scan_expressions(scan: &Scan) -> Effort {
     if scan.bitmap.is_some() || scan.nearest.is_some() {
         return Effort::General;
@@ -148,7 +148,8 @@ pub fn is_unique_lookup(scan: &Scan) -> bool {
         })
 }
 
-/// The effort for a few rows, if the plan yields each row that it reads, unless that is locked.
+/// The effort of reading the first few rows. `None` unless the plan yields every row that it reads,
+/// apart from locked ones.
 fn of_first_rows(plan: &Plan) -> Option<Effort> {
     match &plan.operator {
         Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),

@@ -11,7 +11,8 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
-/// Replaces the equalities of `on` for which a value is `known` by `conditions` on the other `side`.
+/// Replaces each equality of `on` whose one column has a `known` value by a condition on the other
+/// `side`, which is added to `conditions`.
 pub fn transfer(
     on: &mut Vec<Expr>,
     known: &dyn Fn(ColumnId) -> Option<Expr>,
@@ -83,7 +84,7 @@ pub fn within(node: &Logical, column: ColumnId) -> Option<Expr> {
             JoinKind::Right => within(&join.right, column),
             JoinKind::Full => None,
         },
-        // Not knowing a value only leaves the equality to the join.
+        // Returning `None` is safe: the equality stays in the join.
         _ => None,
     }
 }

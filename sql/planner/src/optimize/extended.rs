@@ -1,7 +1,9 @@
-//! What several conditions keep together, and how many groups several columns make, by extended statistics.
+//! Estimates from extended statistics: the joint selectivity of several conditions, and the number
+//! of groups of several columns.
 //!
-//! As PostgreSQL's `statext_clauselist_selectivity`: lists of common combinations come first; what they do not cover
-//! goes to functional dependencies, for equalities; the rest is taken as independent.
+//! The order is that of PostgreSQL's `statext_clauselist_selectivity`: lists of most common values
+//! (MCV) first, then functional dependencies for the remaining equalities. All other conditions
+//! count as independent.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -17,15 +19,15 @@ use crate::expression::Expr;
 use crate::logical::ColumnId;
 use crate::walk::{self, same_datum};
 
-/// A condition on columns of one relation that constants decide.
+/// A condition that compares columns of one relation with constants.
 struct Decided {
     term: usize,
     columns: Vec<(ColumnId, AttributeNumber)>,
-    /// It says that its one column equals one of some constants.
+    /// The condition is `column = constant` or `column IN (constants)`.
     is_equality: bool,
 }
 
-/// Conditions on one relation, with what ANALYZE knows of it.
+/// The conditions on one relation, with its statistics.
 struct OfRelation {
     statistics: Arc<Statistics>,
     decided: Vec<Decided>,
@@ -49,7 +51,7 @@ fn columns_of(term: &Expr, into: &mut Vec<ColumnId>) -> bool {
     }
 }
 
-/// `(column, comparison, constant)`.
+/// Matches a comparison of a column with a constant, in either order.
 fn compared(term: &Expr) -> Option<(ColumnId, Comparison, &Datum)> {
     let (left, kind, right) = comparison(term)?;
     match (constant(left), constant(right)) {
@@ -123,7 +125,8 @@ fn holds<'v>(term: &Expr, value: &impl Fn(ColumnId) -> &'v Datum) -> Option<bool
     }
 }
 
-/// One term that is `answer` decides; otherwise all have to be known for the opposite.
+/// Three-valued OR (`answer` is true) or AND (false): any term that equals `answer` decides, and
+/// otherwise a NULL term gives NULL.
 fn decisive<'v>(
     terms: &[Expr],
     answer: bool,
@@ -140,14 +143,16 @@ fn decisive<'v>(
     sum
 }
 
-/// Common combinations are one table; the rest is assumed to be independent, but cannot be more than is left.
+/// The selectivity within the MCV list, plus the independent estimate for the other rows, which is
+/// capped at their share.
 fn combined(mcv: f64, independent_mcv: f64, total: f64, simple: f64) -> f64 {
     let other = (simple - independent_mcv).clamp(0.0, 1.0).min((1.0 - total).max(0.0));
     (mcv + other).clamp(0.0, 1.0)
 }
 
 impl Estimator<'_> {
-    /// What the conditions keep together that extended statistics know of, and which of them these are.
+    /// The joint selectivity of the terms that extended statistics cover, and a flag for each term
+    /// that is covered.
     pub fn together(&self, terms: &[Expr]) -> (f64, Vec<bool>) {
         let mut done = vec![false; terms.len()];
         if terms.len() < 2 && !matches!(terms, [Expr::Or(_)]) {
@@ -161,7 +166,7 @@ impl Estimator<'_> {
         (product, done)
     }
 
-    /// The conditions by the relation that they are on, of those with extended statistics.
+    /// Groups the conditions by relation, for the relations that have extended statistics.
     fn relations_of(&self, terms: &[Expr]) -> Vec<OfRelation> {
         let mut found: Vec<(ColumnId, OfRelation)> = Vec::new();
         for (term, expr) in terms.iter().enumerate() {
@@ -216,7 +221,7 @@ impl Estimator<'_> {
                 attributes.dedup();
                 (chosen, attributes.len())
             };
-            // Of equally good ones the narrower is more exact.
+            // Of two lists that cover equally many columns, the narrower is more accurate.
             let best = relation
                 .statistics
                 .groups
@@ -291,7 +296,8 @@ impl Estimator<'_> {
                 kept.iter().find(|known| known.0 == *column).map_or(1.0, |known| known.1)
             };
             let (first, second) = (from.iter().map(of).product::<f64>(), of(to));
-            // P(to | from): where it holds, `to` keeps at least what `from` does.
+            // P(to | from). Where the dependency holds, `to` keeps at least the rows that `from`
+            // keeps.
             let implied = if first <= second { 1.0 } else { second / first };
             let conditional = degree * implied + (1.0 - degree) * second;
             kept.iter_mut().filter(|known| known.0 == *to).for_each(|known| known.1 = conditional);
@@ -302,7 +308,7 @@ impl Estimator<'_> {
         kept.iter().filter(|known| touched.contains(&known.0)).map(|known| known.1).product()
     }
 
-    /// How many groups the rows make by these keys, as PostgreSQL's `estimate_num_groups`.
+    /// The number of groups for these keys, as in PostgreSQL's `estimate_num_groups`.
     pub fn groups<'e>(&self, keys: impl Iterator<Item = &'e Expr>) -> f64 {
         let mut product = 1.0;
         let mut uses: Vec<Vec<ColumnId>> = Vec::new();
@@ -334,7 +340,7 @@ impl Estimator<'_> {
         product.ceil().min(self.rows.max(1.0)).max(1.0)
     }
 
-    /// How many groups columns of one use of a table make.
+    /// The number of groups for columns that all belong to one table reference.
     fn groups_of_use(&self, mut left: Vec<ColumnId>) -> f64 {
         let tuples = self.table_rows(left[0]);
         let (mut product, mut largest, mut count) = (1.0, 1.0f64, 0);
@@ -349,18 +355,21 @@ impl Estimator<'_> {
         }
         left.iter().for_each(|id| take(self.distinct(*id)));
         let Some(tuples) = tuples else { return product };
-        // Several columns seldom have all combinations: no more than a tenth of the rows, unless one alone has.
+        // Columns are often correlated: cap their combinations at a tenth of the rows, unless one
+        // column alone has more values.
         let most = if count > 1 { (tuples * 0.1).max(largest).min(tuples) } else { tuples };
         let mut groups = product.min(most);
         let rows = self.rows.min(tuples);
         if rows < tuples {
-            // So many of them have a row among those that are left (Yao's formula for random rows, simplified).
+            // The groups that still have a row after filtering (Yao's formula for random rows,
+            // simplified).
             groups *= 1.0 - ((tuples - rows) / tuples).powf(tuples / groups);
         }
         cost::whole_rows(groups)
     }
 
-    /// The columns whose distinct combinations are known, of one relation and as many as possible, and how many.
+    /// The largest subset of the columns that has an n-distinct statistic, and its number of
+    /// distinct combinations.
     fn widest(&self, columns: &[ColumnId]) -> Option<(Vec<ColumnId>, f64)> {
         let mut best: Option<(Vec<ColumnId>, f64)> = None;
         for id in columns {

@@ -1,6 +1,7 @@
-//! Plans `min` and `max` without GROUP BY as reads of the first row in an index's order.
+//! Plans `min`, `max`, `bool_and` and `bool_or` without GROUP BY as reads of the first row in an
+//! index's order.
 //!
-//! The aggregate stays above that row, so that no row gives NULL.
+//! The aggregate stays above that row, so that an empty input gives NULL.
 
 use types::{Datum, SqlResult, SqlType, oid};
 
@@ -14,7 +15,8 @@ use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
 use crate::{families, tree, walk};
 
 impl Planner<'_> {
-    /// One aggregation over at most one row for each aggregate, if all are extremes and that costs less.
+    /// One single-row probe for each aggregate, if all of them are minima or maxima and the probes
+    /// are cheaper than a scan.
     pub(super) fn extreme_probes(&mut self, whole: &mut Aggregation) -> Option<Vec<Aggregation>> {
         let is_one_group = whole.keys.is_empty() && whole.sets.len() == 1 && whole.mask.is_none();
         if !is_one_group || whole.failed.is_some() || self.settings.is_reference {
@@ -75,7 +77,7 @@ impl Planner<'_> {
         is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
     }
 
-    /// The single rows of the probes, side by side.
+    /// Plans the probes and cross-joins their single rows.
     pub(super) fn extremes(&mut self, probes: Vec<Aggregation>) -> SqlResult<Physical> {
         let mut joined: Option<Physical> = None;
         for probe in probes {
@@ -112,7 +114,7 @@ fn is_scan(node: &Logical) -> bool {
         | Logical::Project { input, .. }
         | Logical::Barrier { input } => is_scan(input),
         Logical::SetOperation(operation) => operation.inputs.iter().all(|input| is_scan(&input.0)),
-        // Anything else is aggregated as it is.
+        // Any other input is aggregated in full.
         _ => false,
     }
 }

@@ -1,6 +1,7 @@
-//! Which expressions can raise an error, so that a rewrite does not evaluate them for rows that the query never asks for.
+//! Determines which expressions can raise an error, so that no rewrite evaluates them for rows that
+//! the query excludes.
 //!
-//! Whatever is not known to succeed for all values counts as able to fail.
+//! An expression counts as fallible unless it is known to succeed for all values.
 
 use functions::{CastPath, FunctionDef, leakproof};
 use types::oid;
@@ -29,13 +30,13 @@ pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> 
     })
 }
 
-/// Whether it fails for some rows and not for others.
+/// Whether the expression can fail for some rows and not for others.
 pub fn may_fail(expr: &Expr) -> bool {
     may_fail_for(expr, &|_| true)
 }
 
-/// The conjunction of the terms, with those that cannot fail first. Otherwise they keep their order, in which one may
-/// protect the next.
+/// The conjunction of the terms, with those that cannot fail first. The others keep their order,
+/// because one may guard the next.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     let is_risky = |part: &Expr| !is_total(part) || matches!(part, Expr::SubPlan(_));
     if terms.len() > 1 {
@@ -95,7 +96,7 @@ fn is_total(expr: &Expr) -> bool {
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
         | Expr::AnyAll { function, .. } => is_comparison(function),
-        // Without parameters, the subquery itself does the same for all rows.
+        // Without parameters, the subquery itself succeeds or fails for all rows alike.
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Quantified { tests, .. } => {
                 plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))

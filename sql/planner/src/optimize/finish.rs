@@ -12,7 +12,7 @@ use crate::plan::{Operator, Plan};
 use crate::walk;
 
 impl Planner<'_> {
-    /// Exactly these columns in this order.
+    /// Projects the input to exactly these columns, in this order.
     pub fn exactly(&mut self, input: Physical, columns: &[ColumnId]) -> SqlResult<Physical> {
         if input.layout == columns {
             return Ok(input);
@@ -27,7 +27,7 @@ impl Planner<'_> {
         estimate.width = 0;
         let order = input.order;
         let plan = match input.plan.operator {
-            // Two projections are one, as long as the upper only picks columns.
+            // Merge two projections if the upper one only selects columns.
             Operator::Project { input: below, expressions: lower }
                 if can_pick(&expressions, &lower)
                     && expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) =>
@@ -63,7 +63,8 @@ impl Planner<'_> {
         Ok(self.physical(plan, columns.to_vec(), estimate, order))
     }
 
-    /// Column ids become positions; what is not in the input comes from outside; subqueries are planned.
+    /// Turns column ids into positions in `layout`, turns other columns into execution parameters,
+    /// and plans subqueries.
     pub fn finish(&mut self, expr: &mut Expr, layout: &[ColumnId]) -> SqlResult<()> {
         limits::check();
         match expr {
@@ -144,7 +145,8 @@ impl Planner<'_> {
     }
 }
 
-/// Whether picking leaves the number of calls of volatile functions as it is. A subquery may contain some.
+/// Whether selecting `wanted` out of `from` keeps the number of volatile function calls. A subquery
+/// may contain such calls.
 fn can_pick(wanted: &[Expr], from: &[Expr]) -> bool {
     let times = |position: usize| {
         let is_it = |expr: &&Expr| matches!(expr, Expr::Column { index, .. } if *index == position);

@@ -19,7 +19,8 @@ pub fn truth(expr: &Expr) -> Option<Option<bool>> {
     }
 }
 
-/// Folds from the bottom. What fails is left as it is: it fails when it runs, if it runs.
+/// Folds bottom-up. An expression that raises an error is left unfolded, so that it fails only if
+/// it is executed.
 pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
     match expr {
         Expr::Constant { .. }
@@ -88,7 +89,7 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
             inner => truth(inner).map(|value| boolean(value.map(|value| !value))),
         },
         Expr::IsNull { operand, negated } => match &**operand {
-            // The test of a row is about its fields.
+            // IS NULL on a row tests its fields.
 Expr::Constant { value: Datum::Record(_), .. } => None,
 Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated))),
             _ => None,
@@ -157,7 +158,8 @@ Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated)))
     compare_as_dates(expr);
 }
 
-/// `expression BETWEEN low AND high` as two comparisons, as PostgreSQL has it: indexes and estimates know those.
+/// Expands `expression BETWEEN low AND high` to two comparisons, which indexes and estimates can
+/// use.
 fn between(slot: ExecParameter, value: &Expr, body: &Expr) -> Option<Expr> {
     let (Expr::And(sides) | Expr::Or(sides)) = body else { return None };
     let is_comparison = |side: &Expr| matches!(side, Expr::Call(call) if call.arguments.len() == 2);
@@ -176,14 +178,15 @@ fn between(slot: ExecParameter, value: &Expr, body: &Expr) -> Option<Expr> {
     Some(plain)
 }
 
-/// `date < timestamp` with a constant at midnight compares dates: that is cheaper, and an index of dates can be used.
-/// A date is the midnight it begins with, so all six comparisons keep their meaning.
+/// Turns a comparison of a date with a constant timestamp at midnight into one of dates, which is
+/// cheaper and can use an index. A date converts to its midnight, so all six comparisons keep their
+/// meaning.
 fn compare_as_dates(expr: &mut Expr) {
     const DAY: i64 = 86_400_000_000;
     let Expr::Call(call) = expr else {
         return;
     };
-    // From the functions over (date, timestamp) to those over two dates.
+    // Maps each (date, timestamp) comparison function to its (date, date) counterpart.
     let dates: types::Oid = match call.function.oid {
         2338 => 1087,
         2339 => 1088,
@@ -210,7 +213,8 @@ fn compare_as_dates(expr: &mut Expr) {
     call.arguments[1] = Expr::Constant { value: Datum::Date(day), ty: SqlType::new(oid::DATE) };
 }
 
-/// AND and OR: the neutral value goes, the absorbing one decides, nested ones of the same kind are flattened.
+/// Simplifies AND or OR: flattens nested ones, drops the neutral constant, and reduces to the
+/// absorbing constant if there is one.
 fn logic(terms: &mut Vec<Expr>, is_and: bool) -> Option<Expr> {
     let nested = |term: &Expr| match term {
         Expr::And(_) => is_and,

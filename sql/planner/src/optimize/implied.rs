@@ -1,9 +1,10 @@
 //! Whether the conditions of a query imply those of a partial index, so that every wanted row has an entry in it.
 //!
-//! A condition keeps a row where it is TRUE. So `term` implies `condition` when `condition` is TRUE wherever `term` is;
-//! nothing need hold where `term` is FALSE or NULL. The rules are those of PostgreSQL's predicate prover
-//! (`predtest.c`): the structure of AND, OR and lists, bounds of one expression against each other, and that a strict
-//! operator which yields TRUE has met no NULL. What is not proven is taken as not implied: an index less, never a row less.
+//! `term` implies `condition` if `condition` is TRUE wherever `term` is TRUE; FALSE and NULL do not
+//! matter. The rules are those of PostgreSQL's predicate prover (`predtest.c`): the structure of
+//! AND, OR and lists, comparisons of one expression with constants, and that a strict operator
+//! which yields TRUE had no NULL operand. The proof is conservative: a missed implication costs an
+//! index, never a row.
 
 use std::cmp::Ordering;
 
@@ -33,7 +34,7 @@ fn implies(types: &dyn TypeCatalog, term: &Expr, condition: &Expr) -> bool {
         return true;
     }
     match term {
-        // Never TRUE.
+        // A term that is never TRUE implies anything.
         Expr::Constant { value: Datum::Bool(false) | Datum::Null, .. } => true,
         Expr::And(parts) => implied(types, condition, &parts.iter().collect::<Vec<_>>()),
         Expr::Or(arms) => arms.iter().all(|arm| implied(types, condition, &[arm])),
@@ -91,7 +92,7 @@ fn constant(expr: &Expr) -> Option<(&Datum, Oid)> {
     }
 }
 
-/// A list of constants that an expression must be one of: `IN`, `= ANY`.
+/// Matches `IN` or `= ANY` over constants.
 fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
         Expr::InList { operand, list, equal, negated: false } if is_named(equal.oid, "=") => {
@@ -107,7 +108,7 @@ fn one_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     values.iter().all(|(_, ty)| comparable(own, *ty)).then_some((operand, values))
 }
 
-/// A list of constants that an expression must differ from: `NOT IN`, `<> ALL`.
+/// Matches `NOT IN` or `<> ALL` over constants.
 fn none_of(expr: &Expr) -> Option<(&Expr, Vec<(&Datum, Oid)>)> {
     let (operand, values) = match expr {
         Expr::InList { operand, list, equal, negated: true } if is_named(equal.oid, "=") => {
@@ -144,11 +145,11 @@ fn comparable(left: Oid, right: Oid) -> bool {
     Family::of(left) == Family::of(right) && left < oid::FIRST_USER_OID && left != oid::RECORD
 }
 
-/// A comparison that is TRUE makes the condition TRUE.
+/// Whether the comparison `fact` implies the condition.
 fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     limits::check();
     if fact.value.is_null() {
-        // Never TRUE.
+        // A comparison with NULL is never TRUE, so it implies anything.
         return true;
     }
     if let Some((operand, values)) = one_of(condition) {
@@ -169,7 +170,7 @@ fn fact_implies(fact: &Fact<'_>, condition: &Expr) -> bool {
     }
 }
 
-/// Whether what is known of one operand makes `operand kind value` TRUE.
+/// Whether `fact` implies the comparison `operand kind value`.
 fn compared(fact: &Fact<'_>, operand: &Expr, kind: Comparison, (value, ty): (&Datum, Oid)) -> bool {
     if value.is_null() || !same(fact.operand, operand) || !comparable(fact.ty, ty) {
         return false;
@@ -195,7 +196,8 @@ const IS_TRUE: u8 = 1;
 const IS_FALSE: u8 = 2;
 const IS_NULL: u8 = 4;
 
-/// What an expression is when the condition is TRUE: of `x IS NOT FALSE`, `x` is TRUE or NULL.
+/// The boolean that a condition tests, and the values for which it passes: for `x IS NOT FALSE`,
+/// `x` with TRUE and NULL.
 fn outcomes(condition: &Expr) -> (&Expr, u8) {
     match condition {
         Expr::Not(operand) => (operand, IS_FALSE),
@@ -210,7 +212,8 @@ fn outcomes(condition: &Expr) -> (&Expr, u8) {
         Expr::IsNull { operand, negated } if type_of(operand).oid == oid::BOOL => {
             (operand, if *negated { IS_TRUE | IS_FALSE } else { IS_NULL })
         }
-        // `flag = true` is what `flag` is, and `flag = false` or `flag <> true` what `NOT flag` is.
+        // `flag = true` is equivalent to `flag`; `flag = false` and `flag <> true` are equivalent
+        // to `NOT flag`.
         _ => match fact(condition) {
             Some(Fact { operand, kind, value: Datum::Bool(value), .. })
                 if matches!(kind, Comparison::Equal | Comparison::NotEqual) =>
@@ -223,7 +226,7 @@ fn outcomes(condition: &Expr) -> (&Expr, u8) {
     }
 }
 
-/// Whether a term that is TRUE has met a value in `operand`.
+/// Whether the term can be TRUE only if `operand` is not NULL.
 fn excludes_null(term: &Expr, operand: &Expr) -> bool {
     let (about, outcomes) = outcomes(term);
     if outcomes & IS_NULL == 0 && needs(about, operand) {
@@ -318,7 +321,7 @@ mod tests {
         }
     }
 
-    /// Conditions of one part.
+    /// Conditions without AND or OR.
     fn simple() -> Vec<Expr> {
         let mut found = Vec::new();
         for name in ["=", "<>", "<", "<=", ">", ">="] {
@@ -372,7 +375,7 @@ mod tests {
                 _ => left >= right,
             })
         };
-        // Of the comparisons with each value: TRUE if one is (`all`: if none is not), else NULL if one is.
+        // Three-valued OR of the results, or AND if `all` is set.
         let over = |results: Vec<Option<bool>>, all: bool| {
             if results.contains(&Some(!all)) {
                 Some(!all)
@@ -443,20 +446,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_proven_holds() {
-        // What is never or always TRUE does not reach the proof.
+    fn prover_is_sound_for_simple_conditions() {
+        // Contradictions and tautologies are left out, because the prover never receives them.
         let always = call("=", number(Some(1)), number(Some(1)));
         let never = not(always.clone());
         let mut simple = simple();
         simple.retain(|one| !holds(one, &never) && !holds(&always, one));
         let pairs = simple.iter().flat_map(|term| simple.iter().map(move |other| (term, other)));
         let proven = pairs.filter(|(term, condition)| check(term, condition)).count();
-        // Of 2,000 that hold; the others are tests of a comparison, and quantified ones other than `= ANY` and `<> ALL`.
+        // About 2,000 implications hold. The unproven ones involve boolean tests of a comparison,
+        // or quantifiers other than `= ANY` and `<> ALL`.
         assert!(proven >= 750, "{proven} proven");
     }
 
     #[test]
-    fn what_is_proven_of_conditions_in_parts_holds() {
+    fn prover_is_sound_for_and_and_or() {
         let simple: Vec<Expr> = simple().into_iter().step_by(3).collect();
         for first in &simple {
             for second in &simple {
@@ -472,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_write_is_proven() {
+    fn prover_finds_common_implications() {
         let x = |name: &str, value| call(name, column(X), number(Some(value)));
         let present = null_test(column(X), true);
         let proven = [

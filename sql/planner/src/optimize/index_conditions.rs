@@ -1,4 +1,4 @@
-//! What one condition says about one column of a B-tree or hash index.
+//! Matches one condition with one column of a B-tree or hash index.
 
 use functions::{CastContext, CastPath, apply_cast, find_cast};
 use types::{Array, Datum, Oid, SqlType, oid};
@@ -28,7 +28,8 @@ pub enum Use {
     Between(Option<Bound>, Option<Bound>, bool),
 }
 
-/// Whether a value can be computed before the table is read. A subquery without parameters runs once, wherever it stands.
+/// Whether a value can be computed before the table is read. A subquery without parameters
+/// qualifies, since it runs only once.
 pub fn is_known(value: &Expr, table: &Table) -> bool {
     walk::all_columns(value, &|id| !(table.first..table.end()).contains(&id))
         && !walk::is_volatile(value)
@@ -56,7 +57,7 @@ impl Planner<'_> {
         })
     }
 
-    /// The other side of a comparison as a value that the index can be searched by.
+    /// Converts the other side of a comparison to a search value for the index.
     fn search_value(&self, value: &Expr, ty: Oid, key: &KeyShape) -> Option<Expr> {
         let alike = || has_same_keys(key, type_of(value).oid).then(|| value.clone());
         self.value_of_type(value, ty).or_else(alike)
@@ -79,7 +80,8 @@ impl Planner<'_> {
         Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
     }
 
-    /// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain finds its equals.
+    /// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain
+    /// can be searched for.
     fn padded_domain_value<'e>(
         &self,
         key: &KeyShape,
@@ -135,7 +137,8 @@ impl Planner<'_> {
                 }
                 self.any_of(list, searched_type(key, operand), key)
             }
-            // Values of a wider type make the list convert the column, but they have the same keys.
+            // A list of wider integers casts the column, but all integer types have the same key
+            // encoding.
             Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
                 let wide = type_of(operand).oid;
                 let fits = Family::of_operator(equal).is_some()
@@ -265,7 +268,8 @@ fn opposite(kind: Comparison) -> Comparison {
     }
 }
 
-/// Integers of all widths have the same keys, and so do floats. The keys of a domain tell the width.
+/// Integers of all widths have the same key encoding, and so do floats. That does not hold for
+/// domains over them.
 fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     matches!(
         (Family::of(key.ty.oid), Family::of(ty)),
@@ -273,7 +277,7 @@ fn has_same_keys(key: &KeyShape, ty: Oid) -> bool {
     )
 }
 
-/// Without the conversion to a wider integer that a row comparison or a list adds.
+/// Strips the cast to a wider integer that a row comparison, a list or a USING column adds.
 pub fn unwidened(operand: &Expr) -> &Expr {
     let Expr::Cast(cast) = operand else { return operand };
     match (type_of(&cast.operand).oid, cast.ty.oid) {
@@ -282,7 +286,8 @@ pub fn unwidened(operand: &Expr) -> &Expr {
     }
 }
 
-/// A `date` or `timestamp` key against a value of a more exact type. Several keys may equal the value, or none.
+/// Bounds for a `date` or `timestamp` key that is compared with a more precise type. Several keys
+/// may equal the value, or none.
 fn local_time_use(ty: Oid, kind: Comparison, value: &Expr) -> Option<Use> {
     let function = match (ty, type_of(value).oid) {
         (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
@@ -302,14 +307,14 @@ fn local_time_use(ty: Oid, kind: Comparison, value: &Expr) -> Option<Use> {
     })
 }
 
-/// The type of the values that an index is searched by: the key's own, or what the operator sees in it, such as the type
-/// under a domain.
+/// The type of the search values: the key's own, or the type as which the operator compares it,
+/// such as a domain's base type.
 fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
     let compared = type_of(operand).oid;
     if Family::of(compared) == Family::of(key.ty.oid) { key.ty.oid } else { compared }
 }
 
-/// A pattern with a fixed start: strings are ordered by their bytes.
+/// The range for a pattern with a fixed prefix. It relies on strings being ordered by their bytes.
 fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
     let ty = key.ty;
     let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()

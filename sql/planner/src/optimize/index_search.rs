@@ -15,24 +15,25 @@ use crate::logical::Table;
 use crate::plan::{Bound, EqualTo, IndexRange};
 use crate::{families, walk};
 
-/// A skip scan is considered if the skipped columns have at most so many combinations of values.
+/// The largest number of value combinations in the skipped columns for which a skip scan is
+/// considered.
 const SKIPPED_VALUES_MAX: f64 = 1_000.0;
 
 pub struct IndexSearch {
-    /// Without any, the whole index is read.
+    /// Empty for a full index scan.
     pub ranges: Vec<IndexRange>,
     /// For each term, whether the ranges depend on it, and whether all their rows satisfy it.
     pub used: Vec<bool>,
     pub guaranteed: Vec<bool>,
     /// Leading columns that have one value, or only NULL, in all rows that satisfy the terms.
     pub equal_columns: usize,
-    /// It finds at most one row.
+    /// The search finds at most one row.
     pub unique: bool,
     /// The share of the table's rows that are in the ranges.
     pub fraction: f64,
-    /// How many ranges are read, once arrays are known.
+    /// The estimated number of ranges, counting each element of an `= ANY` array.
     pub lookups: f64,
-    /// How many values a skip scan has to find first.
+    /// The estimated number of distinct values that a skip scan visits.
     pub skips: f64,
 }
 
@@ -53,7 +54,8 @@ struct Matched {
 }
 
 impl Planner<'_> {
-    /// The first is that of the leading columns, even if they have no condition.
+    /// All searches of the index. The first is the range of the leading columns, even if they have
+    /// no condition.
     pub(super) fn index_searches(&self, of: Searched<'_>, terms: &[&Expr]) -> Vec<IndexSearch> {
         let conditions: Vec<Condition<'_>> =
             terms.iter().map(|term| Condition::Term(term)).collect();
@@ -69,7 +71,8 @@ impl Planner<'_> {
         found
     }
 
-    /// The range of the index's leading columns. Up to `skipped` columns without any condition are passed over.
+    /// The range of the index's leading columns, skipping up to `skipped` columns that have no
+    /// condition.
     fn matched(&self, of: Searched<'_>, conditions: &[Condition<'_>], skipped: usize) -> Matched {
         let none = vec![false; conditions.len()];
         let mut found = Matched { range: IndexRange::default(), used: none.clone(), exact: none };
@@ -167,7 +170,8 @@ impl Planner<'_> {
         Some(search)
     }
 
-    /// Passes over the fewest columns that let one more condition narrow the search, if they have few values.
+    /// A skip scan over the fewest columns that make one more condition usable, if those columns
+    /// have few values.
     fn skip_scan(
         &self,
         of: Searched<'_>,
@@ -197,7 +201,8 @@ impl Planner<'_> {
 }
 
 impl Matched {
-    /// Of several bounds on one side the scan takes the tightest, and their conditions stay in its filter.
+    /// Adds range bounds. Of several bounds on one side the scan uses the tightest, and their
+    /// conditions stay in its filter.
     fn add_bounds(&mut self, uses: Vec<(usize, Use)>) {
         let range = &mut self.range;
         // The conditions that the lower and the upper bound come from.

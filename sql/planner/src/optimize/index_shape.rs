@@ -1,4 +1,4 @@
-//! What an index is over the columns of one table of a statement: expressions for its keys, conditions of its rows.
+//! The keys and the predicate of an index, bound to the columns of one table reference.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::expression::Expr;
 use crate::logical::Table;
 use crate::walk;
 
-/// The keys of an index, as far as the statement can use them, and what its rows have in common.
+/// An index's keys and predicate, as expressions over column ids.
 pub struct IndexShape {
     pub keys: Vec<KeyShape>,
-    /// The condition of a partial index, in parts; none: it has all rows.
+    /// The conjuncts of a partial index's predicate. Empty for a full index.
     pub predicate: Vec<Expr>,
 }
 
@@ -32,7 +32,7 @@ impl IndexShape {
         self.predicate.iter().all(|condition| implied(types, condition, terms))
     }
 
-    /// Whether every row of the index fulfils the term.
+    /// Whether the index's predicate implies the term.
     pub fn guarantees(&self, planner: &Planner<'_>, term: &Expr) -> bool {
         !self.predicate.is_empty() && {
             let known: Vec<&Expr> = self.predicate.iter().collect();
@@ -42,7 +42,7 @@ impl IndexShape {
 }
 
 impl Planner<'_> {
-    /// The shape of the index at this position; `None` if its expressions cannot be read.
+    /// The cached shape of the index at this position; `None` if its expressions fail to bind.
     pub(super) fn index_shape(&self, table: &Table, position: usize) -> Option<Arc<IndexShape>> {
         let key = (table.first, position);
         if let Some(known) = self.shapes.borrow().get(&key) {

@@ -4,7 +4,7 @@ use crate::expression::Expr;
 use crate::logical::{Bound, BoundCte, Columns, Logical};
 use crate::tree;
 
-/// A WITH query that is no longer needed keeps its id, without rows and without a name.
+/// A WITH query that is inlined or unused keeps its id, but becomes empty and unnamed.
 pub fn inline_ctes(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, facts, .. } = columns;
     if ctes.is_empty() {

@@ -13,7 +13,7 @@ use crate::expression::{ExecParameter, Expr};
 use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation, Table};
 use crate::{tree, walk};
 
-/// What starting a right side again costs.
+/// The cost of restarting a parameterized right side.
 pub const RUN: f64 = 1.0;
 
 /// A right side with the keys pushed into it.
@@ -38,7 +38,8 @@ pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
 }
 
 impl Planner<'_> {
-    /// The right side for so many `runs`, if these should cost less than reading all of it.
+    /// The right side with the join keys pushed into it, if `runs` executions should cost less than
+    /// reading all of it.
     pub(super) fn keyed(&mut self, right: &mut Logical, on: &[Expr], runs: f64) -> Option<Keyed> {
         if matches!(right, Logical::Table(_))
             || runs * self.cost_by_keys(right, on)? >= size(self, right).1
@@ -60,14 +61,16 @@ impl Planner<'_> {
         Some(Keyed { right: push(right.clone(), pushed), parameters, on: others })
     }
 
-    /// The cost of the rows of `side` for one row of the other; `None` if no key leads to an index or to a partition.
+    /// The cost of finding the rows of `side` that match one row of the other side; `None` if no
+    /// key reaches an index or prunes partitions.
     pub(super) fn cost_by_keys(&self, side: &Logical, on: &[Expr]) -> Option<f64> {
         let columns = on.iter().filter_map(|term| key_of(term, side));
         let costs = columns.filter_map(|(column, _)| self.cost_by_column(side, column));
         costs.min_by(f64::total_cmp).map(|cost| cost + RUN)
     }
 
-    /// Follows the ways that [`push`] takes with an equality on the column.
+    /// The cost of one search by an equality on the column. Mirrors how [`push`] moves such an
+    /// equality down.
     fn cost_by_column(&self, node: &Logical, column: ColumnId) -> Option<f64> {
         limits::check();
         let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
@@ -90,7 +93,7 @@ impl Planner<'_> {
             | Logical::DistinctOn { input, keys, .. } => {
                 is_among(keys).then(|| self.cost_by_column(input, column))?
             }
-            // The other side is looked up in turn.
+            // The join's other side needs a lookup too, so the cost doubles.
             Logical::Join(join) => {
                 let side = if join.left.makes(column) { &join.left } else { &join.right };
                 self.cost_by_column(side, column).map(|cost| cost * 2.0)
@@ -142,7 +145,8 @@ impl Planner<'_> {
     }
 }
 
-/// Whether one value of the column is in one partition of the table itself.
+/// Whether the column is the whole top-level partition key, so that one value selects one
+/// partition.
 pub fn is_partition_key(table: &PartitionedTable, column: ColumnId) -> bool {
     table.levels.first().is_some_and(
         |level| matches!(level.key.as_slice(), [only] if as_column(only) == Some(column)),

@@ -1,11 +1,13 @@
-//! The order of inner joins: every left-deep order of up to twelve inputs by dynamic programming, beyond that always
-//! the cheapest next one.
+//! Chooses the order of inner joins: by dynamic programming over left-deep orders for up to twelve
+//! inputs, and greedily for more.
 //!
-//! Semi- and anti-joins only drop rows of what they look at, so they may come as soon as that is there: they are inputs
-//! like the others, which need some others before them and make the result smaller instead of larger.
+//! Semi- and anti-joins only filter rows, so they may be placed anywhere after the inputs that they
+//! refer to. The search treats their right sides as inputs that have dependencies and shrink the
+//! result.
 //!
-//! Columns that must be equal form classes: `a = b AND b = c` allows to join `a` with `c` first, and says nothing new
-//! when the third joins. Only equalities within one type family count, because no others are transitive.
+//! Equated columns form equivalence classes: `a = b AND b = c` allows joining `a` with `c` first,
+//! and makes one equality redundant in the second join. Only equalities within one type family
+//! count, because no others are transitive.
 
 use super::access::index_joinable;
 use super::index_shape::KeyShape;
@@ -20,45 +22,47 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::{Estimate, JoinKind};
 use crate::{tree, walk};
 
-/// Up to so many relations all left-deep orders are tried.
+/// The largest number of inputs for which all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
-/// More inputs than bits of a set are joined as they are written.
+/// Sets of inputs are 64-bit masks. More inputs are joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
-/// What looking up one row of the left side costs, measured in the time that reading a page's rows in order takes:
-/// by a whole key, or a range of them. Measured: 6 and 25 microseconds, where a table of 17,000 such units is read in 0.2 s.
+/// The cost of a lookup for one left row, by a whole key or by a range, in units of a sequential
+/// page read. Measured at 6 and 25 microseconds, where a scan of 17,000 pages takes 0.2 s.
 const LOOKUP_POINT: f64 = 0.5;
 const LOOKUP_RANGE: f64 = 2.0;
-/// What following an entry of a secondary index to its row costs.
+/// The cost of fetching the row of a secondary index entry.
 const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
-/// What a nested loop costs for each pair of rows.
+/// The cost of a nested loop for each pair of rows.
 pub const PAIR: f64 = 0.0125;
 
-/// The cost of looking up the rows that belong to one row of the left side. `holds_row`: no other read follows.
+/// The cost of looking up the matches of one left row. `holds_row`: the index entry has the needed
+/// columns, so no fetch follows.
 pub fn lookup_cost(unique: bool, holds_row: bool, found: f64) -> f64 {
     let start = if unique { LOOKUP_POINT } else { LOOKUP_RANGE };
     start + found * if holds_row { READ_ROW } else { FETCHED_ROW }
 }
 
-/// An index of an input by which rows can be looked up for those of other inputs.
+/// An index through which an input can be searched for each row of other inputs.
 struct Lookup {
-    /// Whether all columns together, if all of them are known, belong to one row.
+    /// The index is unique, and `columns` lists all of its columns.
     unique: bool,
     primary: bool,
-    /// Its first columns, as far as anything can make them known.
+    /// The leading index columns that have an equality condition.
     columns: Vec<KeyColumn>,
 }
 
-/// What makes one column of an index known.
+/// The equalities on one index column.
 struct KeyColumn {
-    /// The fraction of rows that a condition on the input alone keeps, if it says what the column equals.
+    /// The selectivity of an equality in the input's own filter, if there is one.
     own: Option<f64>,
-    /// Terms that make it equal to something of other inputs: the inputs they are about, the fraction they keep.
+    /// The equalities with other inputs: the set of those inputs, and the selectivity.
     joined: Vec<(u64, f64)>,
 }
 
 impl Lookup {
-    /// The cost of one look-up once the inputs of `set` are there; `None` if they do not say what to look for.
+    /// The cost of one lookup after the inputs of `set` are joined; `None` if they provide no
+    /// search key.
     fn cost(&self, set: u64, all_rows: f64) -> Option<f64> {
         let (mut kept, mut joins, mut known) = (1.0, false, 0);
         for column in &self.columns {
@@ -82,15 +86,16 @@ impl Lookup {
 /// One input of a cluster of inner joins.
 struct Leaf {
     rows: f64,
-    /// Rows without its own conditions, if it is a table.
+    /// The rows before filtering, if the input is a table.
     all_rows: f64,
     cost: f64,
-    /// Other leaves whose columns it uses (LATERAL), or that it filters.
+    /// The inputs that must come first: those that it refers to (LATERAL), or that it filters.
     depends: u64,
-    /// Of a semi- or anti-join's right side: the fraction of rows that it keeps.
+    /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
     lookups: Vec<Lookup>,
-    /// Other ways to search it: sets of inputs that say what for, with the cost of one search.
+    /// Other parameterized searches: the set of inputs that provide the keys, and the cost of one
+    /// search.
     keyed: Vec<(u64, f64)>,
 }
 
@@ -100,8 +105,9 @@ pub struct Filter {
     pub on: Vec<Expr>,
 }
 
-/// The fraction of rows that have a partner, if the sides are equal in these columns: as many of their values as the other
-/// side has at most, whichever those are. PostgreSQL's `eqjoinsel_semi` without its lists of common values.
+/// The fraction of left rows that have a match, assuming that the side with fewer distinct values
+/// has a subset of the other's. This is PostgreSQL's `eqjoinsel_semi` without its lists of common
+/// values.
 pub fn partnered(
     planner: &Planner<'_>,
     on: &[Expr],
@@ -118,7 +124,7 @@ pub fn partnered(
         let Some((a, b)) = columns else {
             fraction *= match comparison(term) {
                 Some((_, Comparison::Equal, _)) | None => 0.5,
-                // One of several partners will do.
+                // An inequality is likely to match at least one right row.
                 Some(_) => 1.0,
             };
             continue;
@@ -126,7 +132,7 @@ pub fn partnered(
         let (left, right) = if is_right(a) { (b, a) } else { (a, b) };
         let of_left = planner.estimator(left_rows).distinct(left);
         let of_right = planner.estimator(right_rows).distinct(right).min(right_rows);
-        // What is NULL has no partner.
+        // NULL keys never match.
         fraction *= (of_right / of_left.max(1.0)).min(1.0)
             * (1.0 - planner.estimator(left_rows).nulls(left));
     }
@@ -137,7 +143,8 @@ pub fn partnered(
 pub fn kept_fraction(kind: JoinKind, partnered: f64) -> f64 {
     match kind {
         JoinKind::Semi => partnered.max(1e-6),
-        // Even where every value is known on the other side some rows are left, because nobody would ask otherwise.
+        // Assume that an anti-join keeps some rows even if all values seem to match; otherwise the
+        // query would be pointless.
         _ => (1.0 - partnered).max(0.02),
     }
 }
@@ -162,7 +169,7 @@ impl Classes {
             samples.push((a, b, call.clone()));
             unite(&mut sets, a, b);
         }
-        // A class with two columns of one input is left as it was written.
+        // A class with two columns of one input keeps its equalities as written.
         sets.retain(|set| {
             leaves.iter().all(|leaf| set.iter().filter(|id| leaf.makes(**id)).count() <= 1)
                 && set.iter().all(|id| leaves.iter().any(|leaf| leaf.makes(*id)))
@@ -183,7 +190,7 @@ impl Classes {
                     });
                     if let Some((x, y, call)) = sample {
                         let mut term = Expr::Call(Box::new(call.clone()));
-                        // Casts that relabel stay around the columns.
+                        // Substitute only the columns, so that relabeling casts are kept.
                         walk::replace(&mut term, &mut |part| match part {
                             Expr::Column { index, .. } if index == x => {
                                 Some(planner.columns.column(a))
@@ -247,9 +254,10 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
     }
 }
 
-/// A tree's columns used from outside of it.
+/// Collects the outer references of a tree: the columns that it uses but does not produce.
 pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
-    // An aggregation hides what it is made from, but that is no column of the outside either.
+    // Recurse, because an aggregation's input columns are not in its output but are not outer
+    // references either.
     fn drop_made(node: &mut Logical, used: &mut Vec<ColumnId>) {
         used.retain(|id| !node.makes(*id));
         for input in node.inputs_mut() {
@@ -264,9 +272,9 @@ pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     found.extend(used);
 }
 
-/// What a term does when inputs are joined.
+/// A join condition, as the search sees it.
 struct Term {
-    /// The inputs it is about.
+    /// The inputs that it refers to.
     set: u64,
     selectivity: f64,
     is_equal: bool,
@@ -275,11 +283,11 @@ struct Term {
 
 pub struct JoinOrder {
     pub order: Vec<usize>,
-    /// It was chosen for the row goal: only a part of the first input is read.
+    /// The order was chosen for the row goal: only a part of the first input is read.
     pub stops_early: bool,
 }
 
-/// The order in which to join. The last nodes are the right sides of the filters.
+/// The cheapest join order. The last `nodes` are the right sides of the `filters`.
 pub fn best(
     planner: &mut Planner<'_>,
     nodes: &mut [Logical],
@@ -399,7 +407,7 @@ pub fn best(
     JoinOrder { order: all_rows.order, stops_early: false }
 }
 
-/// The inputs whose columns some terms use.
+/// The set of inputs whose columns the terms use.
 fn places(nodes: &[Logical], terms: &[Expr]) -> u64 {
     let mut set = 0u64;
     for term in terms {
@@ -414,7 +422,7 @@ fn places(nodes: &[Logical], terms: &[Expr]) -> u64 {
     set
 }
 
-/// The indexes of an input by which it can be looked up for rows of others.
+/// The indexes through which an input can be searched for each row of other inputs.
 fn lookups(
     planner: &Planner<'_>,
     node: &Logical,
@@ -429,7 +437,7 @@ fn lookups(
         return Vec::new();
     }
     let estimator = planner.estimator(planner.table_size(table).0);
-    // The other side of an equality of this column with what the input itself does not make.
+    // Whether the term equates the key with a value from outside this input.
     let equals = |term: &Expr, key: &KeyShape| {
         let is_outside = |other: &Expr| walk::all_columns(other, &|id| !node.makes(id));
         let is_key = |side: &Expr| walk::same(stripped(side), stripped(&key.expression));
@@ -452,7 +460,8 @@ fn lookups(
         (own.is_some() || !joined.is_empty())
             .then(|| KeyColumn { own: own.map(|term| estimator.of(term)), joined })
     };
-    // What makes a partial index usable is a condition of the table alone, or that a joined column is not NULL.
+    // A partial index's predicate may follow from the table's filter, or from a join condition that
+    // excludes NULL.
     let known: Vec<&Expr> = table.filter.iter().chain(terms.iter().copied()).collect();
     let indexes = table.relation.indexes.iter().enumerate().filter(|(_, index)| {
         index.state == catalog::IndexState::Valid && !index.is_inverted() && !index.is_vector()
@@ -471,7 +480,7 @@ fn lookups(
         .collect()
 }
 
-/// Rows of an input and the cost to read it, before it is planned.
+/// The estimated rows and cost of a logical tree, before it is planned.
 pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
     limits::check();
     match node {
@@ -606,7 +615,7 @@ pub fn joined_rows(
     rows.max(1.0)
 }
 
-/// The rows and the cost of an input, if it can be the first.
+/// The rows and the cost of an input as the first of the order; `None` if it cannot come first.
 type Start = Option<(f64, f64)>;
 
 struct Found {
@@ -628,7 +637,8 @@ impl Search {
         if starts.len() <= MAXIMUM_SEARCH { self.exhaustive(starts) } else { self.greedy(starts) }
     }
 
-    /// Rows and cost after one more input; `None` if it needs columns of one that is not there yet.
+    /// The rows and the cost after joining one more input; `None` if it depends on an input that is
+    /// not in `set`.
     fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
         let leaf = &self.leaves[place];
         if leaf.depends & !set != 0 {
@@ -724,8 +734,9 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_several_columns_is_looked_up_when_all_of_them_are_known() {
-        // The first column equals a constant or a column of input 1, the second one of input 2.
+    fn lookup_cost_depends_on_known_key_prefix() {
+        // The first column equals a constant or a column of input 1. The second equals a column of
+        // input 2.
         let lookup = |own| Lookup {
             unique: true,
             primary: true,
@@ -737,7 +748,7 @@ mod tests {
         // The first column alone leaves a tenth of the rows.
         let tenth = Some(lookup_cost(false, true, 100_000.0));
         assert_eq!(lookup(None).cost(0b01, 1_000_000.0), tenth);
-        // Without the first column an index is of no use, and a constant alone joins nothing.
+        // Without its first column the index is unusable, and a constant alone is no join lookup.
         assert_eq!(lookup(None).cost(0b10, 1_000_000.0), None);
         assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0), None);
     }

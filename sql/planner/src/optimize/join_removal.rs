@@ -1,4 +1,5 @@
-//! Finds left joins that can be left out: no column of the right side is needed, and a left row has at most one partner.
+//! Finds removable left joins: no column of the right side is needed, and each left row has at most
+//! one match.
 
 use catalog::{IndexKey, IndexState};
 
@@ -23,7 +24,8 @@ pub fn is_useless(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> bo
         && !tree::is_volatile(&mut join.right, subqueries)
 }
 
-/// The column that the term equates with a value from outside, in the sense of the column's own equality.
+/// The column that the term equates with an outside value, by the equality of the column's own type
+/// family.
 fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<ColumnId> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
     Family::of_comparison(term)?;
@@ -32,7 +34,7 @@ fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<
     })
 }
 
-/// Whether at most one row has any given values, other than NULL, in these columns.
+/// Whether the columns are a unique key of the node's rows, ignoring NULLs.
 fn is_unique(node: &Logical, mut columns: Vec<ColumnId>) -> bool {
     limits::check();
     match node {
@@ -65,7 +67,7 @@ fn is_unique(node: &Logical, mut columns: Vec<ColumnId>) -> bool {
         | Logical::Barrier { input }
         | Logical::Project { input, .. }
         | Logical::Sort { input, .. } => is_unique(input, columns),
-        // The join stays.
+        // Uniqueness is not proven, so the join stays.
         _ => false,
     }
 }

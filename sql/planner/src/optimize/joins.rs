@@ -1,4 +1,4 @@
-//! Joins: the order of inner ones, and how each is done.
+//! Plans a tree of joins: flattens the inner joins, orders them, and rebuilds a left-deep tree.
 
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -40,7 +40,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     }
     let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
     if leaves.is_empty() {
-        // All inputs were one row without columns, which the semi- and anti-joins still have to filter.
+        // Every inner input was a single row without columns. The semi- and anti-joins still need
+        // that row as their left side.
         leaves.push(Logical::one_row());
     }
     let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
@@ -87,7 +88,8 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     planner.filter(planned, remaining)
 }
 
-/// A semi- or anti-join whose right side stands by itself: what it does to rows depends on those alone.
+/// Whether this is a semi- or anti-join whose right side has no outer references, so that it only
+/// filters its left rows.
 fn is_filter(join: &Join) -> bool {
     let kind = matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
     let mut free = Vec::new();
@@ -97,7 +99,7 @@ fn is_filter(join: &Join) -> bool {
     kind && free.is_empty()
 }
 
-/// Whether it filters inner joins, among which it could find a better place.
+/// Whether the join filters a tree of inner joins, into which it could move.
 fn filters_cluster(join: &Join) -> bool {
     let mut below = join;
     while is_filter(below) {
@@ -118,7 +120,7 @@ struct Cluster {
     /// Projections between the joins are pulled up.
     items: Vec<(ColumnId, Expr)>,
     filters: Vec<join_order::Filter>,
-    /// The filters' right sides.
+    /// The right sides of `filters`.
     rights: Vec<Logical>,
 }
 
@@ -470,7 +472,8 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     nested_loop(planner, kind, (left_plan, right_plan), parameters, on, rows)
 }
 
-/// The plan of a right side and, if it is `parameterized`, the values that it wants from outside.
+/// Plans a right side. If it is `parameterized`, also returns its outer references as execution
+/// parameters.
 fn plan_right(
     planner: &mut Planner<'_>,
     right: Logical,
@@ -589,7 +592,8 @@ pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Optio
     }
 }
 
-/// An index of the right table that the join's conditions look rows up by, and the terms it does not cover.
+/// The cheapest index search of the right table by the join's conditions, and the conditions that
+/// it does not cover.
 pub(super) fn lookup(
     planner: &Planner<'_>,
     table: &Table,

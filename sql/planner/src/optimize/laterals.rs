@@ -34,7 +34,7 @@ fn only_filters(node: &Logical) -> bool {
         Logical::Join(join) => {
             join.kind == JoinKind::Inner && only_filters(&join.left) && only_filters(&join.right)
         }
-        // Anything else runs for each left row.
+        // Any other subquery stays lateral and runs once per left row.
         _ => false,
     }
 }

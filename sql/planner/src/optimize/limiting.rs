@@ -1,4 +1,4 @@
-//! LIMIT with what it saves below it, and UNION, INTERSECT and EXCEPT.
+//! Plans LIMIT, including top-N sorts and limited scans, and the set operations.
 
 use types::{Datum, SqlResult, SqlType, oid};
 
@@ -101,7 +101,7 @@ impl Planner<'_> {
         if let Some(partitions) = operation.partitions.take() {
             return self.partitioned_table(*partitions, operation, need);
         }
-        // UNION ALL compares no rows, so it computes only the columns that are wanted.
+        // UNION ALL compares no rows, so it computes only the needed columns.
         if operation.kind == SetKind::Union && operation.all {
             let wanted: Vec<bool> = operation.columns.iter().map(|id| need.has(*id)).collect();
             let of_inputs = operation.inputs.iter_mut().map(|input| &mut input.1);
@@ -144,7 +144,8 @@ fn ties_alike(sorted: &[SortKey], ties: &[SortKey]) -> bool {
         .all(|key| ties.iter().any(|tie| walk::same_text(&key.expression, &tie.expression)))
 }
 
-/// Whether the operator ends in projections that could as well come after a LIMIT, and one of them may fail.
+/// Whether the operator ends in projections that could move above a LIMIT, and one of them may
+/// fail.
 fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };
@@ -152,7 +153,8 @@ fn has_fallible_projection(operator: &Operator) -> bool {
         && (expressions.iter().any(may_fail) || has_fallible_projection(&input.operator))
 }
 
-/// Puts the limit below such projections. They compute whole batches, and must not fail for a row beyond the limit.
+/// Puts the limit below fallible projections. They compute whole batches, and must not fail for a
+/// row beyond the limit.
 fn below_projections(
     plan: Plan,
     limit: Option<Expr>,
@@ -173,7 +175,7 @@ fn below_projections(
     }
 }
 
-/// Hands a constant LIMIT to a scan that yields exactly the rows of the limit's input.
+/// Pushes a constant LIMIT into a scan that yields exactly the rows of the limit's input.
 fn limit_scan(plan: &mut Plan, total: u64) {
     match &mut plan.operator {
         Operator::Scan(scan) => {

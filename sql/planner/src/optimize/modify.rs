@@ -53,7 +53,7 @@ pub fn plan_statement(
         Bound::Merge(_) => StatementKind::Merge,
     };
     let root = planner.bound(bound, is_cursor)?;
-    // A target of which no column is read need not be readable.
+    // A write target needs no SELECT privilege if none of its columns is read.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
     let effort = if ctes.is_empty() { effort::of_plan(&root) } else { Effort::General };
@@ -70,7 +70,8 @@ pub fn plan_statement(
     })
 }
 
-/// Their projections would hide the tables below them from index joins.
+/// Removes the projections of unused outer join markers, which would hide the tables below them
+/// from index joins.
 fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     let Columns { ctes, subqueries, unused_markers, .. } = columns;
     if unused_markers.is_empty() {
@@ -220,7 +221,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Old full row, row key, then what else is used.
+    /// Plans the input of UPDATE, DELETE or MERGE: the old full row, the row key, then the columns
+    /// that `extra` uses.
     fn row_input(
         &mut self,
         input: Logical,

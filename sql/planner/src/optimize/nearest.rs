@@ -1,7 +1,8 @@
 //! `ORDER BY vector <-> value LIMIT n` through an approximate index.
 //!
-//! The scan below the sort yields the rows of the lists that are nearest to the value, and of further lists until there
-//! are as many as are wanted; the sort puts them in order. So filters cost lists, never rows.
+//! The scan below the sort yields the rows of the lists nearest to the value, and reads further
+//! lists until it has enough rows. The sort then orders them. So a filter makes the scan read more
+//! lists, but never shortens the result.
 
 use catalog::{Index, IndexKey, IndexState};
 
@@ -13,16 +14,17 @@ use crate::expression::{Expr, SortKey};
 use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// What `hnsw.ef_search` is by default: the square root of the lists is read.
+/// The default of `hnsw.ef_search`, at which the square root of the number of lists is read.
 const USUAL_EF_SEARCH: f64 = 40.0;
-/// Lists of `USING ivfflat` unless it says otherwise.
+/// The default `lists` option of an `ivfflat` index.
 const USUAL_LISTS: f64 = 100.0;
-/// What following an entry to its row costs beyond reading the row in order, in the time that reading a page of rows takes.
+/// The extra cost of fetching a row through the index instead of sequentially, in units of a
+/// sequential page read.
 const FETCHED_ROW: f64 = 0.08;
 
 impl Planner<'_> {
-    /// Has the scan below a sort read an approximate index, if the sort is by distance and that is cheaper. `wanted` is
-    /// the number of rows, as far as it is known.
+    /// Switches the scan below a sort to a vector index, if the sort is by distance and the index
+    /// is cheaper. `wanted` is the estimated number of rows under the limit.
     pub(super) fn use_nearest(
         &self,
         below: &mut Plan,
@@ -44,7 +46,7 @@ impl Planner<'_> {
         let rows = rows.unwrap_or(estimate.rows).max(1.0);
         let lists = lists_of(index, rows);
         let least = nearest.effort.lists(lists as usize) as f64 / lists;
-        // Of few rows that pass the filter, many lists have none.
+        // With a selective filter, more lists must be read to find enough rows.
         let share = least.max(wanted / estimate.rows.max(1.0)).min(1.0);
         let disabled = if self.settings.index_scan { 0.0 } else { DISABLED };
         let is_disabled = estimate.total_cost >= DISABLED;
@@ -72,7 +74,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The index on the column for this distance that has all rows the scan may yield.
+    /// A vector index on the column that supports this distance and contains all rows that the scan
+    /// may yield.
     fn distance_index(&self, scan: &Scan, distance: &Expr, column: usize) -> Option<usize> {
         let Expr::Call(call) = distance else { return None };
         let ScanColumn::Attribute(attribute) = *scan.columns.get(column)? else { return None };
@@ -90,7 +93,7 @@ impl Planner<'_> {
         let Some(sql) = &index.predicate else { return true };
         let bound = crate::bind_expression_for_relation(&scan.relation, sql, None, self.catalog);
         let (Ok(predicate), Some(mut filter)) = (bound, scan.filter.clone()) else { return false };
-        // From the scan's columns to those of the relation.
+        // Rewrite the filter from the scan's columns to the relation's.
         walk::replace(&mut filter, &mut |part| match part {
             Expr::Column { index, ty } => match scan.columns.get(*index) {
                 Some(ScanColumn::Attribute(attribute)) => {
@@ -104,7 +107,7 @@ impl Planner<'_> {
     }
 }
 
-/// The lists that an index is likely to have.
+/// The estimated number of lists in an index.
 fn lists_of(index: &Index, rows: f64) -> f64 {
     let option = index.options.iter().find(|(name, _)| name == "lists");
     let asked = option.and_then(|(_, value)| value.parse::<f64>().ok());
@@ -150,7 +153,8 @@ fn set_estimate(plan: &mut Plan, cost: f64, rows: f64) {
     plan.estimate.rows = rows.round_ties_even();
 }
 
-/// What is sought, if the expression is the distance of a column of the scan from a value that is known before it.
+/// The nearest-neighbor search, if the expression is the distance between a scan column and a value
+/// known before the scan.
 fn search(distance: &Expr, scan: &Scan, limit: &Expr, offset: Option<&Expr>) -> Option<Nearest> {
     let Expr::Call(call) = distance else { return None };
     let [left, right] = call.arguments.as_slice() else { return None };

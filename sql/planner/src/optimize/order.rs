@@ -1,10 +1,11 @@
-//! Which order satisfies which.
+//! Determines whether the order of an input satisfies a required order.
 
 use crate::expression::{Expr, SortKey};
 use crate::plan::{EqualTo, JoinKind, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
-/// Sort keys without constants and repetitions, and how many of the first ones an input is ordered by.
+/// Sort keys without constants and duplicates. The input is already ordered by the first `ready` of
+/// them.
 pub struct Presorted {
     pub keys: Vec<SortKey>,
     pub ready: usize,
@@ -15,7 +16,7 @@ impl Presorted {
         self.ready == self.keys.len()
     }
 
-    /// Whether sorted rows come before all of the input is read.
+    /// Whether the sort can yield rows before it has read its whole input.
     pub fn streams(&self) -> bool {
         self.ready > 0 || self.is_complete()
     }
@@ -25,8 +26,9 @@ pub fn ascending(expression: Expr) -> SortKey {
     SortKey { expression, descending: false, nulls_first: false }
 }
 
-/// An order that brings equal values of the `groups` together and starts like `wanted`: for each key, the position of its
-/// group and the key. The flag tells whether it has the first wanted key, if there is one.
+/// An order that makes equal values of `groups` adjacent and starts like `wanted`: each sort key
+/// with its position in `groups`. The flag is true if it starts with the first wanted key, or no
+/// order is wanted.
 pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortKey)>, bool) {
     let mut order: Vec<(usize, SortKey)> = Vec::with_capacity(groups.len());
     let leading = wanted.iter().map_while(|key| {
@@ -42,7 +44,8 @@ pub fn grouping_order(groups: &[Expr], wanted: &[SortKey]) -> (Vec<(usize, SortK
     (order, serves)
 }
 
-/// Whether an index condition gives this position the same value in all rows of a run of the plan.
+/// Whether an index condition fixes the column at this position to one value in each run of the
+/// plan.
 pub fn has_one_value(plan: &Plan, position: usize) -> bool {
     limits::check();
     let of_input = |input: &Plan| position < input.columns.len() && has_one_value(input, position);
@@ -56,7 +59,7 @@ pub fn has_one_value(plan: &Plan, position: usize) -> bool {
         Operator::NestedLoop(join) => {
             !matches!(join.kind, JoinKind::Right | JoinKind::Full) && of_input(&join.left)
         }
-        // Not knowing it only costs a sort.
+        // Returning false is safe: it only costs a sort.
         _ => false,
     }
 }
@@ -76,8 +79,8 @@ fn scans_one_value(scan: &Scan, position: usize) -> bool {
     })
 }
 
-/// How many of the wanted keys the given order provides, from the first on. `constant` columns need no order, and where
-/// NULLs come does not matter for those that are `never_null`.
+/// The number of leading `wanted` keys that the `given` order provides. `constant` columns need no
+/// order, and the position of NULLs does not matter for columns that are `never_null`.
 pub fn provided(
     given: &[SortKey],
     wanted: &[SortKey],

@@ -1,4 +1,4 @@
-//! Reading a partitioned table: the partitions that its conditions leave.
+//! Plans a scan of a partitioned table over the partitions that remain after pruning.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl Planner<'_> {
         Ok(planned)
     }
 
-    /// A single partition is read as if the table were it.
+    /// Plans the only remaining partition directly, without an Append.
     fn only_partition(
         &mut self,
         input: Logical,
@@ -105,7 +105,7 @@ impl Planner<'_> {
         })
     }
 
-    /// No partition can have such rows.
+    /// An empty result, for when all partitions are pruned.
     fn nothing(&mut self, columns: Vec<ColumnId>) -> SqlResult<Physical> {
         let nulls = columns
             .iter()
@@ -127,7 +127,7 @@ fn pairs<'c>(
     left.iter().copied().zip(right.iter().copied())
 }
 
-/// The name that EXPLAIN shows for the table below.
+/// Sets the alias that EXPLAIN shows for the table in the tree.
 fn set_alias(node: &mut Logical, alias: &str) {
     match node {
         Logical::Table(table) => alias.clone_into(&mut table.alias),

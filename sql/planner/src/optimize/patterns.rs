@@ -1,23 +1,25 @@
-//! How many rows match a pattern: LIKE and regular expressions with a constant on the right.
+//! The selectivity and the fixed prefix of LIKE patterns and regular expressions.
 //!
-//! The operator itself is asked about the common values and the bounds of the histogram, which are a sample of the others.
-//! A short histogram counts only in part, and what the pattern looks like for the rest, as PostgreSQL does.
+//! The operator is evaluated on the most common values and on the histogram's bounds, which are a
+//! sample of the other values. As in PostgreSQL, a short histogram is blended with a guess from the
+//! pattern's characters.
 
 use crate::catalog_view::ColumnStatistics;
 
-/// With fewer bounds the histogram says nothing.
+/// A histogram with fewer bounds is ignored.
 const FEWEST_BOUNDS: usize = 10;
-/// With as many bounds nothing else is asked.
+/// A histogram with this many bounds is used without the guess.
 const ENOUGH_BOUNDS: usize = 100;
-/// Of the values that reach a place of a pattern: how many go on, for a character, for `_` and for `%`.
+/// The selectivity factors of a literal character, `_` and `%` in a pattern.
 const CHARACTER: f64 = 0.2;
 const ANY_CHARACTER: f64 = 0.9;
 const ANYTHING: f64 = 5.0;
-/// The histogram never proves that nothing or everything matches.
+/// The least selectivity, and the least distance from 1: a sample cannot prove that nothing or
+/// everything matches.
 const LEAST: f64 = 0.0001;
 
-/// The fraction of all rows for which `holds`; `guess` is for the values that statistics do not show. `None` where `holds`
-/// has no answer for a value.
+/// The fraction of rows for which `holds` is true. `guess` applies to the values that the
+/// statistics do not cover. Returns `None` if `holds` does for any value.
 pub fn matching(
     column: &ColumnStatistics,
     guess: f64,
@@ -46,7 +48,7 @@ pub fn matching(
     Some((kept + others * among_others).clamp(0.0, 1.0))
 }
 
-/// What fraction of strings a LIKE pattern matches, from nothing but its characters.
+/// Guesses the selectivity of a LIKE pattern from its characters alone.
 pub fn guess_like(pattern: &str) -> f64 {
     let mut fraction = 1.0f64;
     let mut characters = pattern.trim_start_matches('%').chars();
@@ -69,7 +71,8 @@ pub fn is_plain(pattern: &str) -> bool {
     !pattern.contains(['%', '_', '\\'])
 }
 
-/// What all matches of a LIKE pattern start with, and whether that is all of them. `None` for a malformed start.
+/// The fixed prefix of a LIKE pattern, and whether it is the whole pattern. `None` if the prefix is
+/// malformed.
 pub fn like_start(pattern: &str) -> Option<(String, bool)> {
     let (mut start, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
@@ -82,7 +85,7 @@ pub fn like_start(pattern: &str) -> Option<(String, bool)> {
     Some((start, true))
 }
 
-/// What all matches of an anchored regular expression start with.
+/// The fixed prefix of an anchored regular expression.
 pub fn regular_start(pattern: &str) -> Option<String> {
     let rest = pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
     let is_literal =
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_start_of_a_pattern_is_in_every_match() {
+    fn pattern_prefix_is_shared_by_all_matches() {
         assert_eq!(like_start(r"a\_b%c"), Some(("a_b".to_owned(), false)));
         assert_eq!(like_start(r"a\%"), Some(("a%".to_owned(), true)));
         assert_eq!(like_start("a\\"), None);
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn common_values_and_full_histograms_answer_alone() {
+    fn full_histogram_overrides_the_guess() {
         let found = matching(&column(&[("0x", 0.2), ("zz", 0.1)], 100, 0.2), 0.9, &|value| {
             starts(value, "0")
         });
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn short_histograms_count_in_part_and_tiny_ones_not_at_all() {
+    fn short_histogram_is_blended_with_the_guess() {
         let found = |bounds| {
             matching(&column(&[], bounds, 0.0), 0.5, &|_| Some(false)).expect("there is an answer")
         };
@@ -162,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_an_answer_leaves_it_open() {
+    fn selectivity_is_unknown_if_a_value_cannot_be_tested() {
         let mut facts = column(&[("a", 0.5)], 20, 0.0);
         facts.histogram[3] = Datum::Int4(1);
         assert_eq!(matching(&facts, 0.5, &|value| starts(value, "a")), None);

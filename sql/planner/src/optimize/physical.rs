@@ -1,4 +1,5 @@
-//! Building the plan: every logical node becomes an operator, expressions get their positions.
+//! Builds the physical plan: each logical node becomes an operator, and column ids become
+//! positions.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -25,7 +26,7 @@ use crate::plan::{
 };
 use crate::walk;
 
-/// A plan with what its columns are and how its rows are ordered.
+/// A plan with the ids of its columns and the order of its rows.
 pub struct Physical {
     pub plan: Plan,
     pub layout: Vec<ColumnId>,
@@ -40,12 +41,12 @@ impl Physical {
     }
 }
 
-/// What the node above wants.
+/// The requirements of a parent node on its input: columns, preferred order and row goal.
 #[derive(Clone, Default)]
 pub struct Need {
     /// Sorted, without duplicates.
     pub columns: Vec<ColumnId>,
-    /// A wish: the node above sorts what does not come in this order.
+    /// The preferred order. It is only a hint: the parent sorts if the input does not provide it.
     pub order: Vec<SortKey>,
     /// The row goal: how many rows will be read if they come in that order, or in that of its first keys.
     pub limit: Option<f64>,
@@ -78,7 +79,8 @@ impl Need {
         self.limit.filter(|_| provided(order, first, &|_| true, &|_| false) == first.len())
     }
 
-    /// The first keys of the order, as far as they pass the test. The row goal is lost with the first key.
+    /// Truncates the order at the first key that fails the test. If that is the first key, the row
+    /// goal is dropped too.
     pub(super) fn keep_order_while(&mut self, test: impl Fn(&SortKey) -> bool) {
         let kept = self.order.iter().take_while(|key| test(key)).count();
         if kept == 0 && !self.order.is_empty() {
@@ -96,12 +98,13 @@ pub struct Planner<'a> {
     pub catalog: &'a dyn CatalogView,
     pub columns: Columns,
     pub settings: Settings,
-    /// Columns that the innermost right sides of joins want from the left.
+    /// For each parameterized right side being planned, innermost last: its outer columns and their
+    /// slots.
     pub frames: Vec<Vec<(ColumnId, ExecParameter)>>,
-    /// Plans of WITH queries, for their estimates.
+    /// The estimated rows of each WITH query.
     pub cte_rows: Vec<f64>,
     pub working_rows: Vec<f64>,
-    /// By a table's first column and an index's position: its expressions are read once.
+    /// A cache of bound indexes, by the table's first column id and the index's position.
     pub shapes: RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>,
     /// The plans of subqueries without parameters, by their place in [`Columns::subqueries`].
     pub init_plans: HashMap<usize, Arc<Plan>>,
@@ -346,7 +349,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The scan of a chosen access; yields what is needed above and by its own filter.
+    /// Builds the scan of an access path. It yields the needed columns and those that its filter
+    /// uses.
     pub fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
         // A subquery would keep the whole filter from running in storage.
         let stays = table.guarded || access.bitmap.is_some();
@@ -487,7 +491,7 @@ impl<'a> Planner<'a> {
         Ok(current)
     }
 
-    /// The input in this order: as it is, or sorted.
+    /// Sorts the input by these keys, unless it already has that order.
     pub fn sorted(&mut self, input: Physical, keys: &[SortKey]) -> SqlResult<Physical> {
         let presorted = self.presorted(&input, keys);
         if presorted.is_complete() {
@@ -506,7 +510,7 @@ impl<'a> Planner<'a> {
         Ok(self.physical(operator, layout, estimate, presorted.keys))
     }
 
-    /// How much of this order the input has already.
+    /// The part of this order that the input already has.
     pub(super) fn presorted(&self, input: &Physical, keys: &[SortKey]) -> Presorted {
         let mut unique: Vec<SortKey> = Vec::with_capacity(keys.len());
         for key in keys {

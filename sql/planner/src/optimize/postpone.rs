@@ -54,7 +54,7 @@ pub fn detach(node: &mut Logical, subqueries: &mut [Option<Subquery>]) -> Vec<It
     detached
 }
 
-/// Replaces the columns of detached projections by what computes them.
+/// Replaces the columns of detached projections by their expressions.
 pub fn inline(expr: &mut Expr, projections: &[Items]) {
     for items in projections {
         *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items);
@@ -106,13 +106,13 @@ fn is_filtered_by_subquery(mut node: &Logical) -> bool {
 
 struct Lift<'a> {
     subqueries: &'a mut [Option<Subquery>],
-    /// From the top down.
+    /// The lifted projections, from the top down.
     lifted: Vec<Items>,
 }
 
 impl Lift<'_> {
-    /// Takes what can move out of the projections that `side` ends in; `conditions` compute it themselves then. `pinned`
-    /// columns are needed where they are.
+    /// Lifts the movable items out of the projections at the top of `side`, and inlines them into
+    /// `conditions`. The `pinned` columns must stay where they are.
     fn take(
         &mut self,
         side: &mut Logical,
@@ -131,9 +131,9 @@ impl Lift<'_> {
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || tree::is_volatile_expression(&value, self.subqueries)
                 || is_null_extended && !is_strict(&value)
-                // The join could then be ordered ahead of the subquery that protects the value.
+                // Otherwise the join could be ordered ahead of the subquery that guards the value.
                 || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
-                // It would run twice.
+                // The subquery would run twice: in the condition and in the projection.
                 || walk::has_subplan(&value) && is_tested();
             if stays {
                 walk::columns(&value, &mut |used| pinned.push(used));

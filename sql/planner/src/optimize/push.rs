@@ -12,7 +12,7 @@ use crate::logical::{ColumnId, Logical, Table};
 use crate::plan::{JoinKind, SetKind};
 use crate::walk::{self, all_columns};
 
-/// Moves conditions as far down as they mean the same. `conditions` hold above `node`.
+/// Pushes conditions as far down as is equivalent. `conditions` apply to the output of `node`.
 pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
     limits::check();
     match node {
@@ -22,7 +22,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             push(*input, all)
         }
         Logical::Table(mut table) => {
-            // A subquery over the table's rows stays above the scan. So do later conditions that any subquery may protect.
+            // A subquery that uses the table's columns stays above the scan. So do later conditions
+            // that a subquery may guard.
             let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
             let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
                 let is_protected = follows_subquery && may_fail_without_index(term, &table);
@@ -162,7 +163,8 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
     }
 }
 
-/// Whether the subqueries of a term have their values before the table is read, and an index could use them.
+/// Whether the term's subqueries can be evaluated before the table is read, and the table has an
+/// index that could use them.
 fn may_be_index_key(term: &Expr, table: &Table) -> bool {
     let is_late = |part: &Expr| matches!(part, Expr::SubPlan(_)) && !is_known(part, table);
     !table.relation.is_virtual() && !table.relation.indexes.is_empty() && !walk::any(term, &is_late)
@@ -190,8 +192,8 @@ fn uses_any(term: &Expr) -> bool {
     uses
 }
 
-/// Whether a condition only compares columns: it fails for no row, and does not tell equal values such as 1.0 and 1.00
-/// apart. Any other must not see the rows that EXCEPT removes.
+/// Whether a condition only compares columns, so that it never fails and does not distinguish equal
+/// values such as 1.0 and 1.00. Any other condition must not see the rows that EXCEPT removes.
 fn only_compares(term: &Expr) -> bool {
     limits::check();
     let is_plain = |operand: &Expr| as_column(operand).is_some() || !uses_any(operand);
@@ -234,7 +236,7 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
     let rejects = |side: &Logical, terms: &[Expr]| {
         terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
     };
-    // A condition that no row of NULLs passes makes the outer join an inner one.
+    // A condition that rejects the null-extended rows of a side reduces the outer join.
     if matches!(kind, JoinKind::Left | JoinKind::Full) && rejects(&right, &conditions) {
         kind = if kind == JoinKind::Left { JoinKind::Inner } else { JoinKind::Right };
     }
@@ -244,7 +246,7 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let only = |term: &Expr, side: &Logical, other: &Logical| {
-        // Columns of neither side come from further out: they are known to both.
+        // Columns of neither side are outer references, which both sides can use.
         let mut mine = false;
         let mut foreign = false;
         walk::columns(term, &mut |id| {
@@ -283,7 +285,7 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
                     stay.push(term);
                 }
             }
-            // A subquery for each row is dearer than a join that leaves fewer rows.
+            // A correlated subquery costs more per row than the join, so the join filters first.
             JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti
                 if walk::has_correlated_subplan(&term) =>
             {
@@ -339,7 +341,7 @@ fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::Cast(cast) => cast.path.is_strict() && becomes_null(&cast.operand, of),
         Expr::Not(operand) => becomes_null(operand, of),
         Expr::InList { operand, .. } => becomes_null(operand, of),
-        // Not ANY: over an empty array it is false.
+        // ANY is not listed: over an empty array it is false, not NULL.
         Expr::And(terms) | Expr::Or(terms) => terms.iter().all(|term| becomes_null(term, of)),
         _ => false,
     }

@@ -1,4 +1,5 @@
-//! Row goals: what it costs to read only the first rows of an input, for a LIMIT, an EXISTS or a cursor above it.
+//! Row goals: the cost of reading only the first rows of an input, for a LIMIT, an EXISTS or a
+//! cursor.
 //!
 //! A goal passes down the tree in [`super::physical::Need::limit`], scaled by what each node drops or multiplies. These
 //! estimates are made on the logical tree, so that a choice between plans does not have to build each of them.
@@ -15,7 +16,7 @@ use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
 use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
 use crate::walk;
 
-/// The goal of a cursor is at most this. Its client waits for the first rows only, however many follow.
+/// The largest row goal of a cursor. A client waits only for the first rows, however many follow.
 const CURSOR_ROWS_MAX: f64 = 1_000.0;
 
 impl Planner<'_> {
@@ -126,7 +127,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Supposes that the other side can be looked up, unless reading all of it costs less.
+    /// Assumes that the inner side can be searched by an index, unless reading all of it costs
+    /// less.
     fn first_rows_of_join(&self, join: &Join, order: &[SortKey], fraction: f64) -> Option<f64> {
         let driven_by = |outer: &Logical, inner: &Logical| {
             let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| outer.makes(id));
@@ -150,7 +152,7 @@ impl Planner<'_> {
         }
     }
 
-    /// An input without the order is sorted.
+    /// The cost for a Merge Append. An input that lacks the order is sorted in full.
     fn first_rows_of_union(
         &self,
         operation: &SetOperation,
@@ -174,8 +176,9 @@ impl Planner<'_> {
     }
 }
 
-/// Drops an access if the same index can be searched by more conditions. The cost of the first rows supposes that matches
-/// are spread evenly, but those of a condition on the key are all in one place, perhaps at the far end.
+/// Drops an access path if the same index can be searched by more conditions. The cost of the first
+/// rows assumes evenly spread matches, but the matches of a condition on the key are adjacent,
+/// perhaps at the far end.
 pub fn keep_narrowest(table: &Table, accesses: &mut Vec<Access>) {
     let primary = table.relation.indexes.iter().position(|index| index.primary);
     let is_narrower = |one: &Access, other: &Access| {
@@ -214,7 +217,7 @@ pub fn mapped(order: &[SortKey], map: impl Fn(Expr) -> Expr) -> Vec<SortKey> {
     order.iter().map(|key| SortKey { expression: map(key.expression.clone()), ..*key }).collect()
 }
 
-/// Whether a column of the table is NULL, or equal to a value from outside it.
+/// Whether the table's filter fixes the column to NULL or to a value from outside the table.
 pub fn is_fixed(expr: &Expr, table: &Table) -> bool {
     let Some(id) = as_column(expr) else { return false };
     let is_outside =

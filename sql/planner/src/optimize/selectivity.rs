@@ -1,4 +1,4 @@
-//! How many rows a condition keeps.
+//! Selectivity estimates: the fraction of rows that a condition keeps.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -19,10 +19,12 @@ pub const BETWEEN: f64 = 0.005;
 pub const LIKE: f64 = 0.05;
 pub const CONTAINS: f64 = 0.005;
 pub const MATCHES: f64 = 0.01;
-/// A range that the statistics show as empty is taken to have this share of the rows, but at most so many.
+/// A range that the statistics show as empty is assumed to have `LEAST_SHARE` of the rows, but at
+/// most `LEAST_ROWS`.
 const LEAST_SHARE: f64 = 0.0001;
 const LEAST_ROWS: f64 = 10.0;
-/// Row order and value order agree so well in a column that is filled from a sequence.
+/// The least correlation between row order and value order at which a column counts as filled from
+/// a sequence.
 const SERIAL_CORRELATION: f64 = 0.9;
 
 /// The comparison operators of a sorted type.
@@ -61,7 +63,7 @@ impl Comparison {
     }
 }
 
-/// Without casts that change neither the value nor how it compares.
+/// Strips the casts that change neither the value nor how it compares.
 pub fn stripped(expr: &Expr) -> &Expr {
     match expr {
         Expr::Cast(cast) if crate::families::keeps_comparisons(cast) => stripped(&cast.operand),
@@ -76,7 +78,7 @@ pub fn as_column(expr: &Expr) -> Option<ColumnId> {
     }
 }
 
-/// A comparison of a column with something: `(column, comparison, other side)`.
+/// Matches a built-in comparison operator: `(left operand, comparison, right operand)`.
 pub fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     let Expr::Call(call) = expr else {
         return None;
@@ -88,7 +90,7 @@ pub fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     Some((left, Comparison::of(name)?, right))
 }
 
-/// What is known of columns while rows are counted.
+/// Estimates selectivities and group counts for an input of `rows` rows.
 pub struct Estimator<'a> {
     pub facts: &'a [ColumnFacts],
     pub catalog: &'a dyn CatalogView,
@@ -122,8 +124,9 @@ impl Estimator<'_> {
         self.table_rows(id).map_or(LEAST_SHARE, |rows| LEAST_SHARE.min(LEAST_ROWS / rows))
     }
 
-    /// The share of the added rows below a value, if new values of the column come after its histogram. They are taken to
-    /// be as dense as the old ones, but times do not pass the present. `growth` is added rows for each analyzed one.
+    /// The share of the rows added since ANALYZE that are below a value, assuming that new values
+    /// follow the histogram at the same density, and that times do not pass the present. `growth`
+    /// is the added rows per analyzed row.
     fn added_below(&self, column: &ColumnStatistics, value: &Datum, growth: f64) -> Option<f64> {
         let [first, .., last] = column.histogram.as_slice() else { return None };
         let start = ordinal(last)?;
@@ -153,14 +156,15 @@ impl Estimator<'_> {
         })
     }
 
-    /// Which use of its table the column belongs to, and its number there.
+    /// The table reference that the column belongs to, identified by its first column id, and the
+    /// column's attribute number.
     pub fn instance(&self, id: ColumnId) -> Option<(ColumnId, AttributeNumber)> {
         let facts = self.facts.get(id).filter(|facts| facts.table != 0 && facts.attribute > 0)?;
-        // The columns of each use are numbered without gaps.
+        // The columns of a table reference have consecutive ids.
         Some(((id + 1).checked_sub(facts.attribute as usize)?, facts.attribute))
     }
 
-    /// Rows of the column's own table, if they were counted.
+    /// The rows of the column's table, if it was analyzed.
     pub fn table_rows(&self, id: ColumnId) -> Option<f64> {
         self.analyzed_and_added(id).map(|(analyzed, added)| analyzed + added)
     }
@@ -183,13 +187,13 @@ impl Estimator<'_> {
         if self.unique(id) {
             return (1.0 / self.rows.max(1.0)).min(1.0);
         }
-        // A fraction of distinct values is one of the whole table, not of the rows that are left here.
+        // A relative n-distinct refers to the whole table, not to the rows of this input.
         let distinct = self.distinct(id);
         let known = self.column(id, |column| equal_fraction(column, distinct, value));
         known.unwrap_or_else(|| (1.0 / self.distinct(id)).max(1.0 / self.rows.max(1.0)).min(1.0))
     }
 
-    /// The fraction of the column's values that compare so with a constant.
+    /// The selectivity of an inequality between the column and a value.
     fn range(&self, id: ColumnId, comparison: Comparison, value: Option<&Datum>) -> f64 {
         let below = matches!(comparison, Comparison::Less | Comparison::LessOrEqual);
         let known = self.column(id, |column| {
@@ -237,7 +241,7 @@ impl Estimator<'_> {
         known.flatten().map_or(RANGE, |fraction| fraction.clamp(self.least_share(id), 1.0))
     }
 
-    /// The fraction of rows that are NULL there.
+    /// The fraction of the column's values that are NULL.
     pub fn nulls(&self, id: ColumnId) -> f64 {
         if self.facts.get(id).is_some_and(|facts| facts.is_declared_not_null) {
             return 0.0;
@@ -245,7 +249,8 @@ impl Estimator<'_> {
         self.column(id, |column| column.null_fraction).unwrap_or(0.0)
     }
 
-    /// The share of a value if it is a common one, 0 if all common values are known and it is none of them.
+    /// The frequency of a most common value, or 0 for any other value. `None` if the column has no
+    /// such list.
     fn common(&self, id: ColumnId, value: &Datum) -> Option<f64> {
         self.column(id, |column| {
             let known = column.most_common.iter().find(|known| same_datum(value, &known.0));
@@ -257,7 +262,7 @@ impl Estimator<'_> {
         })?
     }
 
-    /// A comparison of a column, if it is one, with a value, if that is known.
+    /// The selectivity of a comparison. `column` and `value` are `None` where they are not known.
     fn compared(&self, column: Option<ColumnId>, kind: Comparison, value: Option<&Datum>) -> f64 {
         match (kind, column) {
             (Comparison::Equal, Some(column)) => self.equal(column, value),
@@ -271,7 +276,7 @@ impl Estimator<'_> {
         }
     }
 
-    /// LIKE, a regular expression, or its negation.
+    /// The selectivity of LIKE, a regular expression, or their negation.
     fn pattern(&self, call: &Call, name: &str, negated: bool) -> f64 {
         let unknown = if negated { 1.0 - LIKE } else { LIKE };
         let [operand, Expr::Constant { value: pattern @ Datum::Text(text), .. }] =
@@ -375,7 +380,7 @@ impl Estimator<'_> {
                     _ => vec![one(None); 10],
                 };
                 match (kind, all) {
-                    // Different values: no row equals two of them.
+                    // The elements are assumed to be distinct, so their matches are disjoint.
                     (Some(Comparison::Equal), false) => each.iter().sum::<f64>().min(1.0),
                     (Some(Comparison::NotEqual), true) => {
                         1.0 - each.iter().map(|kept| 1.0 - kept).sum::<f64>().min(1.0)
@@ -423,14 +428,16 @@ impl Estimator<'_> {
         selectivity.clamp(0.0, 1.0)
     }
 
-    /// All conditions together: as extended statistics know them, and the others as independent.
+    /// The selectivity of a conjunction: by extended statistics where they apply, and otherwise
+    /// assuming independence.
     pub fn all(&self, terms: &[Expr]) -> f64 {
         let (together, known) = self.together(terms);
         let others = terms.iter().zip(known).filter(|(_, known)| !known).map(|(term, _)| term);
         together * self.independent(others)
     }
 
-    /// Conditions that have nothing to do with each other, except that two bounds of one column are a range.
+    /// The selectivity of independent conditions. A lower and an upper bound on one column count as
+    /// a range.
     pub fn independent<'e>(&self, terms: impl Iterator<Item = &'e Expr>) -> f64 {
         let mut product = 1.0;
         // Per column the fractions that its lower and its upper bounds keep.
@@ -459,7 +466,7 @@ impl Estimator<'_> {
                     BETWEEN
                 }
                 (Some(low), Some(high)) => {
-                    // Each bound has left out the NULLs.
+                    // Each bound excludes the NULLs, so they were subtracted twice.
                     (low + high - 1.0 + self.nulls(id)).max(self.least_share(id))
                 }
                 (low, high) => low.or(high).unwrap_or(1.0),
@@ -469,11 +476,11 @@ impl Estimator<'_> {
     }
 }
 
-/// The fraction of a column's rows that equal a constant, or what is known only when it runs (a parameter).
+/// The selectivity of an equality with a constant, or with a value known only at run time (`None`).
 fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum>) -> f64 {
     let Some(value) = value else {
-        // It may be a common value as well as another: the average over all of them. Where the common values are all
-        // there are, nothing is left for others, and a plan would be chosen as if no row were found.
+        // Use the average over all values. The estimate for an uncommon value would be 0 if all
+        // values are common, and the plan would then expect no rows.
         return ((1.0 - column.null_fraction) / distinct.max(1.0)).clamp(0.0, 1.0);
     };
     let mut common = 0.0;
@@ -487,7 +494,8 @@ fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum
     ((1.0 - column.null_fraction - common).max(0.0) / rest).min(1.0)
 }
 
-/// Whether two values are equal as far as an estimate cares, also if their types are only related.
+/// Whether two values are equal for the purpose of an estimate. Their types may be different but
+/// related.
 pub(crate) fn is_alike(left: &Datum, right: &Datum) -> bool {
     if std::mem::discriminant(left) == std::mem::discriminant(right) {
         return same_datum(left, right) || same_padded(left, right);
@@ -495,7 +503,8 @@ pub(crate) fn is_alike(left: &Datum, right: &Datum) -> bool {
     order_of(left, right) == Some(Ordering::Equal)
 }
 
-/// Strings of `character(n)` are stored with blanks at their end, constants come without.
+/// Compares strings without trailing blanks: `character(n)` values are stored padded, and constants
+/// are not.
 pub fn same_padded(left: &Datum, right: &Datum) -> bool {
     match (left, right) {
         (Datum::Text(left), Datum::Text(right)) => {
@@ -520,7 +529,7 @@ fn bound_of(term: &Expr) -> Option<(ColumnId, bool)> {
     }
 }
 
-/// A value as a number, for values that are like numbers. Dates and timestamps are on one scale.
+/// Maps a number, time or date to a scalar for interpolation. Dates and timestamps share one scale.
 fn ordinal(value: &Datum) -> Option<f64> {
     Some(match value {
         Datum::Int2(value) => f64::from(*value),
@@ -546,7 +555,8 @@ pub fn order_of(left: &Datum, right: &Datum) -> Option<Ordering> {
     None
 }
 
-/// How far a value lies between two others: the first bytes of strings count as digits after those they share.
+/// The relative position of a value between two bounds. For strings, the bytes after the common
+/// prefix count as digits.
 fn between(low: &Datum, value: &Datum, high: &Datum) -> f64 {
     let numbers = match (low, value, high) {
         (Datum::Text(low), Datum::Text(value), Datum::Text(high)) => {
@@ -584,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_is_as_likely_as_the_average_value() {
+    fn parameter_equality_uses_average_frequency() {
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
         let four = [1, 2, 3, 4].map(|value| (Datum::Int4(value), 0.2)).to_vec();
         // All values are common ones.
@@ -592,7 +602,7 @@ mod tests {
         near(equal_fraction(&whole, 4.0, None), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(3))), 0.2);
         near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(9))), 0.0);
-        // One is common, and many are not.
+        // One value is common, and many are not.
         let mixed = column(-0.5, vec![(Datum::Int4(1), 0.3)]);
         near(equal_fraction(&mixed, 500.0, None), 0.8 / 500.0);
         near(equal_fraction(&mixed, 500.0, Some(&Datum::Int4(9))), 0.5 / 499.0);

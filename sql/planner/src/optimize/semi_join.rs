@@ -49,7 +49,8 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
     index_join(planner, JoinKind::Inner, values, table, access, residual, &table_need, cost, 1.0)
 }
 
-/// Does the same where the other side is not a table: such semi-joins become inner joins with the distinct values.
+/// Turns a semi-join whose left side is not a table into an inner join with the subquery's distinct
+/// values, if that is cheaper.
 pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     for input in node.inputs_mut() {
         drive_by_subqueries(planner, input);
@@ -72,7 +73,8 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     }
 }
 
-/// What the row goal costs if the table is read in the wanted order, and each row looks up its partner.
+/// The cost of the row goal if the table is read in the wanted order, and each row looks up its
+/// match.
 fn first_rows_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;

@@ -1,4 +1,4 @@
-//! Operators that change what a row is: projections, also of set-returning functions.
+//! Plans projections, including those with set-returning functions.
 
 use types::SqlResult;
 
@@ -28,7 +28,7 @@ impl Planner<'_> {
         inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
         let passed = inner.columns.clone();
         let mut inner = inner.with(items.iter().map(|item| &item.1));
-        // An order by a projected expression is an order by the expression below.
+        // Rewrite the wanted order in terms of the input's columns.
         for key in &mut inner.order {
             key.expression = push::substituted(key.expression.clone(), &items);
         }
@@ -68,7 +68,7 @@ impl Planner<'_> {
         }
         let mut estimate = input.plan.estimate;
         estimate.width = 0;
-        // One row without columns and a projection over it is one row of these expressions.
+        // A projection over a single row without columns becomes a one-row Values.
         if let Operator::Values { rows } = &input.plan.operator
             && input.layout.is_empty()
             && rows.len() == 1

@@ -1,7 +1,8 @@
 //! The present value of an expression such as `now() - interval '1 hour'`, for estimates.
 //!
-//! The value never enters the plan, which computes it again whenever it runs. So it may be approximate, but finding it must
-//! have no effect: only built-in functions are called, and a failure means that the value is unknown.
+//! The value never enters the plan, which evaluates the expression on each execution. So it may be
+//! approximate, but computing it must have no side effect: only built-in functions are called, and
+//! an error means that the value is unknown.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -30,7 +31,7 @@ pub fn present_value<'e>(expr: &'e Expr, context: &dyn EvalContext) -> Option<Co
     }
 }
 
-/// The transaction's start, as `now()` has it.
+/// The value of `now()`: the start of the transaction.
 pub fn now(context: &dyn EvalContext) -> Option<Datum> {
     const NOW: types::Oid = 1299;
     match functions::tables::function(NOW)?.body {
@@ -73,7 +74,7 @@ fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
                 false => best,
             })
         }
-        // An unknown value only makes the estimate a guess.
+        // An unknown value is safe: the estimate falls back to a default.
         _ => None,
     }
 }
@@ -91,7 +92,8 @@ fn invoke(call: &Call, arguments: &[Datum], context: &dyn EvalContext) -> Option
     }
 }
 
-/// Being stable is not enough: `txid_current` assigns an id, and functions about the system may ask other nodes.
+/// Whether a call has no side effect. Stability is not enough: `txid_current` assigns an id, and
+/// system functions may make RPCs.
 fn is_harmless(call: &Call) -> bool {
     let function: &FunctionDef = &call.function;
     let is_time = |ty: &types::Oid| matches!(*ty, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
@@ -105,7 +107,7 @@ fn is_harmless(call: &Call) -> bool {
             || function.volatility == Volatility::Stable && is_about_time())
 }
 
-/// Whether the cast runs nothing that a user defined, such as the check of a domain.
+/// Whether the cast runs no user-defined code, such as a domain's check.
 fn is_built_in(path: &CastPath) -> bool {
     match path {
         CastPath::Relabel { .. } => true,

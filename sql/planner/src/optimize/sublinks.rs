@@ -14,8 +14,8 @@ use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
 use crate::{tree, walk};
 
-/// Turns subqueries among the conditions of filters into joins, from the bottom up, and correlated aggregates of
-/// conditions and select lists.
+/// Turns subqueries into joins, bottom-up: EXISTS and IN in filters, and correlated aggregates in
+/// filters and select lists.
 pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     // Each join adds a level to the tree.
     if columns.subqueries.len() > crate::bind::MAXIMUM_HEIGHT {
@@ -24,7 +24,7 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     for input in node.inputs_mut() {
         flatten(input, columns);
     }
-    // The conditions of an inner join are a filter above it.
+    // Move the conditions of an inner join to a filter above it, which is handled below.
     if let Logical::Join(join) = node
         && join.kind == JoinKind::Inner
         && join.on.iter().any(is_sublink)
@@ -77,7 +77,8 @@ fn is_sublink(term: &Expr) -> bool {
     matches!(test, Expr::SubPlan(_))
 }
 
-/// Whether a subquery stands in more than one place (as an operand of BETWEEN): its columns could be made only once.
+/// Whether a subquery occurs more than once (as an operand of BETWEEN). It cannot become a join
+/// then, because its column ids would be duplicated.
 fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
     let mut found = Vec::new();
     for expr in expressions {
@@ -216,10 +217,11 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
             if is_variable(left) && is_variable(right))
 }
 
-/// Whether reading all rows of a subquery could fail where reading those of one outer row would not.
+/// Whether reading all rows of a subquery could fail although reading the matches of one outer row
+/// would not.
 pub fn may_fail_within(node: &mut Logical) -> bool {
     match node {
-        // Its filter holds policies, which see all rows in either case.
+        // At this stage a table's filter holds only policies, which see all rows in either case.
         Logical::Table(_) => false,
         Logical::Filter { .. }
         | Logical::Barrier { .. }
@@ -251,7 +253,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
     }
 }
 
-/// Rows of the subquery do not depend on each other: conditions may leave it.
+/// Whether the subquery's rows are independent of each other, so that conditions can be pulled out
+/// of it.
 pub fn is_plain(node: &Logical) -> bool {
     match node {
         Logical::Table(_)
@@ -268,9 +271,9 @@ pub fn is_plain(node: &Logical) -> bool {
     }
 }
 
-/// Execution parameters become the outer columns they stand for. A subquery further in gets what it needs from outside
-/// through its own parameters, whose values are expressions of this level: those are replaced, its plan reads its own
-/// slots as before.
+/// Replaces a subplan's execution parameters by the outer columns that they stand for. For a nested
+/// subquery, only the values of its parameter list are replaced; its own tree keeps reading its own
+/// slots.
 pub fn substitute(node: &mut Logical, plan: &SubPlan) {
     node.expressions_mut(&mut |expr| {
         walk::replace(expr, &mut |part| match part {
@@ -318,7 +321,8 @@ pub fn uses_outer(node: &mut Logical, is_outer: &dyn Fn(ColumnId) -> bool) -> bo
     used.into_iter().any(is_outer)
 }
 
-/// `ctid IN (SELECT … LIMIT n)` reads those rows and not the whole table. Any other join stays as it is.
+/// Rewrites `ctid IN (SELECT … LIMIT n)` to look up those rows instead of scanning the table.
+/// Returns any other join unchanged.
 fn by_row_keys(join: Join) -> Logical {
     if let (JoinKind::Semi, Logical::Table(table), Logical::Limit(_), [term]) =
         (join.kind, &join.left, &join.right, join.on.as_slice())

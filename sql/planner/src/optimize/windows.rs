@@ -27,7 +27,8 @@ impl Planner<'_> {
         if calls.is_empty() {
             return self.plan(input, need);
         }
-        // Partitions may come in any order, so they take the wanted one.
+        // Partitions may come in any order, so under a row goal they are sorted in the order that
+        // the parent wants.
         let mut keys: Vec<SortKey> = match need.limit {
             Some(_) => {
                 grouping_order(&partition, &need.order).0.into_iter().map(|(_, key)| key).collect()
@@ -46,7 +47,7 @@ impl Planner<'_> {
         inner.order.clone_from(&keys);
         inner.limit = match lookahead(calls.iter().map(|(_, call)| call)) {
             Some(_) => need.goal_in(&keys),
-            // The last partition is read to its end.
+            // Without a bounded lookahead, the last partition that is needed is read to its end.
             None => need.goal_in(&keys).map(|goal| {
                 let rows = size(self, &input).0;
                 goal + rows / self.estimator(rows).groups(partition.iter())

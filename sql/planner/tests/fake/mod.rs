@@ -17,7 +17,8 @@ pub struct Catalog {
     session: NoSession,
 }
 
-/// `name type [!]` with `!` for NOT NULL; indexes as `(name, columns, unique, primary)`.
+/// Builds a table. Columns are `(name, type)`, where a `!` after the type means NOT NULL. Indexes
+/// are `(name, columns, unique, primary)`.
 fn table(
     oid: Oid,
     name: &str,
