@@ -7,6 +7,7 @@ use types::datetime::{self, DAY_MICROSECONDS, SECOND_MICROSECONDS, Zone};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::expression::{Call, Expr};
+use crate::families::Family;
 use crate::walk::type_of;
 
 /// `(value, must exist, table ids…)`: turns the handles in a `tid` or `tid[]` into row keys. The executor computes it.
@@ -55,6 +56,26 @@ pub(crate) static DATE_BOUND: FunctionDef = define(
         Ok(local_bound(session, arguments).map(day).map_or(Datum::Null, Datum::Date))
     }),
 );
+
+/// The greatest element of an array that is not NULL, or NULL if there is none.
+pub(crate) static ARRAY_MAX: FunctionDef = define(
+    "array_max",
+    FunctionBody::TypedScalar(|_, arguments, _, ty| Ok(extreme_element(&arguments[0], ty, true))),
+);
+/// As [`ARRAY_MAX`], for the least element.
+pub(crate) static ARRAY_MIN: FunctionDef = define(
+    "array_min",
+    FunctionBody::TypedScalar(|_, arguments, _, ty| Ok(extreme_element(&arguments[0], ty, false))),
+);
+
+/// Computes [`ARRAY_MAX`] or [`ARRAY_MIN`] for elements of type `ty`.
+pub(crate) fn extreme_element(array: &Datum, ty: Oid, greatest: bool) -> Datum {
+    let Datum::Array(array) = array else { return Datum::Null };
+    let present = array.elements.iter().filter(|element| !element.is_null());
+    let order = |left: &&Datum, right: &&Datum| Family::of(ty).compare(left, right);
+    let found = if greatest { present.max_by(order) } else { present.min_by(order) };
+    found.cloned().unwrap_or(Datum::Null)
+}
 
 /// The version stamp of the rows that the session's transaction writes.
 pub fn transaction_stamp(session: &dyn EvalContext) -> u32 {

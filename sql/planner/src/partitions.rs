@@ -9,6 +9,7 @@ use types::{Datum, SqlResult, oid};
 
 use crate::expression::Expr;
 use crate::families::{self, Family};
+use crate::optimize::quantified::any_as_bound;
 use crate::optimize::selectivity::{self, stripped};
 use crate::walk;
 
@@ -98,17 +99,30 @@ impl Keys<'_> {
             {
                 self.terms_on(operand, Comparison::Equal, Some(&**array), true)
             }
-            Expr::Call(call) => {
-                let Some((left, comparison, right)) = selectivity::comparison(condition) else {
-                    return Vec::new();
-                };
-                let mut terms = self.compared(&call.function, left, comparison, right);
-                terms.extend(self.compared(&call.function, right, comparison.swapped(), left));
-                terms
-            }
+            Expr::AnyAll { function, .. } => match any_as_bound(self.types, condition) {
+                Some((operand, comparison, bound)) => {
+                    self.compared(function, operand, comparison, &bound)
+                }
+                None => Vec::new(),
+            },
+            Expr::Call(_) => self.comparison_terms(condition, false),
+            Expr::Not(operand) => self.comparison_terms(operand, true),
             // Any other condition prunes nothing.
             _ => Vec::new(),
         }
+    }
+
+    /// The restrictions of a comparison, or of its negation.
+    fn comparison_terms(&self, condition: &Expr, negated: bool) -> Vec<Term> {
+        let (Expr::Call(call), Some((left, comparison, right))) =
+            (condition, selectivity::comparison(condition))
+        else {
+            return Vec::new();
+        };
+        let comparison = if negated { comparison.negated() } else { comparison };
+        let mut terms = self.compared(&call.function, left, comparison, right);
+        terms.extend(self.compared(&call.function, right, comparison.swapped(), left));
+        terms
     }
 
     fn compared(

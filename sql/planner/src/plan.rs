@@ -7,7 +7,7 @@ use std::sync::Arc;
 use catalog::partitions::Members;
 use catalog::{AttributeNumber, Constraint, Index, Relation};
 pub use syntax::ast::{LockStrength, LockWait};
-use types::{Oid, Row, SqlError, SqlType, sqlstate};
+use types::{Oid, SqlError, SqlType, sqlstate};
 
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::partitions::Pruning;
@@ -741,6 +741,3 @@ pub enum MergeKind {
     Delete,
     Nothing,
 }
-
-/// Rows of literals, as tests and EXPLAIN use them.
-pub type Rows = Vec<Row>;

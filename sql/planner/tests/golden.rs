@@ -91,7 +91,8 @@ fn writes_through_a_view_carry_its_checks() {
     let names = |sql: &str| -> Vec<String> {
         let statements = syntax::parse(sql).expect("it parses");
         let options = PlanOptions::default();
-        let plan = plan_statement(&statements[0].statement, &catalog, &options).expect("it golden_plans");
+        let plan =
+            plan_statement(&statements[0].statement, &catalog, &options).expect("it golden_plans");
         let checks = match plan.root.operator {
             Operator::Insert(insert) => insert.view_checks,
             Operator::Update(update) => update.view_checks,
@@ -122,4 +123,35 @@ fn deep_nesting_is_an_error_not_a_crash() {
     let _ = run(&tables);
     let scalars = format!("{}SELECT 1{}", "SELECT (".repeat(390), ")".repeat(390));
     let _ = run(&scalars);
+}
+
+#[test]
+fn rewritten_conditions_search_indexes() {
+    for sql in [
+        "SELECT name FROM users WHERE NOT (id <> 1 OR age = 3)",
+        "SELECT name FROM users WHERE (id = 1) = true",
+        "SELECT name FROM (SELECT name, id <> 1 AS other FROM users) u WHERE other = false",
+        "SELECT name FROM users WHERE id < ANY ('{3,NULL,7}') ORDER BY id LIMIT 1",
+        "SELECT name, total FROM users FULL JOIN orders USING (id) WHERE id = 1",
+        "SELECT name FROM users FULL JOIN strict USING (id) WHERE id = 1",
+        "SELECT * FROM (SELECT * FROM users FOR UPDATE) u WHERE id = 1",
+    ] {
+        let plan = run(sql);
+        assert!(plan.contains("Index Cond") && !plan.contains("Seq Scan"), "{sql}\n{plan}");
+    }
+}
+
+#[test]
+fn run_conditions_limit_only_unpartitioned_windows() {
+    for (call, is_limited) in [
+        ("rank() OVER (ORDER BY id)", true),
+        ("dense_rank() OVER (ORDER BY id)", true),
+        ("count(*) OVER (ORDER BY id)", true),
+        ("count(age) OVER (ORDER BY id)", false),
+        ("count(*) OVER (ORDER BY id ROWS 1 PRECEDING)", false),
+        ("rank() OVER (PARTITION BY age ORDER BY id)", false),
+    ] {
+        let plan = run(&format!("SELECT * FROM (SELECT id, {call} r FROM users) u WHERE r <= $1"));
+        assert_eq!(plan.contains("Limit"), is_limited, "{call}\n{plan}");
+    }
 }

@@ -199,3 +199,39 @@ SELECT id FROM users WHERE id = ANY (SELECT generate_series(1, 5));
 UPDATE orders SET total = 0 WHERE (tenant_id, id) IN (VALUES (1, 5), (2, 6));
 -- numbered page
 SELECT * FROM (SELECT id, row_number() OVER (ORDER BY created_at DESC) n FROM posts) x WHERE n BETWEEN 11 AND 20;
+-- top ranks
+SELECT * FROM (SELECT id, rank() OVER (ORDER BY created_at DESC) r FROM posts) x WHERE r <= $(int8:10);
+-- top ranks with ties
+SELECT * FROM (SELECT id, rank() OVER (ORDER BY author_id) r FROM posts) x WHERE r < 4;
+-- top dense ranks
+SELECT * FROM (SELECT id, dense_rank() OVER (ORDER BY author_id) r FROM posts) x WHERE r <= $(int4:3);
+-- running count
+SELECT * FROM (SELECT id, count(*) OVER (ORDER BY id) n FROM users) x WHERE n <= 5;
+-- bool_or
+SELECT bool_or(pinned) FROM posts;
+-- bool_and
+SELECT bool_and(pinned), every(pinned) FROM posts;
+-- below any element
+SELECT id FROM users WHERE id < ANY ($(int8[]:{3,NULL,7}));
+-- below any of no elements
+SELECT id FROM users WHERE id < ANY ($(int8[]:{}));
+-- above any element, in partitions
+SELECT id FROM events WHERE at > ANY (ARRAY[timestamptz '2024-12-30 23:58Z', '2024-12-30 23:59Z']);
+-- negated OR
+SELECT id FROM users WHERE NOT (id > $(int8:10) OR NOT active);
+-- negated OR as a range
+SELECT id FROM posts WHERE NOT (author_id < $(int8:40) OR author_id > $(int8:42));
+-- negated AND
+SELECT id FROM users WHERE NOT (id <> $(int8:42) AND email <> $(:user7@example.com));
+-- comparison equal to true
+SELECT name FROM users WHERE (id = $(int8:42)) = true;
+-- comparison equal to false
+SELECT id FROM users WHERE (id > $(int8:10)) = false;
+-- computed flag equal to true
+SELECT id FROM (SELECT id, author_id = $(int8:21) AS mine FROM posts) p WHERE mine = true;
+-- USING column of a full join
+SELECT id, u.name, p.title FROM users u FULL JOIN posts p USING (id) WHERE id = $(int8:42);
+-- USING column of two types and three tables
+SELECT id, u.name, p.title, c.body FROM users u FULL JOIN posts p USING (id) FULL JOIN comments c USING (id) WHERE id = $(int8:42);
+-- condition outside a locking subquery
+SELECT * FROM (SELECT id, name FROM users FOR UPDATE) u WHERE id = $(int8:42);

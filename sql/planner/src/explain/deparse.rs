@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use functions::type_catalog::{BuiltinTypes, name_of};
-use functions::{CastPath, context::NoSession, input_output, tables};
+use functions::{context::NoSession, input_output, tables};
 use types::{Datum, Oid, oid};
 
-use crate::expression::{Expr, RowOperator, SortKey, SubPlanKind, SubscriptBounds};
+use crate::expression::{Expr, RowOperator, SortKey, SubPlanKind, Subscript, SubscriptBounds};
 
 /// The name of the built-in operator that a function implements.
 pub fn operator_name(function: Oid) -> Option<&'static str> {
@@ -99,35 +99,9 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
             format!("{}({})", if *greatest { "GREATEST" } else { "LEAST" }, list(arguments))
         }
         Expr::Cast(cast) => {
-            let operand = show(&cast.operand);
-            if matches!(cast.path, CastPath::Relabel { .. })
-                && !cast.explicit
-                && cast.ty.modifier < 0
-            {
-                return format!("({operand})::{}", name_of(&BuiltinTypes, cast.ty.oid));
-            }
-            format!("({operand})::{}", name_of(&BuiltinTypes, cast.ty.oid))
+            format!("({})::{}", show(&cast.operand), name_of(&BuiltinTypes, cast.ty.oid))
         }
-        Expr::InList { operand, list: items, negated, .. } => {
-            let shown: Vec<String> = items
-                .iter()
-                .map(|item| match item {
-                    Expr::Constant { value, ty } => {
-                        input_output::output(&NoSession::default(), ty.oid, value)
-                            .unwrap_or_default()
-                    }
-                    other => show(other),
-                })
-                .collect();
-            let ty = items.first().map_or(0, |item| crate::walk::type_of(item).oid);
-            let (operator, word) = if *negated { ("<>", "ALL") } else { ("=", "ANY") };
-            format!(
-                "({} {operator} {word} ('{{{}}}'::{}[]))",
-                show(operand),
-                shown.join(","),
-                name_of(&BuiltinTypes, ty)
-            )
-        }
+        Expr::InList { operand, list, negated, .. } => in_list(operand, list, *negated, columns),
         Expr::AnyAll { operand, array, function, all } => {
             let name = operator_name(function.oid).unwrap_or(&function.name);
             let word = if *all { "ALL" } else { "ANY" };
@@ -136,33 +110,8 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
         Expr::Array { elements, .. } => format!("ARRAY[{}]", list(elements)),
         Expr::Row { fields, .. } => format!("ROW({})", list(fields)),
         Expr::Field { operand, index, .. } => format!("({}).f{}", show(operand), index + 1),
-        Expr::Subscript(subscript) => {
-            let mut text = show(&subscript.operand);
-            for bound in &subscript.subscripts {
-                let part = |bound: &Option<Expr>| bound.as_ref().map(show).unwrap_or_default();
-                match bound {
-                    SubscriptBounds::Index(index) => text.push_str(&format!("[{}]", show(index))),
-                    SubscriptBounds::Slice { lower, upper } => {
-                        text.push_str(&format!("[{}:{}]", part(lower), part(upper)));
-                    }
-                }
-            }
-            text
-        }
-        Expr::RowCompare { operator, pairs } => {
-            let name = match operator {
-                RowOperator::Equal => "=",
-                RowOperator::NotEqual => "<>",
-                RowOperator::Less => "<",
-                RowOperator::LessOrEqual => "<=",
-                RowOperator::Greater => ">",
-                RowOperator::GreaterOrEqual => ">=",
-            };
-            let side = |pick: fn(&(Expr, Expr)) -> &Expr| {
-                pairs.iter().map(|pair| show(pick(pair))).collect::<Vec<_>>().join(", ")
-            };
-            format!("(ROW({}) {name} ROW({}))", side(|pair| &pair.0), side(|pair| &pair.1))
-        }
+        Expr::Subscript(subscript) => subscripted(subscript, columns),
+        Expr::RowCompare { operator, pairs } => row_comparison(*operator, pairs, columns),
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Exists => "EXISTS(SubPlan)".to_owned(),
             SubPlanKind::Scalar => "(SubPlan)".to_owned(),
@@ -178,6 +127,58 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
         Expr::DomainCheck(check) => format!("({})::{}", show(&check.operand), check.name),
         Expr::Assign(assignment) => show(&assignment.value),
     }
+}
+
+/// An IN list in PostgreSQL's notation, as a comparison with an array.
+fn in_list(operand: &Expr, items: &[Expr], negated: bool, columns: &[String]) -> String {
+    let shown: Vec<String> = items
+        .iter()
+        .map(|item| match item {
+            Expr::Constant { value, ty } => {
+                input_output::output(&NoSession::default(), ty.oid, value).unwrap_or_default()
+            }
+            other => expression(other, columns),
+        })
+        .collect();
+    let ty = items.first().map_or(0, |item| crate::walk::type_of(item).oid);
+    let (operator, word) = if negated { ("<>", "ALL") } else { ("=", "ANY") };
+    format!(
+        "({} {operator} {word} ('{{{}}}'::{}[]))",
+        expression(operand, columns),
+        shown.join(","),
+        name_of(&BuiltinTypes, ty)
+    )
+}
+
+fn subscripted(subscript: &Subscript, columns: &[String]) -> String {
+    let show = |expr: &Expr| expression(expr, columns);
+    let mut text = show(&subscript.operand);
+    for bound in &subscript.subscripts {
+        let part = |bound: &Option<Expr>| bound.as_ref().map(show).unwrap_or_default();
+        match bound {
+            SubscriptBounds::Index(index) => text.push_str(&format!("[{}]", show(index))),
+            SubscriptBounds::Slice { lower, upper } => {
+                text.push_str(&format!("[{}:{}]", part(lower), part(upper)));
+            }
+        }
+    }
+    text
+}
+
+fn row_comparison(operator: RowOperator, pairs: &[(Expr, Expr)], columns: &[String]) -> String {
+    let show = |expr: &Expr| expression(expr, columns);
+    let name = match operator {
+        RowOperator::Equal => "=",
+        RowOperator::NotEqual => "<>",
+        RowOperator::Less => "<",
+        RowOperator::LessOrEqual => "<=",
+        RowOperator::Greater => ">",
+        RowOperator::GreaterOrEqual => ">=",
+    };
+    let side = |pick: fn(&(Expr, Expr)) -> &Expr| {
+        pairs.iter().map(|pair| show(pick(pair))).collect::<Vec<_>>().join(", ")
+    };
+    format!("(ROW({}) {name} ROW({}))", side(|pair| &pair.0), side(|pair| &pair.1))
 }
 
 /// The text of a list of sort keys.

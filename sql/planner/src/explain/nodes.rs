@@ -6,10 +6,11 @@ use catalog::{Index, IndexKey, Relation};
 use protocol::storage::Direction;
 
 use super::deparse::{expression, sort_keys};
-use crate::expression::{Aggregate, Expr, SortKey};
+use crate::expression::{Aggregate, Expr, SortKey, WindowCall};
 use crate::plan::{
-    BitmapSource, ConflictAction, EqualTo, Estimate, IndexRange, JoinKind, Operator, Plan,
-    ProjectSetItem, Scan, ScanColumn, SetKind, Statement, Target,
+    AggregateNode, BitmapSource, ConflictAction, EqualTo, Estimate, HashJoin, IndexJoin,
+    IndexRange, Insert, JoinKind, MergeJoin, Operator, Plan, ProjectSetItem, Scan, ScanColumn,
+    SetCall, SetKind, Statement, Target,
 };
 use crate::walk;
 
@@ -36,9 +37,9 @@ pub struct Node<'p> {
 
 pub fn statement(statement: &Statement) -> Node<'_> {
     let names: Vec<String> = statement.ctes.iter().map(|cte| cte.name.clone()).collect();
-    let mut writer = Writer { ctes: names, subplans: Vec::new(), several: false };
+    let mut writer = Writer { ctes: names, subplans: Vec::new(), qualifies_columns: false };
     let tables = count_tables(&statement.root);
-    writer.several = tables > 1;
+    writer.qualifies_columns = tables > 1;
     let mut ctes = Vec::new();
     for cte in statement.ctes.iter().filter(|cte| !cte.name.is_empty()) {
         ctes.push((Some(format!("CTE {}", cte.name)), writer.node(&cte.plan)));
@@ -87,7 +88,7 @@ struct Writer {
     /// The subplans printed so far. Several expressions may share one subplan.
     subplans: Vec<*const Plan>,
     /// The plan reads several tables, so column names are qualified.
-    several: bool,
+    qualifies_columns: bool,
 }
 
 fn leaf<'p>(name: &str, suffix: String, estimate: Estimate) -> Node<'p> {
@@ -121,26 +122,8 @@ fn sort_over<'p>(plan: &'p Plan, input: Node<'p>, keys: &[SortKey], presorted: u
     node
 }
 
-fn strip(text: String) -> String {
-    text
-}
-
 impl Writer {
-    fn join_name(kind: JoinKind, base: &str) -> String {
-        let word = match kind {
-            JoinKind::Inner => return base.to_owned(),
-            JoinKind::Left => "Left",
-            JoinKind::Right => "Right",
-            JoinKind::Full => "Full",
-            JoinKind::Semi => "Semi",
-            JoinKind::Anti | JoinKind::NullAwareAnti => "Anti",
-        };
-        match base {
-            "Nested Loop" => format!("Nested Loop {word} Join"),
-            other => format!("{} {word} Join", other.trim_end_matches(" Join")),
-        }
-    }
-
+    /// Adds the subqueries of the expressions to the node's children.
     fn subplans<'p>(&mut self, exprs: &[&'p Expr], node: &mut Node<'p>) {
         limits::check();
         fn collect<'e>(expr: &'e Expr, found: &mut Vec<&'e crate::expression::SubPlan>) {
@@ -168,7 +151,7 @@ impl Writer {
 
     fn node<'p>(&mut self, plan: &'p Plan) -> Node<'p> {
         limits::check();
-        let mut node = self.bare(plan);
+        let mut node = self.operator_node(plan);
         node.plan = Some(plan);
         node.reader.get_or_insert(plan);
         let mut exprs: Vec<&Expr> = Vec::new();
@@ -185,68 +168,17 @@ impl Writer {
         node
     }
 
-    fn bare<'p>(&mut self, plan: &'p Plan) -> Node<'p> {
+    /// The node of a plan's operator, without the subqueries of its expressions.
+    fn operator_node<'p>(&mut self, plan: &'p Plan) -> Node<'p> {
         let estimate = plan.estimate;
         match &plan.operator {
-            Operator::Values { rows } => {
-                let mut node = if rows.len() == 1 {
-                    leaf("Result", String::new(), estimate)
-                } else {
-                    leaf("Values Scan", " on \"*VALUES*\"".to_owned(), estimate)
-                };
-                node.outputs = match rows.as_slice() {
-                    [only] => only.iter().map(|expr| expression(expr, &[])).collect(),
-                    _ => (1..=plan.columns.len()).map(|number| format!("column{number}")).collect(),
-                };
-                node
-            }
+            Operator::Values { rows } => values(rows, plan),
             Operator::Scan(scan) => self.scan(scan, estimate, &[]),
             Operator::VirtualScan { relation, columns, filter, .. } => {
-                let mut node = leaf("Seq Scan", format!(" on {}", relation.name), estimate);
-                node.facts.push(("Relation Name", relation.name.clone()));
-                node.outputs = columns
-                    .iter()
-                    .map(|index| self.qualified(&relation.name, &relation.columns[*index].name))
-                    .collect();
-                if let Some(filter) = filter {
-                    node.properties.push(("Filter", expression(filter, &node.outputs)));
-                }
-                node
+                self.virtual_scan(relation, columns, filter.as_ref(), estimate)
             }
             Operator::Filter { input, condition, one_time } => {
-                let inner = self.node(input);
-                let text = expression(condition, &inner.outputs);
-                if *one_time {
-                    let is_row = matches!(input.operator, Operator::Values { .. });
-                    if is_row {
-                        let mut node = inner;
-                        node.properties.push(("One-Time Filter", text));
-                        return node;
-                    }
-                    let mut node = over("Result", plan, inner);
-                    node.properties.push(("One-Time Filter", text));
-                    return node;
-                }
-                // As in PostgreSQL, the filter is shown on the input node, combined with that
-                // node's own filter.
-                let mut node = inner;
-                let own = match &input.operator {
-                    Operator::Scan(scan) if scan.bitmap.is_none() => scan.filter.as_ref(),
-                    _ => None,
-                };
-                let known = node.properties.iter_mut().find(|(name, _)| *name == "Filter");
-                match (known, own) {
-                    (Some((_, shown)), Some(own)) => {
-                        let mut terms = Vec::new();
-                        walk::conjuncts(own.clone(), &mut terms);
-                        walk::conjuncts(condition.clone(), &mut terms);
-                        *shown = expression(&Expr::And(terms), &node.outputs);
-                    }
-                    (Some((_, shown)), None) => *shown = format!("({shown} AND {text})"),
-                    (None, _) => node.properties.push(("Filter", text)),
-                }
-                node.estimate = estimate;
-                node
+                self.filter(plan, input, condition, *one_time)
             }
             Operator::Project { input, expressions } => {
                 let mut node = self.node(input);
@@ -255,27 +187,8 @@ impl Writer {
                 node.estimate = estimate;
                 node
             }
-            Operator::ProjectSet { input, items } => {
-                let inner = self.node(input);
-                let mut node = over("ProjectSet", plan, inner);
-                let inputs = node.outputs.clone();
-                node.outputs = items
-                    .iter()
-                    .map(|item| match item {
-                        ProjectSetItem::Plain(expr) => expression(expr, &inputs),
-                        ProjectSetItem::Set(call) => call_text(call, &inputs),
-                    })
-                    .collect();
-                node
-            }
-            Operator::FunctionScan { functions, .. } => {
-                let name = functions.first().map_or("function", |call| &*call.function.name);
-                let mut node = leaf("Function Scan", format!(" on {name}"), estimate);
-                node.facts.push(("Function Name", name.to_owned()));
-                node.outputs =
-                    plan.columns.iter().map(|column| self.qualified(name, &column.name)).collect();
-                node
-            }
+            Operator::ProjectSet { input, items } => self.project_set(plan, input, items),
+            Operator::FunctionScan { functions, .. } => self.function_scan(plan, functions),
             Operator::Sort { input, keys, presorted } => {
                 sort_over(plan, self.node(input), keys, *presorted)
             }
@@ -286,231 +199,316 @@ impl Writer {
                 sort.plan = Some(plan);
                 over("Limit", plan, sort)
             }
-            Operator::Limit { input, .. } => {
-                let inner = self.node(input);
-                over("Limit", plan, inner)
-            }
+            Operator::Limit { input, .. } => self.above("Limit", plan, input),
             Operator::Distinct { input } => {
-                let inner = self.node(input);
-                let mut node = over("HashAggregate", plan, inner);
+                let mut node = self.above("HashAggregate", plan, input);
                 node.properties.push(("Group Key", node.outputs.join(", ")));
                 node
             }
-            Operator::DistinctOn { input, .. } => {
-                let inner = self.node(input);
-                over("Unique", plan, inner)
-            }
-            Operator::Aggregate(aggregate) => {
-                let inner = self.node(&aggregate.input);
-                let name = if aggregate.keys.is_empty() {
-                    "Aggregate"
-                } else if aggregate.sets.len() > 1 {
-                    "MixedAggregate"
-                } else if aggregate.sorted {
-                    "GroupAggregate"
-                } else {
-                    "HashAggregate"
-                };
-                let mut node = over(name, plan, inner);
-                let inputs = node.outputs.clone();
-                let keys: Vec<String> =
-                    aggregate.keys.iter().map(|key| expression(key, &inputs)).collect();
-                if aggregate.sets.len() > 1 {
-                    for set in &aggregate.sets {
-                        let names: Vec<&str> =
-                            set.iter().map(|index| keys[*index].as_str()).collect();
-                        let shown =
-                            if names.is_empty() { "()".to_owned() } else { names.join(", ") };
-                        node.properties.push(("Group Key", shown));
-                    }
-                } else if !keys.is_empty() {
-                    node.properties.push(("Group Key", keys.join(", ")));
-                }
-                node.outputs = keys;
-                node.outputs
-                    .extend(aggregate.aggregates.iter().map(|call| aggregate_text(call, &inputs)));
-                if aggregate.with_grouping_mask {
-                    node.outputs.push("GROUPING".to_owned());
-                }
-                if aggregate.marks_failed_groups {
-                    node.outputs.push("FAILED".to_owned());
-                }
-                node
-            }
-            Operator::Window { input, calls, .. } => {
-                let inner = self.node(input);
-                let mut node = over("WindowAgg", plan, inner);
-                let inputs = node.outputs.clone();
-                node.outputs.extend(calls.iter().map(|call| {
-                    let arguments: Vec<String> =
-                        call.arguments.iter().map(|expr| expression(expr, &inputs)).collect();
-                    format!("{}({}) OVER (?)", call.function.name, arguments.join(", "))
-                }));
-                node
-            }
+            Operator::DistinctOn { input, .. } => self.above("Unique", plan, input),
+            Operator::Aggregate(aggregate) => self.aggregate(plan, aggregate),
+            Operator::Window { input, calls, .. } => self.window(plan, input, calls),
             Operator::NestedLoop(join) => {
-                let left = self.node(&join.left);
-                let right = self.node(&join.right);
-                let both = concat(&left.outputs, &right.outputs);
-                let mut node =
-                    leaf(&Self::join_name(join.kind, "Nested Loop"), String::new(), estimate);
-                if let Some(condition) = &join.condition {
-                    node.properties.push(("Join Filter", expression(condition, &both)));
-                }
-                node.outputs = joined_outputs(join.kind, &left.outputs, both);
-                node.children = vec![(None, left), (None, right)];
-                node
+                let sides = [self.node(&join.left), self.node(&join.right)];
+                join_node("Nested Loop", join.kind, sides, None, join.condition.as_ref(), estimate)
             }
-            Operator::HashJoin(join) => {
-                let left = self.node(&join.left);
-                let right = self.node(&join.right);
-                let both = concat(&left.outputs, &right.outputs);
-                let mut node =
-                    leaf(&Self::join_name(join.kind, "Hash Join"), String::new(), estimate);
-                let condition = keys_text(&join.left_keys, &left, &join.right_keys, &right);
-                node.properties.push(("Hash Cond", condition));
-                if let Some(condition) = &join.condition {
-                    node.properties.push(("Join Filter", expression(condition, &both)));
-                }
-                node.outputs = joined_outputs(join.kind, &left.outputs, both);
-                let mut hash = leaf("Hash", String::new(), join.right.estimate);
-                hash.estimate.startup_cost = hash.estimate.total_cost;
-                hash.outputs.clone_from(&right.outputs);
-                hash.children.push((None, right));
-                node.children = vec![(None, left), (None, hash)];
-                node
-            }
-            Operator::MergeJoin(join) => {
-                let left = self.node(&join.left);
-                let right = self.node(&join.right);
-                let both = concat(&left.outputs, &right.outputs);
-                let mut node =
-                    leaf(&Self::join_name(join.kind, "Merge Join"), String::new(), estimate);
-                let condition = keys_text(&join.left_keys, &left, &join.right_keys, &right);
-                node.properties.push(("Merge Cond", condition));
-                if let Some(condition) = &join.condition {
-                    node.properties.push(("Join Filter", expression(condition, &both)));
-                }
-                node.outputs = joined_outputs(join.kind, &left.outputs, both);
-                node.children = vec![(None, left), (None, right)];
-                node
-            }
-            Operator::IndexJoin(join) => {
-                let left = self.node(&join.left);
-                let one = Estimate { rows: 1.0, ..estimate };
-                let right = self.scan(&join.scan, one, &left.outputs);
-                let both = concat(&left.outputs, &right.outputs);
-                let mut node =
-                    leaf(&Self::join_name(join.kind, "Nested Loop"), String::new(), estimate);
-                if let Some(condition) = &join.condition {
-                    node.properties.push(("Join Filter", expression(condition, &both)));
-                }
-                node.outputs = joined_outputs(join.kind, &left.outputs, both);
-                node.children = vec![(None, left), (None, right)];
-                node
-            }
+            Operator::HashJoin(join) => self.hash_join(join, estimate),
+            Operator::MergeJoin(join) => self.merge_join(join, estimate),
+            Operator::IndexJoin(join) => self.index_join(join, estimate),
             Operator::SetOperation { left, right, kind, all } => {
-                let word = match kind {
-                    SetKind::Intersect => "HashSetOp Intersect",
-                    SetKind::Except => "HashSetOp Except",
-                    SetKind::Union => "HashSetOp Union",
-                };
-                let name = if *all { format!("{word} All") } else { word.to_owned() };
-                let left = self.node(left);
-                let right = self.node(right);
-                let mut node = leaf(&name, String::new(), estimate);
-                node.outputs.clone_from(&left.outputs);
-                node.children = vec![(None, left), (None, right)];
-                node
+                self.set_operation([left, right], *kind, *all, estimate)
             }
-            Operator::Append { inputs, order, .. } => {
-                let name = if order.is_empty() { "Append" } else { "Merge Append" };
-                let mut node = leaf(name, String::new(), estimate);
-                for input in inputs {
-                    let child = self.node(input);
-                    node.children.push((None, child));
-                }
-                node.outputs = plan.columns.iter().map(|column| column.name.clone()).collect();
-                if !order.is_empty() {
-                    node.properties.push(("Sort Key", sort_keys(order, &node.outputs)));
-                }
-                node
-            }
+            Operator::Append { inputs, order, .. } => self.append(plan, inputs, order),
             Operator::Recursive { start, step, .. } => {
                 let start = self.node(start);
                 let step = self.node(step);
                 let mut node = leaf("Recursive Union", String::new(), estimate);
-                node.outputs = plan.columns.iter().map(|column| column.name.clone()).collect();
+                node.outputs = column_names(plan);
                 node.children = vec![(None, start), (None, step)];
                 node
             }
             Operator::WorkingTable { .. } => {
                 let mut node = leaf("WorkTable Scan", String::new(), estimate);
-                node.outputs = plan.columns.iter().map(|column| column.name.clone()).collect();
+                node.outputs = column_names(plan);
                 node
             }
-            Operator::CteScan { id } => {
-                let name = self.ctes.get(*id).cloned().unwrap_or_default();
-                let mut node = leaf("CTE Scan", format!(" on {name}"), estimate);
-                node.facts.push(("CTE Name", name.clone()));
-                node.outputs =
-                    plan.columns.iter().map(|column| self.qualified(&name, &column.name)).collect();
-                node
-            }
-            Operator::Materialize { input } => {
-                let inner = self.node(input);
-                over("Materialize", plan, inner)
-            }
-            Operator::LockRows { input, .. } => {
-                let inner = self.node(input);
-                over("LockRows", plan, inner)
-            }
-            Operator::Insert(insert) => {
-                let inner = self.node(&insert.input);
-                let mut node = over("Insert", plan, inner);
-                node.set_target(&insert.target.relation.name);
-                if let Some(conflict) = &insert.on_conflict {
-                    let action = match conflict.action {
-                        ConflictAction::Nothing => "NOTHING",
-                        ConflictAction::Update { .. } => "UPDATE",
-                    };
-                    node.properties.push(("Conflict Resolution", action.to_owned()));
-                    let names: Vec<String> = conflict
-                        .arbiters
-                        .iter()
-                        .map(|index| insert.target.relation.indexes[*index].name.clone())
-                        .collect();
-                    if !names.is_empty() {
-                        node.properties.push(("Conflict Arbiter Indexes", names.join(", ")));
-                    }
-                }
-                node
-            }
-            Operator::Update(update) => {
-                let inner = self.node(&update.input);
-                let mut node = over("Update", plan, inner);
-                node.set_target(&update.target.relation.name);
-                node.targets = written_partitions(&update.target, &update.input);
-                node
-            }
-            Operator::Delete(delete) => {
-                let inner = self.node(&delete.input);
-                let mut node = over("Delete", plan, inner);
-                node.set_target(&delete.target.relation.name);
-                node.targets = written_partitions(&delete.target, &delete.input);
-                node
-            }
-            Operator::Merge(merge) => {
-                let inner = self.node(&merge.input);
-                let mut node = over("Merge", plan, inner);
-                node.set_target(&merge.target.relation.name);
-                node
-            }
+            Operator::CteScan { id } => self.cte_scan(plan, *id),
+            Operator::Materialize { input } => self.above("Materialize", plan, input),
+            Operator::LockRows { input, .. } => self.above("LockRows", plan, input),
+            Operator::Insert(insert) => self.insert(plan, insert),
+            Operator::Update(node) => self.modify_rows("Update", plan, &node.target, &node.input),
+            Operator::Delete(node) => self.modify_rows("Delete", plan, &node.target, &node.input),
+            Operator::Merge(merge) => self.modification("Merge", plan, &merge.target, &merge.input),
         }
     }
 
+    /// The node of an operator with one input, whose outputs it starts with.
+    fn above<'p>(&mut self, name: &str, plan: &'p Plan, input: &'p Plan) -> Node<'p> {
+        over(name, plan, self.node(input))
+    }
+
+    fn function_scan<'p>(&self, plan: &Plan, functions: &[SetCall]) -> Node<'p> {
+        let name = functions.first().map_or("function", |call| &*call.function.name);
+        let mut node = leaf("Function Scan", format!(" on {name}"), plan.estimate);
+        node.facts.push(("Function Name", name.to_owned()));
+        node.outputs =
+            plan.columns.iter().map(|column| self.qualified(name, &column.name)).collect();
+        node
+    }
+
+    fn cte_scan<'p>(&self, plan: &Plan, id: usize) -> Node<'p> {
+        let name = self.ctes.get(id).cloned().unwrap_or_default();
+        let mut node = leaf("CTE Scan", format!(" on {name}"), plan.estimate);
+        node.facts.push(("CTE Name", name.clone()));
+        node.outputs =
+            plan.columns.iter().map(|column| self.qualified(&name, &column.name)).collect();
+        node
+    }
+
+    fn virtual_scan<'p>(
+        &self,
+        relation: &Relation,
+        columns: &[usize],
+        filter: Option<&Expr>,
+        estimate: Estimate,
+    ) -> Node<'p> {
+        let mut node = leaf("Seq Scan", format!(" on {}", relation.name), estimate);
+        node.facts.push(("Relation Name", relation.name.clone()));
+        node.outputs = columns
+            .iter()
+            .map(|index| self.qualified(&relation.name, &relation.columns[*index].name))
+            .collect();
+        if let Some(filter) = filter {
+            node.properties.push(("Filter", expression(filter, &node.outputs)));
+        }
+        node
+    }
+
+    fn filter<'p>(
+        &mut self,
+        plan: &'p Plan,
+        input: &'p Plan,
+        condition: &Expr,
+        one_time: bool,
+    ) -> Node<'p> {
+        let inner = self.node(input);
+        let text = expression(condition, &inner.outputs);
+        if one_time {
+            let is_row = matches!(input.operator, Operator::Values { .. });
+            if is_row {
+                let mut node = inner;
+                node.properties.push(("One-Time Filter", text));
+                return node;
+            }
+            let mut node = over("Result", plan, inner);
+            node.properties.push(("One-Time Filter", text));
+            return node;
+        }
+        // As in PostgreSQL, the filter is shown on the input node, combined with that
+        // node's own filter.
+        let mut node = inner;
+        let own = match &input.operator {
+            Operator::Scan(scan) if scan.bitmap.is_none() => scan.filter.as_ref(),
+            _ => None,
+        };
+        let known = node.properties.iter_mut().find(|(name, _)| *name == "Filter");
+        match (known, own) {
+            (Some((_, shown)), Some(own)) => {
+                let mut terms = Vec::new();
+                walk::conjuncts(own.clone(), &mut terms);
+                walk::conjuncts(condition.clone(), &mut terms);
+                *shown = expression(&Expr::And(terms), &node.outputs);
+            }
+            (Some((_, shown)), None) => *shown = format!("({shown} AND {text})"),
+            (None, _) => node.properties.push(("Filter", text)),
+        }
+        node.estimate = plan.estimate;
+        node
+    }
+
+    fn project_set<'p>(
+        &mut self,
+        plan: &'p Plan,
+        input: &'p Plan,
+        items: &[ProjectSetItem],
+    ) -> Node<'p> {
+        let inner = self.node(input);
+        let mut node = over("ProjectSet", plan, inner);
+        let inputs = node.outputs.clone();
+        node.outputs = items
+            .iter()
+            .map(|item| match item {
+                ProjectSetItem::Plain(expr) => expression(expr, &inputs),
+                ProjectSetItem::Set(call) => call_text(call, &inputs),
+            })
+            .collect();
+        node
+    }
+
+    fn aggregate<'p>(&mut self, plan: &'p Plan, aggregate: &'p AggregateNode) -> Node<'p> {
+        let inner = self.node(&aggregate.input);
+        let name = if aggregate.keys.is_empty() {
+            "Aggregate"
+        } else if aggregate.sets.len() > 1 {
+            "MixedAggregate"
+        } else if aggregate.sorted {
+            "GroupAggregate"
+        } else {
+            "HashAggregate"
+        };
+        let mut node = over(name, plan, inner);
+        let inputs = node.outputs.clone();
+        let keys: Vec<String> = aggregate.keys.iter().map(|key| expression(key, &inputs)).collect();
+        if aggregate.sets.len() > 1 {
+            for set in &aggregate.sets {
+                let names: Vec<&str> = set.iter().map(|index| keys[*index].as_str()).collect();
+                let shown = if names.is_empty() { "()".to_owned() } else { names.join(", ") };
+                node.properties.push(("Group Key", shown));
+            }
+        } else if !keys.is_empty() {
+            node.properties.push(("Group Key", keys.join(", ")));
+        }
+        node.outputs = keys;
+        node.outputs.extend(aggregate.aggregates.iter().map(|call| aggregate_text(call, &inputs)));
+        if aggregate.with_grouping_mask {
+            node.outputs.push("GROUPING".to_owned());
+        }
+        if aggregate.marks_failed_groups {
+            node.outputs.push("FAILED".to_owned());
+        }
+        node
+    }
+
+    fn window<'p>(&mut self, plan: &'p Plan, input: &'p Plan, calls: &[WindowCall]) -> Node<'p> {
+        let inner = self.node(input);
+        let mut node = over("WindowAgg", plan, inner);
+        let inputs = node.outputs.clone();
+        node.outputs.extend(calls.iter().map(|call| {
+            let arguments: Vec<String> =
+                call.arguments.iter().map(|expr| expression(expr, &inputs)).collect();
+            format!("{}({}) OVER (?)", call.function.name, arguments.join(", "))
+        }));
+        node
+    }
+
+    fn hash_join<'p>(&mut self, join: &'p HashJoin, estimate: Estimate) -> Node<'p> {
+        let (left, right) = (self.node(&join.left), self.node(&join.right));
+        let keys = ("Hash Cond", keys_text(&join.left_keys, &left, &join.right_keys, &right));
+        let mut hash = over("Hash", &join.right, right);
+        hash.estimate.startup_cost = hash.estimate.total_cost;
+        join_node(
+            "Hash Join",
+            join.kind,
+            [left, hash],
+            Some(keys),
+            join.condition.as_ref(),
+            estimate,
+        )
+    }
+
+    fn merge_join<'p>(&mut self, join: &'p MergeJoin, estimate: Estimate) -> Node<'p> {
+        let (left, right) = (self.node(&join.left), self.node(&join.right));
+        let keys = ("Merge Cond", keys_text(&join.left_keys, &left, &join.right_keys, &right));
+        join_node(
+            "Merge Join",
+            join.kind,
+            [left, right],
+            Some(keys),
+            join.condition.as_ref(),
+            estimate,
+        )
+    }
+
+    fn index_join<'p>(&mut self, join: &'p IndexJoin, estimate: Estimate) -> Node<'p> {
+        let left = self.node(&join.left);
+        let right = self.scan(&join.scan, Estimate { rows: 1.0, ..estimate }, &left.outputs);
+        join_node("Nested Loop", join.kind, [left, right], None, join.condition.as_ref(), estimate)
+    }
+
+    fn set_operation<'p>(
+        &mut self,
+        [left, right]: [&'p Plan; 2],
+        kind: SetKind,
+        all: bool,
+        estimate: Estimate,
+    ) -> Node<'p> {
+        let word = match kind {
+            SetKind::Intersect => "HashSetOp Intersect",
+            SetKind::Except => "HashSetOp Except",
+            SetKind::Union => "HashSetOp Union",
+        };
+        let name = if all { format!("{word} All") } else { word.to_owned() };
+        let left = self.node(left);
+        let right = self.node(right);
+        let mut node = leaf(&name, String::new(), estimate);
+        node.outputs.clone_from(&left.outputs);
+        node.children = vec![(None, left), (None, right)];
+        node
+    }
+
+    fn append<'p>(&mut self, plan: &'p Plan, inputs: &'p [Plan], order: &[SortKey]) -> Node<'p> {
+        let name = if order.is_empty() { "Append" } else { "Merge Append" };
+        let mut node = leaf(name, String::new(), plan.estimate);
+        for input in inputs {
+            let child = self.node(input);
+            node.children.push((None, child));
+        }
+        node.outputs = column_names(plan);
+        if !order.is_empty() {
+            node.properties.push(("Sort Key", sort_keys(order, &node.outputs)));
+        }
+        node
+    }
+
+    fn modification<'p>(
+        &mut self,
+        name: &str,
+        plan: &'p Plan,
+        target: &Target,
+        input: &'p Plan,
+    ) -> Node<'p> {
+        let mut node = self.above(name, plan, input);
+        node.suffix = format!(" on {}", target.relation.name);
+        node.facts.push(("Operation", name.to_owned()));
+        node.facts.push(("Relation Name", target.relation.name.clone()));
+        node
+    }
+
+    /// An UPDATE or DELETE, which also lists the partitions that it modifies.
+    fn modify_rows<'p>(
+        &mut self,
+        name: &str,
+        plan: &'p Plan,
+        target: &Target,
+        input: &'p Plan,
+    ) -> Node<'p> {
+        let mut node = self.modification(name, plan, target, input);
+        node.targets = written_partitions(target, input);
+        node
+    }
+
+    fn insert<'p>(&mut self, plan: &'p Plan, insert: &'p Insert) -> Node<'p> {
+        let mut node = self.modification("Insert", plan, &insert.target, &insert.input);
+        if let Some(conflict) = &insert.on_conflict {
+            let action = match conflict.action {
+                ConflictAction::Nothing => "NOTHING",
+                ConflictAction::Update { .. } => "UPDATE",
+            };
+            node.properties.push(("Conflict Resolution", action.to_owned()));
+            let names: Vec<String> = conflict
+                .arbiters
+                .iter()
+                .map(|index| insert.target.relation.indexes[*index].name.clone())
+                .collect();
+            if !names.is_empty() {
+                node.properties.push(("Conflict Arbiter Indexes", names.join(", ")));
+            }
+        }
+        node
+    }
+
     fn qualified(&self, table: &str, column: &str) -> String {
-        if self.several { format!("{table}.{column}") } else { column.to_owned() }
+        if self.qualifies_columns { format!("{table}.{column}") } else { column.to_owned() }
     }
 
     fn scan<'p>(&mut self, scan: &'p Scan, estimate: Estimate, left: &[String]) -> Node<'p> {
@@ -565,7 +563,7 @@ impl Writer {
         let values = scan.ranges.iter().flat_map(IndexRange::values);
         self.subplans(&values.chain(&scan.filter).collect::<Vec<_>>(), &mut node);
         if let Some(nearest) = &scan.nearest {
-            let distance = strip(expression(&nearest.condition, &node.outputs));
+            let distance = expression(&nearest.condition, &node.outputs);
             node.properties.push(("Order By", distance));
         }
         if let Some(bitmap) = &scan.bitmap {
@@ -581,7 +579,7 @@ impl Writer {
                     ScanColumn::Xmax => "xmax".to_owned(),
                 })
                 .collect();
-            let text = |expr: &Expr| strip(expression(expr, &names));
+            let text = |expr: &Expr| expression(expr, &names);
             let recheck = text(&bitmap.recheck);
             let filter = bitmap.rest.as_ref().map(text);
             let child = bitmap_node(scan, &bitmap.source, &names);
@@ -589,7 +587,7 @@ impl Writer {
             node.properties.extend(filter.map(|filter| ("Filter", filter)));
             node.children.push((None, child));
         } else if let Some(filter) = &scan.filter {
-            node.properties.push(("Filter", strip(expression(filter, &node.outputs))));
+            node.properties.push(("Filter", expression(filter, &node.outputs)));
         }
         node
     }
@@ -695,14 +693,58 @@ fn bitmap_node<'p>(scan: &Scan, source: &BitmapSource, outputs: &[String]) -> No
     node
 }
 
-fn concat(left: &[String], right: &[String]) -> Vec<String> {
-    left.iter().chain(right).cloned().collect()
+fn values<'p>(rows: &[Vec<Expr>], plan: &Plan) -> Node<'p> {
+    let estimate = plan.estimate;
+    let mut node = if rows.len() == 1 {
+        leaf("Result", String::new(), estimate)
+    } else {
+        leaf("Values Scan", " on \"*VALUES*\"".to_owned(), estimate)
+    };
+    node.outputs = match rows {
+        [only] => only.iter().map(|expr| expression(expr, &[])).collect(),
+        _ => (1..=plan.columns.len()).map(|number| format!("column{number}")).collect(),
+    };
+    node
 }
 
-fn joined_outputs(kind: JoinKind, left: &[String], both: Vec<String>) -> Vec<String> {
-    match kind {
-        JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => left.to_vec(),
-        _ => both,
+fn column_names(plan: &Plan) -> Vec<String> {
+    plan.columns.iter().map(|column| column.name.clone()).collect()
+}
+
+/// The node of a join. `keys` is the property with the equalities of a hash or merge join.
+fn join_node<'p>(
+    method: &str,
+    kind: JoinKind,
+    [left, right]: [Node<'p>; 2],
+    keys: Option<(&'static str, String)>,
+    condition: Option<&Expr>,
+    estimate: Estimate,
+) -> Node<'p> {
+    let mut node = leaf(&join_name(kind, method), String::new(), estimate);
+    let both = [&left.outputs[..], &right.outputs].concat();
+    node.properties.extend(keys);
+    node.properties
+        .extend(condition.map(|condition| ("Join Filter", expression(condition, &both))));
+    node.outputs = match kind {
+        JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => left.outputs.clone(),
+        JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => both,
+    };
+    node.children = vec![(None, left), (None, right)];
+    node
+}
+
+fn join_name(kind: JoinKind, base: &str) -> String {
+    let word = match kind {
+        JoinKind::Inner => return base.to_owned(),
+        JoinKind::Left => "Left",
+        JoinKind::Right => "Right",
+        JoinKind::Full => "Full",
+        JoinKind::Semi => "Semi",
+        JoinKind::Anti | JoinKind::NullAwareAnti => "Anti",
+    };
+    match base {
+        "Nested Loop" => format!("Nested Loop {word} Join"),
+        other => format!("{} {word} Join", other.trim_end_matches(" Join")),
     }
 }
 
@@ -720,7 +762,7 @@ fn keys_text(left_keys: &[Expr], left: &Node<'_>, right_keys: &[Expr], right: &N
     }
 }
 
-fn call_text(call: &crate::plan::SetCall, inputs: &[String]) -> String {
+fn call_text(call: &SetCall, inputs: &[String]) -> String {
     let arguments: Vec<String> =
         call.arguments.iter().map(|expr| expression(expr, inputs)).collect();
     format!("{}({})", call.function.name, arguments.join(", "))
@@ -732,13 +774,4 @@ fn aggregate_text(call: &Aggregate, inputs: &[String]) -> String {
     let inner = if arguments.is_empty() { "*".to_owned() } else { arguments.join(", ") };
     let distinct = if call.distinct { "DISTINCT " } else { "" };
     format!("{}({distinct}{inner})", call.function.name)
-}
-
-impl Node<'_> {
-    /// Names the table that a modification writes.
-    fn set_target(&mut self, table: &str) {
-        self.suffix = format!(" on {table}");
-        self.facts.push(("Operation", self.name.clone()));
-        self.facts.push(("Relation Name", table.to_owned()));
-    }
 }

@@ -7,7 +7,7 @@ use types::SqlType;
 use super::bitmap::BitmapAccess;
 use super::cost::{self, DISABLED};
 use super::index_conditions::is_known;
-use super::index_search::{IndexSearch, Searched, picked};
+use super::index_search::{IndexSearch, TableIndex, picked};
 use super::join_order::lookup_cost;
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
@@ -102,10 +102,10 @@ impl Planner<'_> {
                 continue;
             }
             let Some(shape) = self.index_shape(table, position) else { continue };
-            if !shape.has_all(self, &terms) {
+            if !shape.contains_all_rows(self, &terms) {
                 continue;
             }
-            let of = Searched { table, index, shape: &shape, rows };
+            let of = TableIndex { table, index, shape: &shape, rows };
             let index_only =
                 !index.primary && index.is_ordered() && self.covers(table, position, needed);
             for search in self.index_searches(of, &terms) {
@@ -145,13 +145,13 @@ impl Planner<'_> {
     /// `pages`.
     fn index_access(
         &self,
-        (of, position): (Searched<'_>, usize),
+        (of, position): (TableIndex<'_>, usize),
         search: IndexSearch,
         terms: &[&Expr],
         index_only: bool,
         (whole, pages): (Estimate, f64),
     ) -> Access {
-        let Searched { table, index, shape, rows } = of;
+        let TableIndex { table, index, shape, rows } = of;
         let IndexSearch { equal_columns, unique, fraction, lookups, .. } = search;
         let consumed: Vec<Expr> = picked(terms, &search.used).into_iter().cloned().collect();
         let open = terms

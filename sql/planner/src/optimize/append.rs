@@ -44,7 +44,7 @@ impl Planner<'_> {
         let mut plans = Vec::with_capacity(planned.len());
         for (input, own, order) in planned {
             let input = if merges { self.sorted(input, &order)? } else { input };
-            let plan = self.exactly(input, &own)?.plan;
+            let plan = self.project_to(input, &own)?.plan;
             if merges || plans.is_empty() {
                 estimate.startup_cost += plan.estimate.startup_cost;
             }

@@ -10,7 +10,7 @@ use types::Datum;
 use super::access::Access;
 use super::cost::{self, DISABLED};
 use super::index_conditions::is_known;
-use super::index_search::{Searched, parts_of, picked};
+use super::index_search::{TableIndex, parts_of, picked};
 use super::physical::Planner;
 use super::selectivity::stripped;
 use crate::expression::Expr;
@@ -153,7 +153,7 @@ impl Planner<'_> {
                 continue;
             }
             let Some(shape) = self.index_shape(table, position) else { continue };
-            if !shape.has_all(self, terms) {
+            if !shape.contains_all_rows(self, terms) {
                 continue;
             }
             let classes = index.inverted_classes();
@@ -248,9 +248,12 @@ impl Planner<'_> {
                 continue;
             }
             let shape = self.index_shape(table, position);
-            let Some(shape) = shape.filter(|shape| shape.has_all(self, &all)) else { continue };
-            let needs_side = !shape.predicate.is_empty() && !shape.has_all(self, terms);
-            for search in self.index_searches(Searched { table, index, shape: &shape, rows }, &all)
+            let Some(shape) = shape.filter(|shape| shape.contains_all_rows(self, &all)) else {
+                continue;
+            };
+            let needs_side = !shape.predicate.is_empty() && !shape.contains_all_rows(self, terms);
+            for search in
+                self.index_searches(TableIndex { table, index, shape: &shape, rows }, &all)
             {
                 if !needs_side && !search.used[..own].contains(&true) {
                     continue;

@@ -23,7 +23,7 @@ use crate::plan::{JoinKind, Operator};
 use crate::{tree, walk};
 
 /// Aggregates that are NULL over no rows.
-const NULL_OVER_NOTHING: &[&str] = &[
+const NULL_FOR_EMPTY_INPUT: &[&str] = &[
     "sum",
     "avg",
     "min",
@@ -136,7 +136,7 @@ fn plain_aggregate(
     let is_known = |(_, call): &(ColumnId, Aggregate)| {
         let name = &*call.function.name;
         call.function.oid < oid::FIRST_USER_OID
-            && (name == "count" || NULL_OVER_NOTHING.contains(&name))
+            && (name == "count" || NULL_FOR_EMPTY_INPUT.contains(&name))
     };
     let plain = aggregation.keys.is_empty()
         && aggregation.sets.len() == 1

@@ -26,11 +26,11 @@ impl Planner<'_> {
             let order: Vec<SortKey> = order.into_iter().map(|(_, key)| key).collect();
             if serves && self.presorted(&input, &order).streams() {
                 input = self.sorted(input, &order)?;
-                let input = self.exactly(input, &columns)?;
+                let input = self.project_to(input, &columns)?;
                 return self.first_of_groups(input, keys);
             }
         }
-        let input = self.exactly(input, &columns)?;
+        let input = self.project_to(input, &columns)?;
         let mut estimate = input.plan.estimate;
         estimate.total_cost += estimate.rows * self.settings.cpu_operator * 2.0;
         estimate.rows = self.estimator(estimate.rows).groups(keys.iter());

@@ -20,7 +20,7 @@ use crate::logical::ColumnId;
 use crate::walk::{self, same_datum};
 
 /// A condition that compares columns of one relation with constants.
-struct Decided {
+struct ConstantCondition {
     term: usize,
     columns: Vec<(ColumnId, AttributeNumber)>,
     /// The condition is `column = constant` or `column IN (constants)`.
@@ -28,9 +28,9 @@ struct Decided {
 }
 
 /// The conditions on one relation, with its statistics.
-struct OfRelation {
+struct RelationConditions {
     statistics: Arc<Statistics>,
-    decided: Vec<Decided>,
+    decided: Vec<ConstantCondition>,
 }
 
 fn columns_of(term: &Expr, into: &mut Vec<ColumnId>) -> bool {
@@ -167,8 +167,8 @@ impl Estimator<'_> {
     }
 
     /// Groups the conditions by relation, for the relations that have extended statistics.
-    fn relations_of(&self, terms: &[Expr]) -> Vec<OfRelation> {
-        let mut found: Vec<(ColumnId, OfRelation)> = Vec::new();
+    fn relations_of(&self, terms: &[Expr]) -> Vec<RelationConditions> {
+        let mut found: Vec<(ColumnId, RelationConditions)> = Vec::new();
         for (term, expr) in terms.iter().enumerate() {
             let mut ids = Vec::new();
             if !columns_of(expr, &mut ids) {
@@ -188,7 +188,7 @@ impl Estimator<'_> {
                 }
             }
             let is_equality = columns.len() == 1 && is_equality(expr);
-            let decided = Decided { term, columns, is_equality };
+            let decided = ConstantCondition { term, columns, is_equality };
             if let Some((_, known)) = found.iter_mut().find(|(known, _)| *known == first) {
                 known.decided.push(decided);
                 continue;
@@ -197,13 +197,18 @@ impl Estimator<'_> {
             if let Some(statistics) = self.catalog.statistics(table)
                 && !statistics.groups.is_empty()
             {
-                found.push((first, OfRelation { statistics, decided: vec![decided] }));
+                found.push((first, RelationConditions { statistics, decided: vec![decided] }));
             }
         }
         found.into_iter().map(|(_, relation)| relation).collect()
     }
 
-    fn by_combinations(&self, terms: &[Expr], relation: &OfRelation, done: &mut [bool]) -> f64 {
+    fn by_combinations(
+        &self,
+        terms: &[Expr],
+        relation: &RelationConditions,
+        done: &mut [bool],
+    ) -> f64 {
         let mut product = 1.0;
         loop {
             let covered = |group: &GroupStatistics| -> (Vec<usize>, usize) {
@@ -233,7 +238,7 @@ impl Estimator<'_> {
                     (*attributes, std::cmp::Reverse(group.columns.len()))
                 });
             let Some((group, (chosen, _))) = best else { return product };
-            let conditions: Vec<&Decided> =
+            let conditions: Vec<&ConstantCondition> =
                 chosen.iter().map(|place| &relation.decided[*place]).collect();
             let (mut mcv, mut independent, mut total) = (0.0, 0.0, 0.0);
             for common in &group.most_common {
@@ -259,9 +264,14 @@ impl Estimator<'_> {
         }
     }
 
-    fn by_dependencies(&self, terms: &[Expr], relation: &OfRelation, done: &mut [bool]) -> f64 {
+    fn by_dependencies(
+        &self,
+        terms: &[Expr],
+        relation: &RelationConditions,
+        done: &mut [bool],
+    ) -> f64 {
         let mut kept: Vec<(AttributeNumber, f64)> = Vec::new();
-        let equalities: Vec<&Decided> = relation
+        let equalities: Vec<&ConstantCondition> = relation
             .decided
             .iter()
             .filter(|decided| decided.is_equality && !done[decided.term])
@@ -335,13 +345,13 @@ impl Estimator<'_> {
             });
         }
         for columns in uses {
-            product *= self.groups_of_use(columns);
+            product *= self.groups_of_table(columns);
         }
         product.ceil().min(self.rows.max(1.0)).max(1.0)
     }
 
     /// The number of groups for columns that all belong to one table reference.
-    fn groups_of_use(&self, mut left: Vec<ColumnId>) -> f64 {
+    fn groups_of_table(&self, mut left: Vec<ColumnId>) -> f64 {
         let tuples = self.table_rows(left[0]);
         let (mut product, mut largest, mut count) = (1.0, 1.0f64, 0);
         let mut take = |distinct: f64| {

@@ -62,8 +62,8 @@ impl Planner<'_> {
     /// The order whose first value is the aggregate's result.
     fn extreme_key(&self, call: &Aggregate) -> Option<SortKey> {
         let descending = match &*call.function.name {
-            "min" => false,
-            "max" => true,
+            "min" | "bool_and" | "every" => false,
+            "max" | "bool_or" => true,
             _ => return None,
         };
         let [argument] = call.arguments.as_slice() else { return None };

@@ -13,7 +13,7 @@ use crate::walk;
 
 impl Planner<'_> {
     /// Projects the input to exactly these columns, in this order.
-    pub fn exactly(&mut self, input: Physical, columns: &[ColumnId]) -> SqlResult<Physical> {
+    pub fn project_to(&mut self, input: Physical, columns: &[ColumnId]) -> SqlResult<Physical> {
         if input.layout == columns {
             return Ok(input);
         }
@@ -96,7 +96,7 @@ impl Planner<'_> {
                     need.limit = subquery.first_row_only.then_some(1.0);
                     let backup = subquery.input.clone();
                     let planned = self.plan_tree(subquery.input, &need)?;
-                    let planned = self.exactly(planned, &columns)?;
+                    let planned = self.project_to(planned, &columns)?;
                     self.frames = frames;
                     plan.plan = Arc::new(planned.plan);
                     if plan.parameters.is_empty() {

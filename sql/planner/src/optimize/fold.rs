@@ -3,7 +3,7 @@
 use functions::{EvalContext, FunctionBody, FunctionKind, Volatility, apply_cast};
 use types::{Datum, SqlType, oid};
 
-use crate::expression::{ExecParameter, Expr};
+use crate::expression::{Call, Cast, ExecParameter, Expr};
 use crate::walk::{children_mut, has_subplan, is_constant, is_volatile, replace, same_datum};
 
 fn boolean(value: Option<bool>) -> Expr {
@@ -30,58 +30,8 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         _ => children_mut(expr, &mut |child| fold(child, context)),
     }
     let folded = match expr {
-        Expr::Call(call) => {
-            let all_constant = call.arguments.iter().all(is_constant);
-            let strict_null = call.function.strict
-                && call.arguments.iter().any(
-                    |argument| matches!(argument, Expr::Constant { value: Datum::Null, .. }),
-                );
-            if call.function.kind != FunctionKind::Scalar
-                || call.function.volatility == Volatility::Volatile
-            {
-                None
-            } else if strict_null {
-                Some(Expr::Constant { value: Datum::Null, ty: call.ty })
-            } else if all_constant && call.function.volatility == Volatility::Immutable {
-                let values: Vec<Datum> = call
-                    .arguments
-                    .iter()
-                    .map(|argument| match argument {
-                        Expr::Constant { value, .. } => value.clone(),
-                        _ => Datum::Null,
-                    })
-                    .collect();
-                let result = match call.function.body {
-                    FunctionBody::Scalar(function) => function(context, &values).ok(),
-                    FunctionBody::TypedScalar(function) => {
-                        function(context, &values, &call.argument_types, call.ty.oid).ok()
-                    }
-                    _ => None,
-                };
-                result.map(|value| Expr::Constant { value, ty: call.ty })
-            } else {
-                None
-            }
-        }
-        Expr::Cast(cast) => match &cast.operand {
-            Expr::Constant { value, .. } => {
-                let immutable = match cast.path.made_function() {
-                    Some(function) => function.volatility == Volatility::Immutable,
-                    None => !matches!(cast.path, functions::CastPath::InputOutput { .. }),
-                };
-                let from_literal = matches!(
-                    cast.path,
-                    functions::CastPath::InputOutput { source: oid::UNKNOWN, .. }
-                );
-                (immutable || from_literal || value.is_null() && cast.path.is_strict())
-                    .then(|| {
-                        apply_cast(context, &cast.path, value, cast.ty.modifier, cast.explicit).ok()
-                    })
-                    .flatten()
-                    .map(|value| Expr::Constant { value, ty: cast.ty })
-            }
-            _ => None,
-        },
+            Expr::Call(call) => fold_call(call, context),
+        Expr::Cast(cast) => fold_cast(cast, context),
         Expr::And(terms) => logic(terms, true),
         Expr::Or(terms) => logic(terms, false),
         Expr::Not(operand) => match &mut **operand {
@@ -156,6 +106,55 @@ Expr::Constant { value, .. } => Some(boolean(Some(value.is_null() != *negated)))
         }
     }
     compare_as_dates(expr);
+}
+
+fn fold_call(call: &Call, context: &dyn EvalContext) -> Option<Expr> {
+    let all_constant = call.arguments.iter().all(is_constant);
+    let strict_null = call.function.strict
+        && call
+            .arguments
+            .iter()
+            .any(|argument| matches!(argument, Expr::Constant { value: Datum::Null, .. }));
+    if call.function.kind != FunctionKind::Scalar
+        || call.function.volatility == Volatility::Volatile
+    {
+        None
+    } else if strict_null {
+        Some(Expr::Constant { value: Datum::Null, ty: call.ty })
+    } else if all_constant && call.function.volatility == Volatility::Immutable {
+        let values: Vec<Datum> = call
+            .arguments
+            .iter()
+            .map(|argument| match argument {
+                Expr::Constant { value, .. } => value.clone(),
+                _ => Datum::Null,
+            })
+            .collect();
+        let result = match call.function.body {
+            FunctionBody::Scalar(function) => function(context, &values).ok(),
+            FunctionBody::TypedScalar(function) => {
+                function(context, &values, &call.argument_types, call.ty.oid).ok()
+            }
+            _ => None,
+        };
+        result.map(|value| Expr::Constant { value, ty: call.ty })
+    } else {
+        None
+    }
+}
+
+fn fold_cast(cast: &Cast, context: &dyn EvalContext) -> Option<Expr> {
+    let Expr::Constant { value, .. } = &cast.operand else { return None };
+    let immutable = match cast.path.made_function() {
+        Some(function) => function.volatility == Volatility::Immutable,
+        None => !matches!(cast.path, functions::CastPath::InputOutput { .. }),
+    };
+    let from_literal =
+        matches!(cast.path, functions::CastPath::InputOutput { source: oid::UNKNOWN, .. });
+    (immutable || from_literal || value.is_null() && cast.path.is_strict())
+        .then(|| apply_cast(context, &cast.path, value, cast.ty.modifier, cast.explicit).ok())
+        .flatten()
+        .map(|value| Expr::Constant { value, ty: cast.ty })
 }
 
 /// Expands `expression BETWEEN low AND high` to two comparisons, which indexes and estimates can

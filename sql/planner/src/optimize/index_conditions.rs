@@ -1,11 +1,12 @@
 //! Matches one condition with one column of a B-tree or hash index.
 
-use functions::{CastContext, CastPath, apply_cast, find_cast};
+use functions::{CastContext, CastPath, FunctionDef, apply_cast, find_cast};
 use types::{Array, Datum, Oid, SqlType, oid};
 
 use super::index_shape::KeyShape;
 use super::patterns;
 use super::physical::Planner;
+use super::quantified::any_as_bound;
 use super::selectivity::{Comparison, comparison, stripped};
 use crate::expression::{Cast, Expr};
 use crate::families::{self, Family};
@@ -17,11 +18,12 @@ use crate::walk::{self, type_of};
 #[derive(Clone, Copy)]
 pub enum Condition<'e> {
     Term(&'e Expr),
-    /// One pair of a row comparison. Both operands have one type.
+    /// A comparison that a term implies: one pair of a row comparison, or the bound of `< ANY`.
     Compared(&'e Expr, Comparison, &'e Expr),
 }
 
-pub enum Use {
+/// How a condition restricts one key column.
+pub enum KeyConstraint {
     Equal(EqualTo),
     NotNull,
     /// The flag tells whether all keys between the bounds satisfy the condition.
@@ -101,17 +103,21 @@ impl Planner<'_> {
         fits.then_some(&other.operand)
     }
 
-    pub(super) fn index_use(
+    pub(super) fn key_constraint(
         &self,
         table: &Table,
         condition: Condition<'_>,
         key: &KeyShape,
-    ) -> Option<Use> {
+    ) -> Option<KeyConstraint> {
         let term = match condition {
             Condition::Term(term) => term,
             Condition::Compared(..) if self.holds_text_search(key.ty.oid) => return None,
             Condition::Compared(left, kind, right) => {
-                return self.comparison_use(table, (unwidened(left), kind, unwidened(right)), key);
+                return self.comparison_constraint(
+                    table,
+                    (unwidened(left), kind, unwidened(right)),
+                    key,
+                );
             }
         };
         let ty = key.ty;
@@ -123,13 +129,8 @@ impl Planner<'_> {
         let free = |expr: &Expr| is_known(expr, table);
         let is_key = |expr: &Expr| walk::same(stripped(expr), stripped(&key.expression));
         match term {
-            Expr::IsNull { operand, negated }
-                if is_key(operand) && !families::is_composite(self.catalog.types(), operand) =>
-            {
-                match negated {
-                    false => Some(Use::Equal(EqualTo::IsNull)),
-                    true => (!key.not_null).then_some(Use::NotNull),
-                }
+            Expr::IsNull { operand, negated } if is_key(operand) => {
+                self.null_test(operand, *negated, key)
             }
             Expr::InList { operand, list, equal, negated: false } if is_key(operand) => {
                 if Family::of_operator(equal).is_none() || !list.iter().all(free) {
@@ -146,59 +147,99 @@ impl Planner<'_> {
                     && list.iter().all(free);
                 fits.then(|| self.any_of(list, wide, key))?
             }
-            Expr::AnyAll { operand, array, function, all: false } if is_key(operand) => {
-                if crate::explain::deparse::operator_name(function.oid) != Some("=") || !free(array)
-                {
-                    return None;
+            Expr::AnyAll { operand, array, function, all: false }
+                if is_key(operand) && free(array) =>
+            {
+                if crate::explain::deparse::operator_name(function.oid) == Some("=") {
+                    return self.any_element(operand, function, array, key);
                 }
-                let element =
-                    functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
-                let searched = searched_type(key, operand);
-                if element == searched
-                    || has_same_keys(key, element)
-                    || Family::of_operator(function) == Some(Family::Text)
-                {
-                    return Some(Use::Equal(EqualTo::AnyOf((**array).clone())));
-                }
-                let (Expr::Constant { value: Datum::Array(dates), .. }, oid::DATE) =
-                    (&**array, element)
-                else {
-                    return None;
-                };
-                let ty = SqlType::new(element);
-                let list =
-                    dates.elements.iter().map(|day| Expr::Constant { value: day.clone(), ty });
-                self.any_of(&list.collect::<Vec<_>>(), searched, key)
+                let (operand, kind, bound) = any_as_bound(self.catalog.types(), term)?;
+                self.key_constraint(table, Condition::Compared(operand, kind, &bound), key)
             }
             Expr::BooleanTest { operand, value: Some(value), negated: false }
                 if ty.oid == oid::BOOL && is_key(operand) =>
             {
-                Some(Use::Equal(EqualTo::Value(Expr::Constant { value: Datum::Bool(*value), ty })))
+                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                    value: Datum::Bool(*value),
+                    ty,
+                })))
             }
             _ if ty.oid == oid::BOOL && is_key(term) => {
-                Some(Use::Equal(EqualTo::Value(Expr::Constant {
+                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
                     value: Datum::Bool(true),
                     ty: SqlType::new(oid::BOOL),
                 })))
             }
-            Expr::Not(inner) if is_key(inner) => Some(Use::Equal(EqualTo::Value(Expr::Constant {
-                value: Datum::Bool(false),
-                ty: SqlType::new(oid::BOOL),
-            }))),
-            Expr::Not(inner) if !self.holds_text_search(ty.oid) => {
-                let (left, kind, right) = comparison(inner)?;
-                self.comparison_use(table, (left, opposite(kind), right), key)
+            Expr::Not(inner) if is_key(inner) => {
+                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                    value: Datum::Bool(false),
+                    ty: SqlType::new(oid::BOOL),
+                })))
             }
+            Expr::Not(inner) => match &**inner {
+                Expr::IsNull { operand, negated } => self.null_test(operand, !negated, key),
+                _ if self.holds_text_search(ty.oid) => None,
+                inner => {
+                    let (left, kind, right) = comparison(inner)?;
+                    self.comparison_constraint(table, (left, kind.negated(), right), key)
+                }
+            },
             Expr::Call(call) => match comparison(term) {
-                Some(parts) => self.comparison_use(table, parts, key),
+                Some((left, kind, right)) => {
+                    self.comparison_constraint(table, (left, kind, right), key).or_else(|| {
+                        let narrow = (unwidened(left), kind, unwidened(right));
+                        let is_widened =
+                            !std::ptr::eq(narrow.0, left) || !std::ptr::eq(narrow.2, right);
+                        is_widened.then(|| self.comparison_constraint(table, narrow, key))?
+                    })
+                }
                 None => like_prefix(call, key),
             },
             _ => None,
         }
     }
 
+    /// A search for `operand IS NULL`, or with `negated` for `IS NOT NULL`.
+    fn null_test(&self, operand: &Expr, negated: bool, key: &KeyShape) -> Option<KeyConstraint> {
+        if !walk::same(stripped(operand), stripped(&key.expression))
+            || families::is_composite(self.catalog.types(), operand)
+        {
+            return None;
+        }
+        match negated {
+            false => Some(KeyConstraint::Equal(EqualTo::IsNull)),
+            true => (!key.not_null).then_some(KeyConstraint::NotNull),
+        }
+    }
+
+    /// A search for `operand = ANY (array)`, where `equal` is the operator's function.
+    fn any_element(
+        &self,
+        operand: &Expr,
+        equal: &FunctionDef,
+        array: &Expr,
+        key: &KeyShape,
+    ) -> Option<KeyConstraint> {
+        let element =
+            functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
+        let searched = searched_type(key, operand);
+        if element == searched
+            || has_same_keys(key, element)
+            || Family::of_operator(equal) == Some(Family::Text)
+        {
+            return Some(KeyConstraint::Equal(EqualTo::AnyOf(array.clone())));
+        }
+        let (Expr::Constant { value: Datum::Array(dates), .. }, oid::DATE) = (array, element)
+        else {
+            return None;
+        };
+        let ty = SqlType::new(element);
+        let list = dates.elements.iter().map(|day| Expr::Constant { value: day.clone(), ty });
+        self.any_of(&list.collect::<Vec<_>>(), searched, key)
+    }
+
     /// A search for each of the values, converted to `element`.
-    fn any_of(&self, list: &[Expr], element: Oid, key: &KeyShape) -> Option<Use> {
+    fn any_of(&self, list: &[Expr], element: Oid, key: &KeyShape) -> Option<KeyConstraint> {
         let items = list.iter().map(|item| self.search_value(item, element, key));
         let items: Vec<Expr> = items.collect::<Option<_>>()?;
         let array = functions::type_catalog::array_type(self.catalog.types(), element);
@@ -209,7 +250,7 @@ impl Planner<'_> {
                 _ => None,
             })
             .collect();
-        Some(Use::Equal(EqualTo::AnyOf(match values {
+        Some(KeyConstraint::Equal(EqualTo::AnyOf(match values {
             Some(values) => Expr::Constant {
                 value: Datum::Array(Array::from_elements(element, values).into()),
                 ty: SqlType::new(array),
@@ -218,53 +259,44 @@ impl Planner<'_> {
         })))
     }
 
-    fn comparison_use(
+    fn comparison_constraint(
         &self,
         table: &Table,
         (left, kind, right): (&Expr, Comparison, &Expr),
         key: &KeyShape,
-    ) -> Option<Use> {
+    ) -> Option<KeyConstraint> {
         let search = |operand: &Expr, kind: Comparison, other: &Expr| {
             if !walk::same(stripped(operand), stripped(&key.expression)) {
                 let value = self.padded_domain_value(key, operand, other)?;
                 let fits = kind == Comparison::Equal && is_known(value, table);
-                return fits.then(|| Use::Equal(EqualTo::Value(value.clone())));
+                return fits.then(|| KeyConstraint::Equal(EqualTo::Value(value.clone())));
             }
             if !is_known(other, table) {
                 return None;
             }
             let ty = searched_type(key, operand);
             let Some(value) = self.search_value(other, ty, key) else {
-                return local_time_use(ty, kind, other);
+                return local_time_constraint(ty, kind, other);
             };
             let bound = |inclusive| Some(Bound { value: value.clone(), inclusive });
             Some(match kind {
-                Comparison::Equal => Use::Equal(EqualTo::Value(value)),
+                Comparison::Equal => KeyConstraint::Equal(EqualTo::Value(value)),
                 Comparison::NotEqual => {
                     let Expr::Constant { value: Datum::Bool(value), ty } = value else {
                         return None;
                     };
-                    Use::Equal(EqualTo::Value(Expr::Constant { value: Datum::Bool(!value), ty }))
+                    KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                        value: Datum::Bool(!value),
+                        ty,
+                    }))
                 }
-                Comparison::Greater => Use::Between(bound(false), None, true),
-                Comparison::GreaterOrEqual => Use::Between(bound(true), None, true),
-                Comparison::Less => Use::Between(None, bound(false), true),
-                Comparison::LessOrEqual => Use::Between(None, bound(true), true),
+                Comparison::Greater => KeyConstraint::Between(bound(false), None, true),
+                Comparison::GreaterOrEqual => KeyConstraint::Between(bound(true), None, true),
+                Comparison::Less => KeyConstraint::Between(None, bound(false), true),
+                Comparison::LessOrEqual => KeyConstraint::Between(None, bound(true), true),
             })
         };
         search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
-    }
-}
-
-/// The comparison that is true exactly where this one is false.
-fn opposite(kind: Comparison) -> Comparison {
-    match kind {
-        Comparison::Equal => Comparison::NotEqual,
-        Comparison::NotEqual => Comparison::Equal,
-        Comparison::Less => Comparison::GreaterOrEqual,
-        Comparison::LessOrEqual => Comparison::Greater,
-        Comparison::Greater => Comparison::LessOrEqual,
-        Comparison::GreaterOrEqual => Comparison::Less,
     }
 }
 
@@ -288,7 +320,7 @@ pub fn unwidened(operand: &Expr) -> &Expr {
 
 /// Bounds for a `date` or `timestamp` key that is compared with a more precise type. Several keys
 /// may equal the value, or none.
-fn local_time_use(ty: Oid, kind: Comparison, value: &Expr) -> Option<Use> {
+fn local_time_constraint(ty: Oid, kind: Comparison, value: &Expr) -> Option<KeyConstraint> {
     let function = match (ty, type_of(value).oid) {
         (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
         (oid::TIMESTAMP, oid::TIMESTAMPTZ) => &intrinsics::TIMESTAMP_BOUND,
@@ -300,10 +332,14 @@ fn local_time_use(ty: Oid, kind: Comparison, value: &Expr) -> Option<Use> {
         Some(Bound { value, inclusive: true })
     };
     Some(match kind {
-        Comparison::Equal => Use::Between(bound(false), bound(true), false),
+        Comparison::Equal => KeyConstraint::Between(bound(false), bound(true), false),
         Comparison::NotEqual => return None,
-        Comparison::Greater | Comparison::GreaterOrEqual => Use::Between(bound(false), None, false),
-        Comparison::Less | Comparison::LessOrEqual => Use::Between(None, bound(true), false),
+        Comparison::Greater | Comparison::GreaterOrEqual => {
+            KeyConstraint::Between(bound(false), None, false)
+        }
+        Comparison::Less | Comparison::LessOrEqual => {
+            KeyConstraint::Between(None, bound(true), false)
+        }
     })
 }
 
@@ -315,7 +351,7 @@ fn searched_type(key: &KeyShape, operand: &Expr) -> Oid {
 }
 
 /// The range for a pattern with a fixed prefix. It relies on strings being ordered by their bytes.
-fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
+fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<KeyConstraint> {
     let ty = key.ty;
     let [operand, Expr::Constant { value: Datum::Text(pattern), .. }] = call.arguments.as_slice()
     else {
@@ -328,8 +364,8 @@ fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
         return None;
     }
     let (prefix, is_whole) = match crate::explain::deparse::operator_name(call.function.oid)? {
-        "~~" => patterns::like_start(pattern)?,
-        "~" => (patterns::regular_start(pattern)?, false),
+        "~~" => patterns::like_fixed_prefix(pattern)?,
+        "~" => (patterns::regex_prefix(pattern)?, false),
         "^@" => (pattern.to_string(), false),
         _ => return None,
     };
@@ -338,10 +374,14 @@ fn like_prefix(call: &crate::expression::Call, key: &KeyShape) -> Option<Use> {
         Some(Bound { value, inclusive })
     };
     if is_whole {
-        return Some(Use::Between(bound(prefix.clone(), true), bound(prefix, true), false));
+        return Some(KeyConstraint::Between(
+            bound(prefix.clone(), true),
+            bound(prefix, true),
+            false,
+        ));
     }
     let mut end = prefix.clone();
     let top = end.pop()?;
     end.push((u32::from(top) + 1..=0x10_ffff).find_map(char::from_u32)?);
-    Some(Use::Between(bound(prefix, true), bound(end, false), false))
+    Some(KeyConstraint::Between(bound(prefix, true), bound(end, false), false))
 }

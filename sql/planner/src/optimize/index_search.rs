@@ -6,7 +6,7 @@
 use types::Datum;
 
 use super::implied::implied;
-use super::index_conditions::{Condition, Use};
+use super::index_conditions::{Condition, KeyConstraint};
 use super::index_shape::{IndexShape, KeyShape};
 use super::physical::Planner;
 use super::selectivity::{Comparison, as_column};
@@ -39,7 +39,7 @@ pub struct IndexSearch {
 
 /// One index of a table.
 #[derive(Clone, Copy)]
-pub struct Searched<'a> {
+pub struct TableIndex<'a> {
     pub table: &'a Table,
     pub index: &'a catalog::Index,
     pub shape: &'a IndexShape,
@@ -56,7 +56,7 @@ struct Matched {
 impl Planner<'_> {
     /// All searches of the index. The first is the range of the leading columns, even if they have
     /// no condition.
-    pub(super) fn index_searches(&self, of: Searched<'_>, terms: &[&Expr]) -> Vec<IndexSearch> {
+    pub(super) fn index_searches(&self, of: TableIndex<'_>, terms: &[&Expr]) -> Vec<IndexSearch> {
         let conditions: Vec<Condition<'_>> =
             terms.iter().map(|term| Condition::Term(term)).collect();
         let leading = self.search_of(of, terms, self.matched(of, &conditions, 0));
@@ -73,19 +73,21 @@ impl Planner<'_> {
 
     /// The range of the index's leading columns, skipping up to `skipped` columns that have no
     /// condition.
-    fn matched(&self, of: Searched<'_>, conditions: &[Condition<'_>], skipped: usize) -> Matched {
+    fn matched(&self, of: TableIndex<'_>, conditions: &[Condition<'_>], skipped: usize) -> Matched {
         let none = vec![false; conditions.len()];
         let mut found = Matched { range: IndexRange::default(), used: none.clone(), exact: none };
         let mut skips = skipped;
         for key in &of.shape.keys {
             let uses = conditions.iter().enumerate().filter_map(|(place, condition)| {
-                Some((place, self.index_use(of.table, *condition, key)?))
+                Some((place, self.key_constraint(of.table, *condition, key)?))
             });
-            let mut uses: Vec<(usize, Use)> = uses.collect();
-            let equal = uses.iter().position(|one| matches!(one.1, Use::Equal(EqualTo::Value(_))));
-            let equal =
-                equal.or_else(|| uses.iter().position(|one| matches!(one.1, Use::Equal(_))));
-            if let Some((place, Use::Equal(to))) = equal.map(|at| uses.swap_remove(at)) {
+            let mut uses: Vec<(usize, KeyConstraint)> = uses.collect();
+            let equal = uses
+                .iter()
+                .position(|one| matches!(one.1, KeyConstraint::Equal(EqualTo::Value(_))));
+            let equal = equal
+                .or_else(|| uses.iter().position(|one| matches!(one.1, KeyConstraint::Equal(_))));
+            if let Some((place, KeyConstraint::Equal(to))) = equal.map(|at| uses.swap_remove(at)) {
                 (found.used[place], found.exact[place]) = (true, true);
                 found.range.equal.push(to);
             } else if uses.is_empty() && skips > 0 {
@@ -101,7 +103,7 @@ impl Planner<'_> {
         found
     }
 
-    fn search_of(&self, of: Searched<'_>, terms: &[&Expr], matched: Matched) -> IndexSearch {
+    fn search_of(&self, of: TableIndex<'_>, terms: &[&Expr], matched: Matched) -> IndexSearch {
         let Matched { range, used, exact } = matched;
         let is_single = |to: &&EqualTo| matches!(to, EqualTo::Value(_) | EqualTo::IsNull);
         let values = range.equal.iter().filter(|to| matches!(to, EqualTo::Value(_))).count();
@@ -118,7 +120,7 @@ impl Planner<'_> {
     }
 
     /// The share of the table's rows that are in the index and satisfy these terms.
-    fn fraction(&self, of: Searched<'_>, consumed: Vec<&Expr>) -> f64 {
+    fn fraction(&self, of: TableIndex<'_>, consumed: Vec<&Expr>) -> f64 {
         let is_new = |part: &&Expr| !implied(self.catalog.types(), part, &consumed);
         let met = consumed.iter().copied().chain(of.shape.predicate.iter().filter(is_new));
         self.estimator(of.rows).all(&met.cloned().collect::<Vec<Expr>>())
@@ -127,7 +129,7 @@ impl Planner<'_> {
     /// One range for each alternative of the term at `place`, if each of them narrows the search.
     fn alternatives(
         &self,
-        of: Searched<'_>,
+        of: TableIndex<'_>,
         (terms, conditions): (&[&Expr], &[Condition<'_>]),
         place: usize,
         leading: &IndexSearch,
@@ -174,7 +176,7 @@ impl Planner<'_> {
     /// have few values.
     fn skip_scan(
         &self,
-        of: Searched<'_>,
+        of: TableIndex<'_>,
         (terms, conditions): (&[&Expr], &[Condition<'_>]),
         leading: &IndexSearch,
     ) -> Option<IndexSearch> {
@@ -203,13 +205,13 @@ impl Planner<'_> {
 impl Matched {
     /// Adds range bounds. Of several bounds on one side the scan uses the tightest, and their
     /// conditions stay in its filter.
-    fn add_bounds(&mut self, uses: Vec<(usize, Use)>) {
+    fn add_bounds(&mut self, uses: Vec<(usize, KeyConstraint)>) {
         let range = &mut self.range;
         // The conditions that the lower and the upper bound come from.
         let mut sources = [0; 2];
         for (place, found) in uses {
             match found {
-                Use::Between(low, high, mut is_exact) => {
+                KeyConstraint::Between(low, high, mut is_exact) => {
                     let sides = [(low, &mut range.low, true), (high, &mut range.high, false)];
                     for ((new, bound, is_low), source) in sides.into_iter().zip(&mut sources) {
                         let Some(new) = new else { continue };
@@ -224,11 +226,11 @@ impl Matched {
                     }
                     self.exact[place] = is_exact;
                 }
-                Use::NotNull => {
+                KeyConstraint::NotNull => {
                     range.not_null = true;
                     (self.used[place], self.exact[place]) = (true, true);
                 }
-                Use::Equal(_) => {}
+                KeyConstraint::Equal(_) => {}
             }
         }
     }

@@ -27,7 +27,7 @@ pub struct KeyShape {
 
 impl IndexShape {
     /// Whether the index has every row for which all terms are TRUE.
-    pub fn has_all(&self, planner: &Planner<'_>, terms: &[&Expr]) -> bool {
+    pub fn contains_all_rows(&self, planner: &Planner<'_>, terms: &[&Expr]) -> bool {
         let types = planner.catalog.types();
         self.predicate.iter().all(|condition| implied(types, condition, terms))
     }
@@ -76,6 +76,7 @@ impl Planner<'_> {
         let mut predicate = Vec::new();
         if let Some(sql) = &index.predicate {
             walk::conjuncts(self.index_expression(table, sql)?, &mut predicate);
+            super::booleans::normalize_terms(&mut predicate);
         }
         Some(IndexShape { keys, predicate })
     }

@@ -14,10 +14,10 @@ use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation, Table};
 use crate::{tree, walk};
 
 /// The cost of restarting a parameterized right side.
-pub const RUN: f64 = 1.0;
+pub const RESTART_COST: f64 = 1.0;
 
 /// A right side with the keys pushed into it.
-pub struct Keyed {
+pub struct ParameterizedSide {
     pub right: Logical,
     /// Over the left row.
     pub parameters: Vec<(ExecParameter, Expr)>,
@@ -40,7 +40,12 @@ pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
 impl Planner<'_> {
     /// The right side with the join keys pushed into it, if `runs` executions should cost less than
     /// reading all of it.
-    pub(super) fn keyed(&mut self, right: &mut Logical, on: &[Expr], runs: f64) -> Option<Keyed> {
+    pub(super) fn keyed(
+        &mut self,
+        right: &mut Logical,
+        on: &[Expr],
+        runs: f64,
+    ) -> Option<ParameterizedSide> {
         if matches!(right, Logical::Table(_))
             || runs * self.cost_by_keys(right, on)? >= size(self, right).1
             || tree::is_volatile(right, &mut self.columns.subqueries)
@@ -58,7 +63,7 @@ impl Planner<'_> {
                 others.push(term);
             }
         }
-        Some(Keyed { right: push(right.clone(), pushed), parameters, on: others })
+        Some(ParameterizedSide { right: push(right.clone(), pushed), parameters, on: others })
     }
 
     /// The cost of finding the rows of `side` that match one row of the other side; `None` if no
@@ -66,7 +71,7 @@ impl Planner<'_> {
     pub(super) fn cost_by_keys(&self, side: &Logical, on: &[Expr]) -> Option<f64> {
         let columns = on.iter().filter_map(|term| key_of(term, side));
         let costs = columns.filter_map(|(column, _)| self.cost_by_column(side, column));
-        costs.min_by(f64::total_cmp).map(|cost| cost + RUN)
+        costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
     }
 
     /// The cost of one search by an equality on the column. Mirrors how [`push`] moves such an
@@ -119,7 +124,7 @@ impl Planner<'_> {
             shape.is_some_and(|shape| {
                 let mut open = shape.keys.iter().filter(|key| !is_fixed(&key.expression, table));
                 open.next().is_some_and(|key| as_column(&key.expression) == Some(column))
-                    && shape.has_all(self, &terms)
+                    && shape.contains_all_rows(self, &terms)
             })
         });
         let costs = indexes.map(|(_, index)| {

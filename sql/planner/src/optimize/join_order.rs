@@ -34,7 +34,7 @@ const LOOKUP_RANGE: f64 = 2.0;
 const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
 /// The cost of a nested loop for each pair of rows.
-pub const PAIR: f64 = 0.0125;
+pub const PAIR_COST: f64 = 0.0125;
 
 /// The cost of looking up the matches of one left row. `holds_row`: the index entry has the needed
 /// columns, so no fetch follows.
@@ -108,7 +108,7 @@ pub struct Filter {
 /// The fraction of left rows that have a match, assuming that the side with fewer distinct values
 /// has a subset of the other's. This is PostgreSQL's `eqjoinsel_semi` without its lists of common
 /// values.
-pub fn partnered(
+pub fn match_fraction(
     planner: &Planner<'_>,
     on: &[Expr],
     is_right: &dyn Fn(ColumnId) -> bool,
@@ -140,12 +140,12 @@ pub fn partnered(
 }
 
 /// The fraction of the left rows that a semi- or anti-join keeps.
-pub fn kept_fraction(kind: JoinKind, partnered: f64) -> f64 {
+pub fn kept_fraction(kind: JoinKind, match_fraction: f64) -> f64 {
     match kind {
-        JoinKind::Semi => partnered.max(1e-6),
+        JoinKind::Semi => match_fraction.max(1e-6),
         // Assume that an anti-join keeps some rows even if all values seem to match; otherwise the
         // query would be pointless.
-        _ => (1.0 - partnered).max(0.02),
+        _ => (1.0 - match_fraction).max(0.02),
     }
 }
 
@@ -301,6 +301,58 @@ pub fn best(
     if count <= 1 || count > MAXIMUM_INPUTS {
         return as_written();
     }
+    let mut leaves = leaves_of(planner, nodes, filters);
+    let terms: Vec<&Expr> =
+        terms.iter().chain(filters.iter().flat_map(|filter| &filter.on)).collect();
+    let joined: Vec<Term> = terms
+        .iter()
+        .map(|term| {
+            let term: &Expr = term;
+            let set = places(nodes, std::slice::from_ref(term));
+            let rows = leaves
+                .iter()
+                .enumerate()
+                .filter(|(place, _)| set >> place & 1 == 1)
+                .map(|(_, leaf)| leaf.rows)
+                .fold(1.0, f64::max);
+            Term {
+                set,
+                selectivity: planner.estimator(rows).of(term),
+                is_equal: matches!(comparison(term), Some((_, Comparison::Equal, _))),
+                class: classes.place(term),
+            }
+        })
+        .collect();
+    add_searches(planner, nodes, &terms, &joined, &mut leaves);
+    let mut search =
+        Search { leaves, terms: joined, classes: classes.sets.len(), keeps_order: false };
+    let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
+    let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
+    let Some(mut all_rows) = search.best(&starts) else { return as_written() };
+    if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
+        let fraction = limit / all_rows.rows;
+        let start = |(node, leaf): (&Logical, &Leaf)| {
+            let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| node.makes(id));
+            let mut own = need.clone();
+            own.keep_order_while(is_own);
+            own.limit.filter(|_| leaf.depends == 0)?;
+            Some((leaf.rows * fraction, planner.first_rows_cost(node, &own.order, fraction)?))
+        };
+        let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
+        search.keeps_order = !need.order.is_empty();
+        if search.keeps_order {
+            all_rows.cost += planner.settings.sort_cost(all_rows.rows);
+        }
+        if let Some(first_rows) = search.best(&starts).filter(|one| one.cost <= all_rows.cost) {
+            return JoinOrder { order: first_rows.order, stops_early: true };
+        }
+    }
+    JoinOrder { order: all_rows.order, stops_early: false }
+}
+
+/// The size and the dependencies of each input. The last `nodes` are the right sides of the `filters`.
+fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -> Vec<Leaf> {
+    let count = nodes.len();
     let inner = count - filters.len();
     let mut leaves = Vec::with_capacity(count);
     for place in 0..count {
@@ -326,8 +378,8 @@ pub fn best(
                 .map(|(_, leaf): (usize, &Leaf)| leaf.rows)
                 .fold(1.0, f64::max);
             let is_right = |id| nodes[place].makes(id);
-            let partnered = partnered(planner, &filter.on, &is_right, left_rows, rows);
-            keeps = Some(kept_fraction(filter.kind, partnered));
+            let match_fraction = match_fraction(planner, &filter.on, &is_right, left_rows, rows);
+            keeps = Some(kept_fraction(filter.kind, match_fraction));
         }
         let all_rows = match &nodes[place] {
             Logical::Table(table) if !table.relation.is_virtual() => planner.table_size(table).0,
@@ -343,29 +395,19 @@ pub fn best(
             keyed: Vec::new(),
         });
     }
-    let terms: Vec<&Expr> =
-        terms.iter().chain(filters.iter().flat_map(|filter| &filter.on)).collect();
-    let joined: Vec<Term> = terms
-        .iter()
-        .map(|term| {
-            let term: &Expr = term;
-            let set = places(nodes, std::slice::from_ref(term));
-            let rows = leaves
-                .iter()
-                .enumerate()
-                .filter(|(place, _)| set >> place & 1 == 1)
-                .map(|(_, leaf)| leaf.rows)
-                .fold(1.0, f64::max);
-            Term {
-                set,
-                selectivity: planner.estimator(rows).of(term),
-                is_equal: matches!(comparison(term), Some((_, Comparison::Equal, _))),
-                class: classes.place(term),
-            }
-        })
-        .collect();
+    leaves
+}
+
+/// Records how each input can be searched by the join `terms`, which `joined` describes.
+fn add_searches(
+    planner: &Planner<'_>,
+    nodes: &[Logical],
+    terms: &[&Expr],
+    joined: &[Term],
+    leaves: &mut [Leaf],
+) {
     for (place, node) in nodes.iter().enumerate() {
-        leaves[place].lookups = lookups(planner, node, place, &terms, &joined);
+        leaves[place].lookups = lookups(planner, node, place, terms, joined);
         if let Logical::Table(table) = node {
             let searching: Vec<&Expr> =
                 terms.iter().copied().filter(|term| is_search_term(term, table)).collect();
@@ -374,37 +416,13 @@ pub fn best(
             let cost = planner.search_cost(table, &searching).filter(|_| others != 0);
             leaves[place].keyed.extend(cost.map(|cost| (others, cost)));
         } else {
-            let keyed = terms.iter().zip(&joined).filter_map(|(term, about)| {
+            let keyed = terms.iter().zip(joined).filter_map(|(term, about)| {
                 let cost = planner.cost_by_keys(node, std::slice::from_ref(*term))?;
                 Some((about.set & !(1 << place), cost))
             });
             leaves[place].keyed = keyed.filter(|(others, _)| *others != 0).collect();
         }
     }
-    let mut search =
-        Search { leaves, terms: joined, classes: classes.sets.len(), keeps_order: false };
-    let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
-    let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
-    let Some(mut all_rows) = search.best(&starts) else { return as_written() };
-    if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
-        let fraction = limit / all_rows.rows;
-        let start = |(node, leaf): (&Logical, &Leaf)| {
-            let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| node.makes(id));
-            let mut own = need.clone();
-            own.keep_order_while(is_own);
-            own.limit.filter(|_| leaf.depends == 0)?;
-            Some((leaf.rows * fraction, planner.first_rows_cost(node, &own.order, fraction)?))
-        };
-        let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
-        search.keeps_order = !need.order.is_empty();
-        if search.keeps_order {
-            all_rows.cost += planner.settings.sort_cost(all_rows.rows);
-        }
-        if let Some(first_rows) = search.best(&starts).filter(|one| one.cost <= all_rows.cost) {
-            return JoinOrder { order: first_rows.order, stops_early: true };
-        }
-    }
-    JoinOrder { order: all_rows.order, stops_early: false }
 }
 
 /// The set of inputs whose columns the terms use.
@@ -469,7 +487,7 @@ fn lookups(
     indexes
         .filter_map(|(position, index)| {
             let shape = planner.index_shape(table, position)?;
-            if !shape.has_all(planner, &known) {
+            if !shape.contains_all_rows(planner, &known) {
                 return None;
             }
             let columns: Vec<KeyColumn> = shape.keys.iter().map_while(key_column).collect();
@@ -609,7 +627,7 @@ pub fn joined_rows(
         JoinKind::Full => all.max(left + right),
         JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
             let is_right = |id| right_side.makes(id);
-            left * kept_fraction(kind, partnered(planner, on, &is_right, left, right))
+            left * kept_fraction(kind, match_fraction(planner, on, &is_right, left, right))
         }
     };
     rows.max(1.0)
@@ -665,7 +683,7 @@ impl Search {
             None => (rows * leaf.rows * selectivity).max(1.0),
         };
         let hash = leaf.cost + (rows + leaf.rows * 1.5) * 0.01;
-        let pairs = leaf.cost + rows.max(1.0) * leaf.rows * PAIR;
+        let pairs = leaf.cost + rows.max(1.0) * leaf.rows * PAIR_COST;
         let step = match (equal, self.keeps_order) {
             (true, false) => hash.min(look_up),
             (true, true) | (false, _) => pairs.min(look_up),

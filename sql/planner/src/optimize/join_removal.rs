@@ -11,7 +11,7 @@ use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
-pub fn is_useless(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> bool {
+pub fn is_removable(planner: &mut Planner<'_>, join: &mut Join, need: &Need) -> bool {
     if join.kind != JoinKind::Left || need.columns.iter().any(|id| join.right.makes(*id)) {
         return false;
     }

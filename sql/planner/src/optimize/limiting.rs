@@ -120,7 +120,7 @@ impl Planner<'_> {
         let mut estimate = Estimate::default();
         for (input, columns) in operation.inputs {
             let planned = self.plan(input, &Need::of(&columns))?;
-            let planned = self.exactly(planned, &columns)?;
+            let planned = self.project_to(planned, &columns)?;
             estimate.total_cost += planned.plan.estimate.total_cost;
             inputs.push(Box::new(planned.plan));
         }

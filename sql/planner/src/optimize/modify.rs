@@ -12,7 +12,10 @@ use super::physical::{Need, Physical, Planner};
 use crate::CatalogView;
 use crate::bind::BoundStatement;
 use crate::expression::Expr;
-use crate::logical::{Bound, BoundMergeAction, ColumnId, Columns, Logical, system_columns};
+use crate::logical::{
+    Bound, BoundDelete, BoundInsert, BoundMerge, BoundMergeAction, BoundUpdate, ColumnId, Columns,
+    Logical, system_columns,
+};
 use crate::plan::{
     Access, ConflictAction, Cte, Delete, Estimate, Insert, Merge, MergeAction, MergeKind,
     OnConflict, Operator, OutputColumn, Plan, PolicyCheck, Statement, StatementKind, Update,
@@ -96,7 +99,7 @@ impl Planner<'_> {
                 let mut need = Need::of(&columns);
                 need.limit = if is_cursor { self.cursor_goal(&input) } else { None };
                 let planned = self.plan_tree(input, &need)?;
-                let planned = self.exactly(planned, &columns)?;
+                let planned = self.project_to(planned, &columns)?;
                 let mut plan = planned.plan;
                 let named: Vec<OutputColumn> = plan
                     .columns
@@ -111,114 +114,112 @@ impl Planner<'_> {
                 Ok(plan)
             }
             Bound::Insert(insert) => self.insert(*insert),
-            Bound::Update(update) => {
-                let update = *update;
-                let count = update.target.relation.columns.len();
-                let mut extra: Vec<Expr> =
-                    update.assignments.iter().map(|assignment| assignment.1.clone()).collect();
-                if let Some(returning) = &update.returning {
-                    extra.extend(returning.expressions.iter().cloned());
+            Bound::Update(update) => self.update(*update),
+            Bound::Delete(delete) => self.delete(*delete),
+            Bound::Merge(merge) => self.merge(*merge),
+        }
+    }
+
+    fn update(&mut self, update: BoundUpdate) -> SqlResult<Plan> {
+        let count = update.target.relation.columns.len();
+        let mut extra: Vec<Expr> =
+            update.assignments.iter().map(|assignment| assignment.1.clone()).collect();
+        if let Some(returning) = &update.returning {
+            extra.extend(returning.expressions.iter().cloned());
+        }
+        let input = self.row_input(update.input, update.old, count, &extra)?;
+        let mut assignments = update.assignments;
+        for assignment in &mut assignments {
+            self.finish(&mut assignment.1, &input.layout)?;
+        }
+        let mut layout: Vec<ColumnId> = (update.new..update.new + count).collect();
+        layout.extend(&input.layout);
+        layout.extend(system_columns(update.new, count));
+        let (returning, columns) = self.returning(update.returning, &layout)?;
+        let mut view_checks = update.view_checks;
+        for check in &mut view_checks {
+            self.finish(&mut check.condition, &layout)?;
+        }
+        let policy_checks = self.policy_checks(update.policy_checks, &layout)?;
+        let estimate = input.plan.estimate;
+        let node = Update {
+            target: update.target,
+            input: input.plan,
+            assignments,
+            returning,
+            view_checks,
+            policy_checks,
+            additions: update.additions,
+        };
+        Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
+    }
+
+    fn delete(&mut self, delete: BoundDelete) -> SqlResult<Plan> {
+        let count = delete.target.relation.columns.len();
+        let extra: Vec<Expr> = delete
+            .returning
+            .as_ref()
+            .map_or_else(Vec::new, |returning| returning.expressions.clone());
+        let input = self.row_input(delete.input, delete.old, count, &extra)?;
+        // Old row, then the input row (which begins with the old row again).
+        let mut layout: Vec<ColumnId> = (delete.old..delete.old + count).collect();
+        layout.extend(&input.layout);
+        let (returning, columns) = self.returning(delete.returning, &layout)?;
+        let estimate = input.plan.estimate;
+        let node = Delete { target: delete.target, input: input.plan, returning };
+        Ok(finished(Operator::Delete(Box::new(node)), columns, estimate))
+    }
+
+    fn merge(&mut self, merge: BoundMerge) -> SqlResult<Plan> {
+        let count = merge.target.relation.columns.len();
+        let mut extra = Vec::new();
+        for (_, condition, action) in &merge.actions {
+            extra.extend(condition.iter().cloned());
+            match action {
+                BoundMergeAction::Insert(values) => extra.extend(values.iter().cloned()),
+                BoundMergeAction::Update(assignments) => {
+                    extra.extend(assignments.iter().map(|pair| pair.1.clone()));
                 }
-                let input = self.row_input(update.input, update.old, count, &extra)?;
-                let mut assignments = update.assignments;
-                for assignment in &mut assignments {
-                    self.finish(&mut assignment.1, &input.layout)?;
-                }
-                let mut layout: Vec<ColumnId> = (update.new..update.new + count).collect();
-                layout.extend(&input.layout);
-                layout.extend(system_columns(update.new, count));
-                let (returning, columns) = self.returning(update.returning, &layout)?;
-                let mut view_checks = update.view_checks;
-                for check in &mut view_checks {
-                    self.finish(&mut check.condition, &layout)?;
-                }
-                let policy_checks = self.policy_checks(update.policy_checks, &layout)?;
-                let estimate = input.plan.estimate;
-                let node = Update {
-                    target: update.target,
-                    input: input.plan,
-                    assignments,
-                    returning,
-                    view_checks,
-                    policy_checks,
-                    additions: update.additions,
-                };
-                Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
-            }
-            Bound::Delete(delete) => {
-                let delete = *delete;
-                let count = delete.target.relation.columns.len();
-                let extra: Vec<Expr> = delete
-                    .returning
-                    .as_ref()
-                    .map_or_else(Vec::new, |returning| returning.expressions.clone());
-                let input = self.row_input(delete.input, delete.old, count, &extra)?;
-                // Old row, then the input row (which begins with the old row again).
-                let mut layout: Vec<ColumnId> = (delete.old..delete.old + count).collect();
-                layout.extend(&input.layout);
-                let (returning, columns) = self.returning(delete.returning, &layout)?;
-                let estimate = input.plan.estimate;
-                let node = Delete { target: delete.target, input: input.plan, returning };
-                Ok(finished(Operator::Delete(Box::new(node)), columns, estimate))
-            }
-            Bound::Merge(merge) => {
-                let merge = *merge;
-                let count = merge.target.relation.columns.len();
-                let mut extra = Vec::new();
-                for (_, condition, action) in &merge.actions {
-                    extra.extend(condition.iter().cloned());
-                    match action {
-                        BoundMergeAction::Insert(values) => extra.extend(values.iter().cloned()),
-                        BoundMergeAction::Update(assignments) => {
-                            extra.extend(assignments.iter().map(|pair| pair.1.clone()));
-                        }
-                        BoundMergeAction::Delete | BoundMergeAction::Nothing => {}
-                    }
-                }
-                if let Some(returning) = &merge.returning {
-                    extra.extend(returning.expressions.iter().cloned());
-                }
-                let input = self.row_input(merge.input, merge.old, count, &extra)?;
-                let mut actions = Vec::with_capacity(merge.actions.len());
-                for (matched, mut condition, action) in merge.actions {
-                    if let Some(condition) = &mut condition {
-                        self.finish(condition, &input.layout)?;
-                    }
-                    let action = match action {
-                        BoundMergeAction::Nothing => MergeKind::Nothing,
-                        BoundMergeAction::Delete => MergeKind::Delete,
-                        BoundMergeAction::Insert(mut values) => {
-                            for value in &mut values {
-                                self.finish(value, &input.layout)?;
-                            }
-                            MergeKind::Insert(values)
-                        }
-                        BoundMergeAction::Update(mut assignments) => {
-                            for assignment in &mut assignments {
-                                self.finish(&mut assignment.1, &input.layout)?;
-                            }
-                            MergeKind::Update(assignments)
-                        }
-                    };
-                    actions.push(MergeAction { matched, condition, action });
-                }
-                let mut layout: Vec<ColumnId> = (merge.new..merge.new + count).collect();
-                layout.extend(&input.layout);
-                layout.push(merge.action);
-                layout.extend(system_columns(merge.new, count));
-                let (returning, columns) = self.returning(merge.returning, &layout)?;
-                let estimate = input.plan.estimate;
-                let policy_checks = self.policy_checks(merge.policy_checks, &layout)?;
-                let node = Merge {
-                    target: merge.target,
-                    input: input.plan,
-                    actions,
-                    policy_checks,
-                    returning,
-                };
-                Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
+                BoundMergeAction::Delete | BoundMergeAction::Nothing => {}
             }
         }
+        if let Some(returning) = &merge.returning {
+            extra.extend(returning.expressions.iter().cloned());
+        }
+        let input = self.row_input(merge.input, merge.old, count, &extra)?;
+        let mut actions = Vec::with_capacity(merge.actions.len());
+        for (matched, mut condition, action) in merge.actions {
+            if let Some(condition) = &mut condition {
+                self.finish(condition, &input.layout)?;
+            }
+            let action = match action {
+                BoundMergeAction::Nothing => MergeKind::Nothing,
+                BoundMergeAction::Delete => MergeKind::Delete,
+                BoundMergeAction::Insert(mut values) => {
+                    for value in &mut values {
+                        self.finish(value, &input.layout)?;
+                    }
+                    MergeKind::Insert(values)
+                }
+                BoundMergeAction::Update(mut assignments) => {
+                    for assignment in &mut assignments {
+                        self.finish(&mut assignment.1, &input.layout)?;
+                    }
+                    MergeKind::Update(assignments)
+                }
+            };
+            actions.push(MergeAction { matched, condition, action });
+        }
+        let mut layout: Vec<ColumnId> = (merge.new..merge.new + count).collect();
+        layout.extend(&input.layout);
+        layout.push(merge.action);
+        layout.extend(system_columns(merge.new, count));
+        let (returning, columns) = self.returning(merge.returning, &layout)?;
+        let estimate = input.plan.estimate;
+        let policy_checks = self.policy_checks(merge.policy_checks, &layout)?;
+        let node =
+            Merge { target: merge.target, input: input.plan, actions, policy_checks, returning };
+        Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
     }
 
     /// Plans the input of UPDATE, DELETE or MERGE: the old full row, the row key, then the columns
@@ -240,13 +241,13 @@ impl Planner<'_> {
                 .filter(|id| (*id < old || *id > old + count) && input.makes(*id)),
         );
         let planned = self.plan_tree(input, &Need::of(&columns))?;
-        self.exactly(planned, &columns)
+        self.project_to(planned, &columns)
     }
 
-    fn insert(&mut self, insert: crate::logical::BoundInsert) -> SqlResult<Plan> {
+    fn insert(&mut self, insert: BoundInsert) -> SqlResult<Plan> {
         let count = insert.target.relation.columns.len();
         let planned = self.plan_tree(insert.input, &Need::of(&insert.columns))?;
-        let input = self.exactly(planned, &insert.columns)?;
+        let input = self.project_to(planned, &insert.columns)?;
         let mut both: Vec<ColumnId> = (insert.stored..insert.stored + count).collect();
         both.extend(insert.proposed..insert.proposed + count);
         both.extend(system_columns(insert.stored, count));

@@ -15,9 +15,9 @@ use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
 
 /// The default of `hnsw.ef_search`, at which the square root of the number of lists is read.
-const USUAL_EF_SEARCH: f64 = 40.0;
+const DEFAULT_EF_SEARCH: f64 = 40.0;
 /// The default `lists` option of an `ivfflat` index.
-const USUAL_LISTS: f64 = 100.0;
+const DEFAULT_LISTS: f64 = 100.0;
 /// The extra cost of fetching a row through the index instead of sequentially, in units of a
 /// sequential page read.
 const FETCHED_ROW: f64 = 0.08;
@@ -68,7 +68,7 @@ impl Planner<'_> {
     fn effort(&self, index: &Index) -> Effort {
         let setting = |name: &str| self.catalog.planner_setting(name)?.parse::<f64>().ok();
         if index.method == "hnsw" {
-            Effort::Root(setting("hnsw.ef_search").unwrap_or(USUAL_EF_SEARCH) / USUAL_EF_SEARCH)
+            Effort::Root(setting("hnsw.ef_search").unwrap_or(DEFAULT_EF_SEARCH) / DEFAULT_EF_SEARCH)
         } else {
             Effort::Lists(setting("ivfflat.probes").unwrap_or(1.0) as u32)
         }
@@ -103,7 +103,7 @@ impl Planner<'_> {
             },
             _ => None,
         });
-        implied(self.catalog.types(), &predicate, &[&filter])
+        implied(self.catalog.types(), &super::booleans::normalized(predicate), &[&filter])
     }
 }
 
@@ -111,7 +111,7 @@ impl Planner<'_> {
 fn lists_of(index: &Index, rows: f64) -> f64 {
     let option = index.options.iter().find(|(name, _)| name == "lists");
     let asked = option.and_then(|(_, value)| value.parse::<f64>().ok());
-    let lists = if index.method == "hnsw" { rows.sqrt() } else { asked.unwrap_or(USUAL_LISTS) };
+    let lists = if index.method == "hnsw" { rows.sqrt() } else { asked.unwrap_or(DEFAULT_LISTS) };
     lists.min(rows).max(1.0)
 }
 

@@ -43,7 +43,7 @@ impl Planner<'_> {
             operation.columns.iter().copied().filter(|id| need.has(*id)).collect();
         if inputs.len() <= 1 {
             return match inputs.pop() {
-                None => self.nothing(wanted),
+                None => self.empty_result(wanted),
                 Some((mut input, columns)) => {
                     let suffix = if table.is_target { "_1" } else { "" };
                     set_alias(&mut input, &format!("{}{suffix}", table.alias));
@@ -106,7 +106,7 @@ impl Planner<'_> {
     }
 
     /// An empty result, for when all partitions are pruned.
-    fn nothing(&mut self, columns: Vec<ColumnId>) -> SqlResult<Physical> {
+    fn empty_result(&mut self, columns: Vec<ColumnId>) -> SqlResult<Physical> {
         let nulls = columns
             .iter()
             .map(|id| Expr::Constant { value: Datum::Null, ty: self.columns.facts[*id].ty });

@@ -73,7 +73,7 @@ pub fn is_plain(pattern: &str) -> bool {
 
 /// The fixed prefix of a LIKE pattern, and whether it is the whole pattern. `None` if the prefix is
 /// malformed.
-pub fn like_start(pattern: &str) -> Option<(String, bool)> {
+pub fn like_fixed_prefix(pattern: &str) -> Option<(String, bool)> {
     let (mut start, mut characters) = (String::new(), pattern.chars());
     while let Some(character) = characters.next() {
         match character {
@@ -86,7 +86,7 @@ pub fn like_start(pattern: &str) -> Option<(String, bool)> {
 }
 
 /// The fixed prefix of an anchored regular expression.
-pub fn regular_start(pattern: &str) -> Option<String> {
+pub fn regex_prefix(pattern: &str) -> Option<String> {
     let rest = pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
     let is_literal =
         |character: &char| character.is_alphanumeric() || " @_-/:,=".contains(*character);
@@ -129,9 +129,9 @@ mod tests {
 
     #[test]
     fn pattern_prefix_is_shared_by_all_matches() {
-        assert_eq!(like_start(r"a\_b%c"), Some(("a_b".to_owned(), false)));
-        assert_eq!(like_start(r"a\%"), Some(("a%".to_owned(), true)));
-        assert_eq!(like_start("a\\"), None);
+        assert_eq!(like_fixed_prefix(r"a\_b%c"), Some(("a_b".to_owned(), false)));
+        assert_eq!(like_fixed_prefix(r"a\%"), Some(("a%".to_owned(), true)));
+        assert_eq!(like_fixed_prefix("a\\"), None);
         for (pattern, start) in [
             ("^abc.", Some("abc")),
             ("^abc+", Some("abc")),
@@ -141,7 +141,7 @@ mod tests {
             ("abc", None),
             ("(?i)^abc", None),
         ] {
-            assert_eq!(regular_start(pattern).as_deref(), start, "{pattern}");
+            assert_eq!(regex_prefix(pattern).as_deref(), start, "{pattern}");
         }
     }
 

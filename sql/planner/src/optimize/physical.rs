@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use catalog::Relation;
 use types::{Datum, SqlResult};
 
 use super::access::Access;
@@ -16,13 +17,15 @@ use super::join_order::{kept_of, least_kept, size};
 use super::order::{Presorted, has_one_value, never_null, provided};
 use super::selectivity::{Estimator, as_column};
 use super::{
-    disjunctions, fold, joins, laterals, postpone, push, row_goal, semi_join, sublinks, windows,
+    booleans, disjunctions, fold, joins, laterals, postpone, push, row_goal, semi_join, sublinks,
+    windows,
 };
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::expression::{ExecParameter, Expr, SortKey};
-use crate::logical::{ColumnId, Columns, Logical, Table};
+use crate::logical::{ColumnId, Columns, Logical, Recursive, Table};
 use crate::plan::{
-    Bitmap, Estimate, IndexRange, LockTarget, Operator, OutputColumn, Plan, Scan, ScanColumn,
+    Bitmap, Estimate, IndexRange, LockStrength, LockTarget, LockWait, Operator, OutputColumn, Plan,
+    Scan, ScanColumn,
 };
 use crate::walk;
 
@@ -138,20 +141,11 @@ impl<'a> Planner<'a> {
         let context = self.catalog.evaluation();
         node.expressions_mut(&mut |expr| fold::fold(expr, context));
         if let Logical::Filter { conditions, .. } = node {
-            let mut terms = Vec::with_capacity(conditions.len());
-            for term in std::mem::take(conditions) {
-                walk::conjuncts(term, &mut terms);
-            }
-            disjunctions::factor(&mut terms);
-            *conditions = terms;
-        }
-        if let Logical::Join(join) = node {
-            let mut terms = Vec::with_capacity(join.on.len());
-            for term in std::mem::take(&mut join.on) {
-                walk::conjuncts(term, &mut terms);
-            }
-            disjunctions::factor(&mut terms);
-            join.on = terms;
+            simplify_conjunction(conditions);
+        } else if let Logical::Join(join) = node {
+            simplify_conjunction(&mut join.on);
+        } else if let Logical::Table(table) = node {
+            booleans::normalize_terms(&mut table.filter);
         }
         for input in node.inputs_mut() {
             self.fold_tree(input);
@@ -184,35 +178,7 @@ impl<'a> Planner<'a> {
                 Ok(self.leaf(Operator::WorkingTable { id }, columns, rows, 0.02))
             }
             Logical::Join(join) => joins::plan_join(self, *join, need),
-            Logical::Filter { input, conditions } => {
-                // Conditions directly above inner joins take part in their planning.
-                let mut inner = need.clone().with(&conditions);
-                let input = match *input {
-                    Logical::Join(mut join)
-                        if join.kind == crate::plan::JoinKind::Inner
-                            && !self.settings.is_reference
-                            && !conditions.iter().any(walk::is_volatile) =>
-                    {
-                        join.on.extend(conditions);
-                        return joins::plan_join(self, *join, need);
-                    }
-                    window @ Logical::Window { .. } if !self.settings.is_reference => {
-                        windows::limited_by_rank(window, &conditions)
-                    }
-                    other => other,
-                };
-                if let Some(limit) = &mut inner.limit {
-                    *limit /=
-                        kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
-                }
-                let least = least_kept(&input, &conditions);
-                let input = self.plan(input, &inner)?;
-                let rows = input.plan.estimate.rows;
-                let mut filtered = self.filter(input, conditions)?;
-                let estimate = &mut filtered.plan.estimate;
-                estimate.rows = estimate.rows.max((rows * least).round());
-                Ok(filtered)
-            }
+            Logical::Filter { input, conditions } => self.plan_filter(*input, conditions, need),
             Logical::Barrier { input } => self.plan(*input, need),
             Logical::Project { input, items } => self.project(*input, items, need),
             Logical::ProjectSet { input, calls } => self.project_set(*input, calls, need),
@@ -231,53 +197,95 @@ impl<'a> Planner<'a> {
             }
             Logical::Limit(limit) => self.limit(*limit, need),
             Logical::SetOperation(operation) => self.set_operation(*operation, need),
-            Logical::Recursive(recursive) => {
-                let recursive = *recursive;
-                let start = self.plan(recursive.start, &Need::of(&recursive.start_columns))?;
-                let start = self.exactly(start, &recursive.start_columns)?;
-                while self.working_rows.len() <= recursive.id {
-                    self.working_rows.push(100.0);
-                }
-                self.working_rows[recursive.id] = start.plan.estimate.rows * 10.0;
-                let step = self.plan(recursive.step, &Need::of(&recursive.step_columns))?;
-                let step = self.exactly(step, &recursive.step_columns)?;
-                let mut estimate = start.plan.estimate;
-                estimate.total_cost += 10.0 * step.plan.estimate.total_cost;
-                estimate.rows += 10.0 * step.plan.estimate.rows;
-                let operator = Operator::Recursive {
-                    id: recursive.id,
-                    start: Box::new(start.plan),
-                    step: Box::new(step.plan),
-                    distinct: recursive.distinct,
-                    dependent_ctes: recursive.dependent_ctes,
-                };
-                Ok(self.physical(operator, recursive.columns, estimate, Vec::new()))
-            }
-            Logical::Lock { input, tables } => {
-                let mut inner = need.clone();
-                inner.columns.extend(tables.iter().map(|table| table.1));
-                inner.columns.sort_unstable();
-                inner.columns.dedup();
-                let input = self.plan(*input, &inner)?;
-                let targets = tables
-                    .into_iter()
-                    .map(|(relation, key, strength, wait)| {
-                        let key_column = input.layout.iter().position(|id| *id == key)?;
-                        Some(LockTarget { relation, key_column, strength, wait })
-                    })
-                    .collect::<Option<_>>()
-                    .ok_or_else(|| {
-                        let message = "the row key of a locked table is not available";
-                        types::SqlError::new(types::sqlstate::INTERNAL_ERROR, message)
-                    })?;
-                let mut estimate = input.plan.estimate;
-                estimate.total_cost += estimate.rows * self.settings.cpu_row;
-                let (layout, order) = (input.layout, input.order);
-                let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
-                let operator = Operator::LockRows { input, tables: targets, is_limited };
-                Ok(self.physical(operator, layout, estimate, order))
-            }
+            Logical::Recursive(recursive) => self.recursive(*recursive),
+            Logical::Lock { input, tables } => self.lock_rows(*input, tables, need),
         }
+    }
+
+    fn plan_filter(
+        &mut self,
+        input: Logical,
+        conditions: Vec<Expr>,
+        need: &Need,
+    ) -> SqlResult<Physical> {
+        // Conditions directly above inner joins take part in their planning.
+        let mut inner = need.clone().with(&conditions);
+        let input = match input {
+            Logical::Join(mut join)
+                if join.kind == crate::plan::JoinKind::Inner
+                    && !self.settings.is_reference
+                    && !conditions.iter().any(walk::is_volatile) =>
+            {
+                join.on.extend(conditions);
+                return joins::plan_join(self, *join, need);
+            }
+            window @ Logical::Window { .. } if !self.settings.is_reference => {
+                windows::limited_by_rank(window, &conditions)
+            }
+            other => other,
+        };
+        if let Some(limit) = &mut inner.limit {
+            *limit /= kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
+        }
+        let least = least_kept(&input, &conditions);
+        let input = self.plan(input, &inner)?;
+        let rows = input.plan.estimate.rows;
+        let mut filtered = self.filter(input, conditions)?;
+        let estimate = &mut filtered.plan.estimate;
+        estimate.rows = estimate.rows.max((rows * least).round());
+        Ok(filtered)
+    }
+
+    fn recursive(&mut self, recursive: Recursive) -> SqlResult<Physical> {
+        let start = self.plan(recursive.start, &Need::of(&recursive.start_columns))?;
+        let start = self.project_to(start, &recursive.start_columns)?;
+        while self.working_rows.len() <= recursive.id {
+            self.working_rows.push(100.0);
+        }
+        self.working_rows[recursive.id] = start.plan.estimate.rows * 10.0;
+        let step = self.plan(recursive.step, &Need::of(&recursive.step_columns))?;
+        let step = self.project_to(step, &recursive.step_columns)?;
+        let mut estimate = start.plan.estimate;
+        estimate.total_cost += 10.0 * step.plan.estimate.total_cost;
+        estimate.rows += 10.0 * step.plan.estimate.rows;
+        let operator = Operator::Recursive {
+            id: recursive.id,
+            start: Box::new(start.plan),
+            step: Box::new(step.plan),
+            distinct: recursive.distinct,
+            dependent_ctes: recursive.dependent_ctes,
+        };
+        Ok(self.physical(operator, recursive.columns, estimate, Vec::new()))
+    }
+
+    fn lock_rows(
+        &mut self,
+        input: Logical,
+        tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
+        need: &Need,
+    ) -> SqlResult<Physical> {
+        let mut inner = need.clone();
+        inner.columns.extend(tables.iter().map(|table| table.1));
+        inner.columns.sort_unstable();
+        inner.columns.dedup();
+        let input = self.plan(input, &inner)?;
+        let targets = tables
+            .into_iter()
+            .map(|(relation, key, strength, wait)| {
+                let key_column = input.layout.iter().position(|id| *id == key)?;
+                Some(LockTarget { relation, key_column, strength, wait })
+            })
+            .collect::<Option<_>>()
+            .ok_or_else(|| {
+                let message = "the row key of a locked table is not available";
+                types::SqlError::new(types::sqlstate::INTERNAL_ERROR, message)
+            })?;
+        let mut estimate = input.plan.estimate;
+        estimate.total_cost += estimate.rows * self.settings.cpu_row;
+        let (layout, order) = (input.layout, input.order);
+        let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
+        let operator = Operator::LockRows { input, tables: targets, is_limited };
+        Ok(self.physical(operator, layout, estimate, order))
     }
 
     fn values(&mut self, rows: Vec<Vec<Expr>>, columns: Vec<ColumnId>) -> SqlResult<Physical> {
@@ -323,7 +331,7 @@ impl<'a> Planner<'a> {
     fn table(&mut self, table: Table, need: &Need) -> SqlResult<Physical> {
         let wanted = need.clone().with(&table.filter);
         if table.relation.is_virtual() {
-            return self.virtual_table(table, &wanted, need);
+            return self.virtual_table(table, &wanted);
         }
         let mut accesses = self.accesses(&table, &[], &|id| wanted.has(id));
         if need.limit.is_some() {
@@ -428,7 +436,7 @@ impl<'a> Planner<'a> {
         Ok(Bitmap { source, recheck, rest })
     }
 
-    fn virtual_table(&mut self, table: Table, wanted: &Need, _need: &Need) -> SqlResult<Physical> {
+    fn virtual_table(&mut self, table: Table, wanted: &Need) -> SqlResult<Physical> {
         let layout: Vec<ColumnId> =
             (table.first..table.row_key()).filter(|id| wanted.has(*id)).collect();
         let mut equals = Vec::new();
@@ -546,6 +554,16 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// Splits, normalizes and factors the terms of a filter or a join.
+fn simplify_conjunction(terms: &mut Vec<Expr>) {
+    for term in std::mem::take(terms) {
+        walk::conjuncts(term, terms);
+    }
+    booleans::normalize_terms(terms);
+    disjunctions::factor(terms);
+}
+
+/// The estimated rows of set-returning calls that run side by side.
 pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::SetCall>) -> f64 {
     calls
         .map(|call| {

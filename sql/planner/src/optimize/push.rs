@@ -5,10 +5,10 @@ use functions::FunctionKind;
 use super::failures::may_fail_for;
 use super::index_conditions::is_known;
 use super::selectivity::{as_column, comparison};
-use super::{disjunctions, equal_values};
+use super::{booleans, disjunctions, equal_values, using_columns};
 use crate::expression::Expr;
 use crate::families::Family;
-use crate::logical::{ColumnId, Logical, Table};
+use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
 use crate::plan::{JoinKind, SetKind};
 use crate::walk::{self, all_columns};
 
@@ -21,126 +21,37 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             all.extend(conditions);
             push(*input, all)
         }
-        Logical::Table(mut table) => {
-            // A subquery that uses the table's columns stays above the scan. So do later conditions
-            // that a subquery may guard.
-            let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
-            let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
-                let is_protected = follows_subquery && may_fail_without_index(term, &table);
-                if walk::has_subplan(term) {
-                    follows_subquery |= uses_any(term) && !walk::has_correlated_subplan(term);
-                    if !may_be_index_key(term, &table) {
-                        return false;
-                    }
-                }
-                !is_protected
-                    && !walk::is_volatile(term)
-                    && uses_any(term)
-                    && (!table.guarded || !walk::leaks(term))
-            });
-            table.filter.extend(own);
-            Logical::Table(table).filtered(above)
-        }
+        Logical::Table(table) => push_into_table(table, conditions),
         Logical::Barrier { input } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::has_subplan(term) && !walk::is_volatile(term) && !walk::leaks(term)
-                });
+            let (through, above) =
+                split(conditions, |term| !walk::has_subplan(term) && !walk::leaks(term));
             Logical::Barrier { input: Box::new(push(*input, through)) }.filtered(above)
         }
-        Logical::Project { input, items } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term)
-                        && all_columns(term, &|id| {
-                            items.iter().find(|item| item.0 == id).is_none_or(|item| {
-                                !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1)
-                            })
-                        })
-                });
-            let through = through.into_iter().map(|term| substituted(term, &items)).collect();
-            let input = push(*input, through);
-            Logical::Project { input: Box::new(input), items }.filtered(above)
-        }
+        Logical::Project { input, items } => push_through_projection(*input, items, conditions),
         Logical::ProjectSet { input, calls } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term)
-                        && all_columns(term, &|id| calls.iter().all(|call| call.0 != id))
-                });
+            let (through, above) = split(conditions, |term| {
+                all_columns(term, &|id| calls.iter().all(|call| call.0 != id))
+            });
             Logical::ProjectSet { input: Box::new(push(*input, through)), calls }.filtered(above)
         }
         Logical::Window { input, partition, order, calls } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term)
-                        && all_columns(term, &|id| {
-                            partition.iter().any(
-                                |key| matches!(key, Expr::Column { index, .. } if *index == id),
-                            )
-                        })
-                        && uses_any(term)
-                });
+            let (through, above) = split(conditions, |term| uses_only_keys(term, &partition));
             let input = Box::new(push(*input, through));
             Logical::Window { input, partition, order, calls }.filtered(above)
         }
-        Logical::Aggregate(mut aggregation) => {
-            let plain = aggregation.sets.len() == 1 && !aggregation.keys.is_empty();
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    plain
-                        && !walk::is_volatile(term)
-                        && uses_any(term)
-                        && all_columns(term, &|id| aggregation.keys.iter().any(|key| key.0 == id))
-                });
-            let through =
-                through.into_iter().map(|term| substituted(term, &aggregation.keys)).collect();
-            aggregation.input = push(aggregation.input, through);
-            Logical::Aggregate(aggregation).filtered(above)
-        }
+        Logical::Aggregate(aggregation) => push_through_aggregation(aggregation, conditions),
         Logical::Distinct { input, columns } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| !walk::is_volatile(term));
+            let (through, above) = split(conditions, |_| true);
             Logical::Distinct { input: Box::new(push(*input, through)), columns }.filtered(above)
         }
-        Logical::SetOperation(mut operation) => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term)
-                        && (!walk::has_subplan(term)
-                            || operation.kind == SetKind::Union && !has_subplan_over_rows(term))
-                        && uses_any(term)
-                        && (operation.kind != SetKind::Except || only_compares(term))
-                });
-            if let Some(partitions) = &mut operation.partitions {
-                partitions.conditions.extend(through.iter().cloned());
-            }
-            for (input, columns) in std::mem::take(&mut operation.inputs) {
-                let mine = through
-                    .iter()
-                    .map(|term| renamed(term.clone(), &operation.columns, &columns))
-                    .collect();
-                operation.inputs.push((push(input, mine), columns));
-            }
-            Logical::SetOperation(operation).filtered(above)
-        }
+        Logical::SetOperation(operation) => push_into_set_operation(operation, conditions),
         Logical::Join(join) => push_join(*join, conditions),
         Logical::Sort { input, keys } => {
-            let (above, through): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(walk::is_volatile);
+            let (through, above) = split(conditions, |_| true);
             Logical::Sort { input: Box::new(push(*input, through)), keys }.filtered(above)
         }
         Logical::DistinctOn { input, keys, order } => {
-            let (through, above): (Vec<Expr>, Vec<Expr>) =
-                conditions.into_iter().partition(|term| {
-                    !walk::is_volatile(term)
-                        && uses_any(term)
-                        && all_columns(term, &|id| {
-                            keys.iter().any(
-                                |key| matches!(key, Expr::Column { index, .. } if *index == id),
-                            )
-                        })
-                });
+            let (through, above) = split(conditions, |term| uses_only_keys(term, &keys));
             let input = Box::new(push(*input, through));
             Logical::DistinctOn { input, keys, order }.filtered(above)
         }
@@ -148,8 +59,10 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             limit.input = push(limit.input, Vec::new());
             Logical::Limit(limit).filtered(conditions)
         }
+        // As in PostgreSQL, the rows that an outer condition rejects are not locked.
         Logical::Lock { input, tables } => {
-            Logical::Lock { input: Box::new(push(*input, Vec::new())), tables }.filtered(conditions)
+            let (through, above) = split(conditions, |term| !has_subplan_over_rows(term));
+            Logical::Lock { input: Box::new(push(*input, through)), tables }.filtered(above)
         }
         Logical::Recursive(mut recursive) => {
             recursive.start = push(recursive.start, Vec::new());
@@ -161,6 +74,83 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
         | Logical::Cte { .. }
         | Logical::WorkingTable { .. }) => leaf.filtered(conditions),
     }
+}
+
+/// The conditions that are not volatile and that `may_pass` a node, and those that stay above it.
+fn split(conditions: Vec<Expr>, may_pass: impl Fn(&Expr) -> bool) -> (Vec<Expr>, Vec<Expr>) {
+    conditions.into_iter().partition(|term| !walk::is_volatile(term) && may_pass(term))
+}
+
+/// Whether the term uses columns, and each of them is one of the keys.
+fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
+    let is_key =
+        |id| keys.iter().any(|key| matches!(key, Expr::Column { index, .. } if *index == id));
+    uses_any(term) && all_columns(term, &is_key)
+}
+
+/// A subquery that uses the table's columns stays above the scan. So do later conditions that a
+/// subquery may guard.
+fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
+    let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
+    let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
+        let is_protected = follows_subquery && may_fail_without_index(term, &table);
+        if walk::has_subplan(term) {
+            follows_subquery |= uses_any(term) && !walk::has_correlated_subplan(term);
+            if !may_be_index_key(term, &table) {
+                return false;
+            }
+        }
+        !is_protected
+            && !walk::is_volatile(term)
+            && uses_any(term)
+            && (!table.guarded || !walk::leaks(term))
+    });
+    table.filter.extend(own);
+    Logical::Table(table).filtered(above)
+}
+
+fn push_through_projection(
+    input: Logical,
+    items: Vec<(ColumnId, Expr)>,
+    conditions: Vec<Expr>,
+) -> Logical {
+    let may_inline = |id| {
+        let item = items.iter().find(|item| item.0 == id);
+        item.is_none_or(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
+    };
+    let (through, above) = split(conditions, |term| all_columns(term, &may_inline));
+    let mut through = through.into_iter().map(|term| substituted(term, &items)).collect();
+    // `flag = true` may have become `(a = 1) = true`.
+    booleans::normalize_terms(&mut through);
+    Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
+}
+
+fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<Expr>) -> Logical {
+    let keys = &aggregation.keys;
+    let is_plain = aggregation.sets.len() == 1 && !keys.is_empty();
+    let (through, above) = split(conditions, |term| {
+        is_plain && uses_any(term) && all_columns(term, &|id| keys.iter().any(|key| key.0 == id))
+    });
+    let through = through.into_iter().map(|term| substituted(term, keys)).collect();
+    aggregation.input = push(aggregation.input, through);
+    Logical::Aggregate(aggregation).filtered(above)
+}
+
+fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Expr>) -> Logical {
+    let kind = operation.kind;
+    let (through, above) = split(conditions, |term| {
+        (!walk::has_subplan(term) || kind == SetKind::Union && !has_subplan_over_rows(term))
+            && uses_any(term)
+            && (kind != SetKind::Except || only_compares(term))
+    });
+    if let Some(partitions) = &mut operation.partitions {
+        partitions.conditions.extend(through.iter().cloned());
+    }
+    for (input, columns) in std::mem::take(&mut operation.inputs) {
+        let own = through.iter().map(|term| renamed(term.clone(), &operation.columns, &columns));
+        operation.inputs.push((push(input, own.collect()), columns));
+    }
+    Logical::SetOperation(operation).filtered(above)
 }
 
 /// Whether the term's subqueries can be evaluated before the table is read, and the table has an
@@ -231,8 +221,8 @@ pub(super) fn renamed(mut term: Expr, from: &[ColumnId], to: &[ColumnId]) -> Exp
     term
 }
 
-fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
-    let crate::logical::Join { mut kind, left, right, on } = join;
+fn push_join(join: Join, conditions: Vec<Expr>) -> Logical {
+    let Join { mut kind, left, right, on } = join;
     let rejects = |side: &Logical, terms: &[Expr]| {
         terms.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
     };
@@ -259,6 +249,13 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
         for term in on.iter().chain(&conditions) {
             to_left.extend(disjunctions::implied(term, &left));
             to_right.extend(disjunctions::implied(term, &right));
+        }
+    }
+    if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full) {
+        let derived = |term| using_columns::side_filters(term, &on, [&left, &right]);
+        for [of_left, of_right] in conditions.iter().filter_map(derived) {
+            to_left.push(of_left);
+            to_right.push(of_right);
         }
     }
     for term in on {
@@ -310,11 +307,11 @@ fn push_join(join: crate::logical::Join, conditions: Vec<Expr>) -> Logical {
         equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
     }
     let right = push(right, to_right);
-    Logical::Join(Box::new(crate::logical::Join { kind, left, right, on: stay })).filtered(above)
+    Logical::Join(Box::new(Join { kind, left, right, on: stay })).filtered(above)
 }
 
 /// Whether the condition is not true whenever all columns of the set are NULL.
-pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     limits::check();
     match term {
         Expr::And(terms) => terms.iter().any(|term| rejects_nulls(term, of)),
@@ -329,7 +326,7 @@ pub fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
 }
 
 /// Whether the value is NULL whenever all columns of the set are.
-fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     limits::check();
     match expr {
         Expr::Column { index, .. } => of(*index),
@@ -341,8 +338,10 @@ fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::Cast(cast) => cast.path.is_strict() && becomes_null(&cast.operand, of),
         Expr::Not(operand) => becomes_null(operand, of),
         Expr::InList { operand, .. } => becomes_null(operand, of),
+        Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
+            terms.iter().all(|term| becomes_null(term, of))
+        }
         // ANY is not listed: over an empty array it is false, not NULL.
-        Expr::And(terms) | Expr::Or(terms) => terms.iter().all(|term| becomes_null(term, of)),
         _ => false,
     }
 }

@@ -1,7 +1,7 @@
 //! Searches a table for each row of a join's other side by conditions that are not equalities: an OR over several
 //! indexes, a range, or an operator of an inverted index.
 
-use super::join_keys::{Keyed, RUN};
+use super::join_keys::{ParameterizedSide, RESTART_COST};
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::Expr;
@@ -53,11 +53,11 @@ impl Planner<'_> {
         let is_joining = |used: &Expr| searched.filter[own..].iter().any(|t| walk::same(t, used));
         let accesses = self.accesses(&searched, &[], &|_| true);
         let searches = accesses.iter().filter(|access| access.consumed.iter().any(is_joining));
-        searches.map(|access| access.estimate.total_cost + RUN).min_by(f64::total_cmp)
+        searches.map(|access| access.estimate.total_cost + RESTART_COST).min_by(f64::total_cmp)
     }
 
     /// The table with the join's conditions in its scan, if an index can use them.
-    pub(super) fn searched(&mut self, table: &Table, on: &[Expr]) -> Option<Keyed> {
+    pub(super) fn searched(&mut self, table: &Table, on: &[Expr]) -> Option<ParameterizedSide> {
         let (terms, others): (Vec<&Expr>, Vec<&Expr>) =
             on.iter().partition(|term| is_search_term(term, table));
         self.search_cost(table, &terms)?;
@@ -70,6 +70,6 @@ impl Planner<'_> {
             }));
         }
         let on = others.into_iter().cloned().collect();
-        Some(Keyed { right: Logical::Table(Box::new(searched)), parameters, on })
+        Some(ParameterizedSide { right: Logical::Table(Box::new(searched)), parameters, on })
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use catalog::AttributeNumber;
-use functions::FunctionBody;
+use functions::{FunctionBody, FunctionDef};
 use types::Datum;
 
 use super::{patterns, stable_values};
@@ -52,6 +52,19 @@ impl Comparison {
         })
     }
 
+    /// The comparison that is TRUE exactly where this one is FALSE.
+    pub fn negated(self) -> Comparison {
+        match self {
+            Comparison::Equal => Comparison::NotEqual,
+            Comparison::NotEqual => Comparison::Equal,
+            Comparison::Less => Comparison::GreaterOrEqual,
+            Comparison::LessOrEqual => Comparison::Greater,
+            Comparison::Greater => Comparison::LessOrEqual,
+            Comparison::GreaterOrEqual => Comparison::Less,
+        }
+    }
+
+    /// The same comparison with its operands exchanged.
     pub fn swapped(self) -> Comparison {
         match self {
             Comparison::Less => Comparison::Greater,
@@ -88,6 +101,12 @@ pub fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     };
     let name = crate::explain::deparse::operator_name(call.function.oid)?;
     Some((left, Comparison::of(name)?, right))
+}
+
+/// As [`comparison`], and also matches `NOT (a < b)` as `a >= b`.
+fn comparison_or_negation(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
+    let Expr::Not(operand) = expr else { return comparison(expr) };
+    comparison(operand).map(|(left, kind, right)| (left, kind.negated(), right))
 }
 
 /// Estimates selectivities and group counts for an input of `rows` rows.
@@ -324,7 +343,10 @@ impl Estimator<'_> {
                 let this = self.of(term);
                 sum + this - sum * this
             }),
-            Expr::Not(inner) => 1.0 - self.of(inner),
+            Expr::Not(inner) => match comparison_or_negation(condition) {
+                Some((left, kind, right)) => self.of_comparison(left, kind, right),
+                None => 1.0 - self.of(inner),
+            },
             Expr::IsNull { operand, negated } => {
                 let nulls = match as_column(operand) {
                     Some(id)
@@ -364,55 +386,10 @@ impl Estimator<'_> {
                 if *negated { 1.0 - all } else { all }
             }
             Expr::AnyAll { operand, array, function, all } => {
-                let kind =
-                    crate::explain::deparse::operator_name(function.oid).and_then(Comparison::of);
-                let one = |value: Option<&Datum>| match (as_column(operand), kind) {
-                    (column, Some(kind)) => self.compared(column, kind, value),
-                    (_, None) => EQUAL,
-                };
-                let each: Vec<f64> = match (self.value(array).as_deref(), &**array) {
-                    (Some(Datum::Array(array)), _) => {
-                        array.elements.iter().map(|value| one(Some(value))).collect()
-                    }
-                    (_, Expr::Array { elements, .. }) => {
-                        elements.iter().map(|item| one(self.value(item).as_deref())).collect()
-                    }
-                    _ => vec![one(None); 10],
-                };
-                match (kind, all) {
-                    // The elements are assumed to be distinct, so their matches are disjoint.
-                    (Some(Comparison::Equal), false) => each.iter().sum::<f64>().min(1.0),
-                    (Some(Comparison::NotEqual), true) => {
-                        1.0 - each.iter().map(|kept| 1.0 - kept).sum::<f64>().min(1.0)
-                    }
-                    (_, true) => each.iter().product(),
-                    (_, false) => 1.0 - each.iter().map(|kept| 1.0 - kept).product::<f64>(),
-                }
+                self.of_quantified(operand, function, array, *all)
             }
             Expr::Call(call) => match comparison(condition) {
-                Some((left, kind, right)) => {
-                    let (column, kind, other) = match (as_column(left), as_column(right)) {
-                        (Some(a), Some(b)) => {
-                            return match kind {
-                                Comparison::Equal => {
-                                    (1.0 - self.nulls(a)) * (1.0 - self.nulls(b))
-                                        / self.distinct(a).max(self.distinct(b)).max(1.0)
-                                }
-                                Comparison::NotEqual => 0.995,
-                                _ => RANGE,
-                            };
-                        }
-                        (Some(column), None) => (Some(column), kind, right),
-                        (None, Some(column)) => (Some(column), kind.swapped(), left),
-                        (None, None) => {
-                            let known = self
-                                .of_expression(left, kind, right)
-                                .or_else(|| self.of_expression(right, kind, left));
-                            return known.unwrap_or_else(|| self.compared(None, kind, None));
-                        }
-                    };
-                    self.compared(column, kind, self.value(other).as_deref())
-                }
+                Some((left, kind, right)) => self.of_comparison(left, kind, right),
                 None => match crate::explain::deparse::operator_name(call.function.oid) {
                     Some(name @ ("~~" | "~~*" | "~" | "~*" | "^@")) => {
                         self.pattern(call, name, false)
@@ -426,6 +403,57 @@ impl Estimator<'_> {
             _ => 0.5,
         };
         selectivity.clamp(0.0, 1.0)
+    }
+
+    /// The selectivity of `operand op ANY (array)`, or of `ALL`.
+    fn of_quantified(
+        &self,
+        operand: &Expr,
+        function: &FunctionDef,
+        array: &Expr,
+        all: bool,
+    ) -> f64 {
+        let kind = crate::explain::deparse::operator_name(function.oid).and_then(Comparison::of);
+        let one = |value: Option<&Datum>| match (as_column(operand), kind) {
+            (column, Some(kind)) => self.compared(column, kind, value),
+            (_, None) => EQUAL,
+        };
+        let each: Vec<f64> = match (self.value(array).as_deref(), array) {
+            (Some(Datum::Array(array)), _) => {
+                array.elements.iter().map(|value| one(Some(value))).collect()
+            }
+            (_, Expr::Array { elements, .. }) => {
+                elements.iter().map(|item| one(self.value(item).as_deref())).collect()
+            }
+            _ => vec![one(None); 10],
+        };
+        match (kind, all) {
+            // The elements are assumed to be distinct, so their matches are disjoint.
+            (Some(Comparison::Equal), false) => each.iter().sum::<f64>().min(1.0),
+            (Some(Comparison::NotEqual), true) => {
+                1.0 - each.iter().map(|kept| 1.0 - kept).sum::<f64>().min(1.0)
+            }
+            (_, true) => each.iter().product(),
+            (_, false) => 1.0 - each.iter().map(|kept| 1.0 - kept).product::<f64>(),
+        }
+    }
+
+    fn of_comparison(&self, left: &Expr, kind: Comparison, right: &Expr) -> f64 {
+        match (as_column(left), as_column(right)) {
+            (Some(a), Some(b)) if kind == Comparison::Equal => {
+                (1.0 - self.nulls(a)) * (1.0 - self.nulls(b))
+                    / self.distinct(a).max(self.distinct(b)).max(1.0)
+            }
+            (Some(_), Some(_)) => self.compared(None, kind, None),
+            (column @ Some(_), None) => self.compared(column, kind, self.value(right).as_deref()),
+            (None, column @ Some(_)) => {
+                self.compared(column, kind.swapped(), self.value(left).as_deref())
+            }
+            (None, None) => self
+                .of_expression(left, kind, right)
+                .or_else(|| self.of_expression(right, kind, left))
+                .unwrap_or_else(|| self.compared(None, kind, None)),
+        }
     }
 
     /// The selectivity of a conjunction: by extended statistics where they apply, and otherwise
@@ -516,7 +544,7 @@ pub fn same_padded(left: &Datum, right: &Datum) -> bool {
 
 /// The column that a comparison bounds, and whether from below.
 fn bound_of(term: &Expr) -> Option<(ColumnId, bool)> {
-    let (left, kind, right) = comparison(term)?;
+    let (left, kind, right) = comparison_or_negation(term)?;
     let (id, kind) = match (as_column(left), as_column(right)) {
         (Some(id), None) => (id, kind),
         (None, Some(id)) => (id, kind.swapped()),

@@ -3,8 +3,8 @@
 use types::SqlResult;
 
 use super::access::Access;
+use super::join_methods::{equal_sides, index_join, lookup, plan_pair, side_need};
 use super::join_order::{free_columns, joined_rows, lookup_cost, size};
-use super::joins::{equal_sides, index_join, lookup, plan_pair, side_need};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;

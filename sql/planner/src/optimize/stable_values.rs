@@ -14,7 +14,7 @@ use super::selectivity::order_of;
 use crate::expression::{Call, Expr};
 
 /// Functions that only read the clock, a setting or the session's role.
-const HARMLESS: &[&str] = &[
+const SIDE_EFFECT_FREE: &[&str] = &[
     "clock_timestamp",
     "concat",
     "concat_ws",
@@ -49,7 +49,7 @@ fn evaluate(expr: &Expr, context: &dyn EvalContext) -> Option<Datum> {
         Expr::Constant { value, .. } => Some(value.clone()),
         Expr::Call(call) => {
             let arguments = all(&call.arguments)?;
-            is_harmless(call).then(|| invoke(call, &arguments, context))?
+            is_side_effect_free(call).then(|| invoke(call, &arguments, context))?
         }
         Expr::Cast(cast) if is_built_in(&cast.path) => {
             let value = evaluate(&cast.operand, context)?;
@@ -94,7 +94,7 @@ fn invoke(call: &Call, arguments: &[Datum], context: &dyn EvalContext) -> Option
 
 /// Whether a call has no side effect. Stability is not enough: `txid_current` assigns an id, and
 /// system functions may make RPCs.
-fn is_harmless(call: &Call) -> bool {
+fn is_side_effect_free(call: &Call) -> bool {
     let function: &FunctionDef = &call.function;
     let is_time = |ty: &types::Oid| matches!(*ty, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
     let is_about_time = || {
@@ -103,7 +103,7 @@ fn is_harmless(call: &Call) -> bool {
     };
     function.oid < oid::FIRST_USER_OID
         && (function.volatility == Volatility::Immutable
-            || HARMLESS.contains(&&*function.name)
+            || SIDE_EFFECT_FREE.contains(&&*function.name)
             || function.volatility == Volatility::Stable && is_about_time())
 }
 

@@ -1,13 +1,14 @@
-//! Plans window functions.
+//! Plans window functions, and stops a window early under a condition such as `rank() <= n`.
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::index_conditions::unwidened;
 use super::join_order::size;
 use super::order::{ascending, grouping_order};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{Comparison, as_column, comparison};
-use crate::expression::{Expr, SortKey, WindowCall};
-use crate::families::Family;
+use crate::expression::{Expr, FrameBound, FrameExclusion, SortKey, WindowCall};
+use crate::families::{self, Family};
 use crate::logical::{ColumnId, Limit, Logical};
 use crate::lookahead::{integer, is_builtin, lookahead};
 use crate::plan::Operator;
@@ -83,36 +84,83 @@ impl Planner<'_> {
     }
 }
 
-/// Puts a limit on a window without partitions if one of the conditions above it bounds its `row_number()`.
+/// How the value of a window function grows along its partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Growth {
+    /// It is at least the row's number: `row_number` and a running `count(*)`.
+    EachRow,
+    /// It never falls, and is at most the row's number: `rank` and `dense_rank`.
+    EachPeerGroup,
+}
+
+fn growth(call: &WindowCall) -> Option<Growth> {
+    let counts_all_earlier_rows = call.arguments.is_empty()
+        && call.filter.is_none()
+        && matches!(call.frame.start, FrameBound::UnboundedPreceding)
+        && matches!(call.frame.end, FrameBound::CurrentRow)
+        && call.frame.exclusion == FrameExclusion::NoOthers;
+    match &*call.function.name {
+        _ if !is_builtin(call) => None,
+        "row_number" => Some(Growth::EachRow),
+        "count" if counts_all_earlier_rows => Some(Growth::EachRow),
+        "rank" | "dense_rank" => Some(Growth::EachPeerGroup),
+        _ => None,
+    }
+}
+
+/// An upper bound on a window function, which PostgreSQL calls a run condition.
+struct RunCondition<'e> {
+    column: &'e Expr,
+    growth: Growth,
+    /// A `bigint` that is neither NULL nor negative.
+    bound: Expr,
+}
+
+fn run_condition<'e>(term: &'e Expr, calls: &[(ColumnId, WindowCall)]) -> Option<RunCondition<'e>> {
+    Family::of_comparison(term)?;
+    let (left, kind, right) = comparison(term)?;
+    [(left, kind, right), (right, kind.swapped(), left)].into_iter().find_map(
+        |(column, kind, value)| {
+            let (_, call) = calls.iter().find(|call| as_column(column) == Some(call.0))?;
+            if !matches!(kind, Comparison::Less | Comparison::LessOrEqual | Comparison::Equal) {
+                return None;
+            }
+            let bound = match unwidened(value) {
+                Expr::Parameter { .. } | Expr::ExecParameter { .. } => {
+                    greatest(families::converted(value, oid::INT8)?, bigint(0))
+                }
+                constant => bigint(integer(constant)?.max(0)),
+            };
+            Some(RunCondition { column, growth: growth(call)?, bound })
+        },
+    )
+}
+
+/// Puts a limit on a window without partitions if one of the conditions above it is a run condition.
+/// The conditions still filter the rows within the limit.
 pub fn limited_by_rank(window: Logical, conditions: &[Expr]) -> Logical {
     let Logical::Window { partition, calls, .. } = &window else { return window };
-    let is_row_number = |operand: &Expr| {
-        calls.iter().any(|(id, call)| {
-            as_column(operand) == Some(*id)
-                && is_builtin(call)
-                && &*call.function.name == "row_number"
-        })
-    };
-    let bound = |term: &Expr| {
-        Family::of_comparison(term)?;
-        let (left, kind, right) = comparison(term)?;
-        let (kind, value) = match is_row_number(left) {
-            true => (kind, right),
-            false => is_row_number(right).then(|| (kind.swapped(), left))?,
-        };
-        matches!(kind, Comparison::Less | Comparison::LessOrEqual | Comparison::Equal)
-            .then(|| integer(value))?
-    };
     // A volatile condition is evaluated for every row.
-    let applies = partition.is_empty() && !conditions.iter().any(walk::is_volatile);
-    let Some(rows) = conditions.iter().filter_map(bound).min().filter(|_| applies) else {
+    if !partition.is_empty() || conditions.iter().any(walk::is_volatile) {
+        return window;
+    }
+    let found = conditions.iter().filter_map(|term| run_condition(term, calls));
+    let Some(RunCondition { column, growth, bound }) =
+        found.min_by_key(|condition| integer(&condition.bound).unwrap_or(i64::MAX))
+    else {
         return window;
     };
-    let limit = Expr::Constant { value: Datum::Int8(rows.max(0)), ty: SqlType::new(oid::INT8) };
-    Logical::Limit(Box::new(Limit {
-        input: window,
-        limit: Some(limit),
-        offset: None,
-        with_ties: None,
-    }))
+    // The first n rows have a rank of at most n. A later row ties with them in `GREATEST(rank, n)`
+    // exactly if its rank is at most n too.
+    let with_ties = (growth == Growth::EachPeerGroup)
+        .then(|| vec![ascending(greatest(column.clone(), bound.clone()))]);
+    Logical::Limit(Box::new(Limit { input: window, limit: Some(bound), offset: None, with_ties }))
+}
+
+fn bigint(value: i64) -> Expr {
+    Expr::Constant { value: Datum::Int8(value), ty: SqlType::new(oid::INT8) }
+}
+
+fn greatest(one: Expr, other: Expr) -> Expr {
+    Expr::Extreme { greatest: true, arguments: vec![one, other], ty: SqlType::new(oid::INT8) }
 }

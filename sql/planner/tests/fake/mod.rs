@@ -17,6 +17,27 @@ pub struct Catalog {
     session: NoSession,
 }
 
+fn column(position: usize, name: &str, ty: &str) -> Column {
+    Column {
+        number: position as i16 + 1,
+        name: name.to_owned(),
+        type_oid: builtin_type_by_name(ty.trim_end_matches('!')).expect("a built-in type"),
+        modifier: -1,
+        not_null: ty.ends_with('!'),
+        dropped: false,
+        default: None,
+        missing: None,
+        generated: Generated::No,
+        owned_sequence: None,
+        collation: None,
+        grants: None,
+        comment: None,
+        storage: None,
+        statistics_target: None,
+        options: Vec::new(),
+    }
+}
+
 /// Builds a table. Columns are `(name, type)`, where a `!` after the type means NOT NULL. Indexes
 /// are `(name, columns, unique, primary)`.
 fn table(
@@ -28,24 +49,7 @@ fn table(
     let columns = columns
         .iter()
         .enumerate()
-        .map(|(position, (name, ty))| Column {
-            number: position as i16 + 1,
-            name: (*name).to_owned(),
-            type_oid: builtin_type_by_name(ty.trim_end_matches('!')).expect("a built-in type"),
-            modifier: -1,
-            not_null: ty.ends_with('!'),
-            dropped: false,
-            default: None,
-            missing: None,
-            generated: Generated::No,
-            owned_sequence: None,
-            collation: None,
-            grants: None,
-            comment: None,
-            storage: None,
-            statistics_target: None,
-            options: Vec::new(),
-        })
+        .map(|(position, (name, ty))| column(position, name, ty))
         .collect();
     let indexes: Vec<Index> = indexes
         .iter()

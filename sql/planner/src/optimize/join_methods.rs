@@ -1,0 +1,589 @@
+//! Chooses the algorithm for a join of two inputs: an index join, a parameterized right side, a hash
+//! join, a merge join or a nested loop, in this order of preference.
+
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::access::{Access, index_joinable};
+use super::cost::DISABLED;
+use super::failures::ordered_conjunction;
+use super::join_keys::RESTART_COST;
+use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, size};
+use super::order::ascending;
+use super::physical::{Need, Physical, Planner};
+use super::selectivity::{Comparison, comparison};
+use crate::expression::{ExecParameter, Expr, SortKey};
+use crate::logical::{ColumnId, Join, Logical, Table};
+use crate::plan::{Estimate, HashJoin, IndexJoin, JoinKind, MergeJoin, NestedLoop, Operator, Plan};
+use crate::{families, walk};
+
+/// A join whose left side is planned, and whose algorithm is still open.
+struct Pair {
+    kind: JoinKind,
+    left: Physical,
+    on: Vec<Expr>,
+    /// The equalities of `on` that a hash or merge join can use, as left and right operands.
+    keys: Vec<(Expr, Expr)>,
+    /// The other terms of `on`.
+    residual: Vec<Expr>,
+    right_need: Need,
+    /// The right side refers to columns of the left.
+    is_lateral: bool,
+    /// The right side runs once per left row, with its outer references as parameters.
+    is_parameterized: bool,
+    /// The left rows that the row goal needs, if the left side can stop early. It may be less than
+    /// one, if a row has many matches.
+    left_goal: Option<f64>,
+    /// The row goal holds only if the join keeps the order of its left side.
+    keeps_order: bool,
+}
+
+/// An index search of the right table, and the join's terms that it does not cover.
+type Search = (Access, Vec<Expr>);
+
+/// A right side that is planned to run once per left row, with the join's keys as parameters.
+struct KeyedPlan {
+    right: Physical,
+    parameters: Vec<(ExecParameter, Expr)>,
+    on: Vec<Expr>,
+    rows: f64,
+}
+
+/// Plans a join of two inputs whose order is settled.
+pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
+    let (pair, mut right, search) = Pair::plan_left(planner, join, need)?;
+    if let (Some((access, residual)), Logical::Table(table)) = (search, &right)
+        && let Some((cost, right_rows)) = pair.index_join_cost(planner, table, &access, &residual)
+    {
+        let Pair { kind, left, on, right_need, .. } = pair;
+        let (is_right, left_rows) = (|id| right.makes(id), left.plan.estimate.rows);
+        let matched = join_order::match_fraction(planner, &on, &is_right, left_rows, right_rows);
+        return index_join(
+            planner,
+            kind,
+            left,
+            table,
+            access,
+            residual,
+            &right_need,
+            cost,
+            matched,
+        );
+    }
+    if let Some(KeyedPlan { right, parameters, on, rows }) = pair.keyed_plan(planner, &mut right)? {
+        return nested_loop(planner, pair.kind, (pair.left, right), parameters, on, rows);
+    }
+    let (right, parameters) = plan_right(planner, right, &pair.right_need, pair.is_parameterized)?;
+    let rows = pair.rows(planner, &right);
+    let settings = planner.settings;
+    if !pair.keys.is_empty() && !pair.is_parameterized && !pair.loops_sooner(planner, &right, rows)
+    {
+        return match settings.hash_join || !settings.merge_join || !sortable(pair.kind) {
+            true => pair.hash_join(planner, right, rows),
+            false => pair.merge_join(planner, right, rows),
+        };
+    }
+    // A nested loop could evaluate any condition of a FULL JOIN. PostgreSQL rejects all but constant
+    // ones, and so does the normal plan.
+    let is_constant = pair.on.iter().all(walk::is_constant);
+    if keeps_right(pair.kind) && pair.is_lateral
+        || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
+    {
+        return Err(SqlError::new(
+            sqlstate::FEATURE_NOT_SUPPORTED,
+            "FULL JOIN is only supported with merge-joinable or hash-joinable join conditions",
+        ));
+    }
+    nested_loop(planner, pair.kind, (pair.left, right), parameters, pair.on, rows)
+}
+
+impl Pair {
+    /// Plans the left side. Also returns the right side, and its best index search if it has one.
+    fn plan_left(
+        planner: &mut Planner<'_>,
+        join: Join,
+        need: &Need,
+    ) -> SqlResult<(Pair, Logical, Option<Search>)> {
+        let Join { mut kind, mut left, mut right, on } = join;
+        let both = need.clone().with(&on);
+        let mut free = Vec::new();
+        free_columns(&mut right, &mut free);
+        let is_lateral = free.iter().any(|id| left.makes(*id));
+        let is_reference = planner.settings.is_reference;
+        // Only the left side of a join keeps its order and can drive lookups in the other.
+        if kind == JoinKind::Right
+            && !is_lateral
+            && !is_reference
+            && (!has_keys(&on, &left, &right)
+                || need.limit.is_some()
+                || size(planner, &right).0 * lookup_cost(false, false, 1.0)
+                    < size(planner, &left).1)
+        {
+            std::mem::swap(&mut left, &mut right);
+            kind = JoinKind::Left;
+            free.clear();
+            free_columns(&mut right, &mut free);
+        }
+        // References to an enclosing join are passed like those to the left side. A right or full
+        // join reads its right side only once, so there the enclosing join passes them itself.
+        let is_parameterized = !free.is_empty() && (is_lateral || !keeps_right(kind));
+        let lateral = free.iter().filter(|id| left.makes(**id));
+        let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
+        let mut left_need = side_need(&both, &left).with(&lateral);
+        if !keeps_right(kind) {
+            left_need.order.clone_from(&need.order);
+            left_need.limit = need.limit;
+            left_need
+                .keep_order_while(|key| walk::all_columns(&key.expression, &|id| left.makes(id)));
+        }
+        let left_goal = left_need.limit.map(|limit| {
+            let sides = (size(planner, &left).0, size(planner, &right).0);
+            limit * sides.0 / join_order::joined_rows(planner, kind, (&right, &on), sides)
+        });
+        left_need.limit = left_goal.map(|goal| goal.max(1.0));
+        let right_need = side_need(&both, &right);
+        let may_search = !is_lateral && index_joinable(kind) && planner.settings.nested_loop;
+        let search = match &right {
+            Logical::Table(table) if may_search && !table.relation.is_virtual() => {
+                lookup(planner, table, &left, &on, &right_need)
+            }
+            _ => None,
+        };
+        let (mut keys, mut residual) = (Vec::new(), Vec::new());
+        for term in &on {
+            match equal_sides(term, &left, &right).filter(|_| !is_lateral && !is_reference) {
+                Some(key) => keys.push(key),
+                None => residual.push(term.clone()),
+            }
+        }
+        let left = planner.plan(left, &left_need)?;
+        let left_goal = left_goal.filter(|goal| {
+            *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
+        });
+        let keeps_order = left_goal.is_some() && !need.order.is_empty();
+        let pair = Pair {
+            kind,
+            left,
+            on,
+            keys,
+            residual,
+            right_need,
+            is_lateral,
+            is_parameterized,
+            left_goal,
+            keeps_order,
+        };
+        Ok((pair, right, search))
+    }
+
+    /// The total cost of an index join and the rows of the filtered table, if the index join beats
+    /// reading the table once.
+    fn index_join_cost(
+        &self,
+        planner: &Planner<'_>,
+        table: &Table,
+        access: &Access,
+        residual: &[Expr],
+    ) -> Option<(f64, f64)> {
+        let (settings, left) = (&planner.settings, self.left.plan.estimate);
+        let holds_row =
+            access.index_only || access.index.is_none_or(|at| table.relation.indexes[at].primary);
+        // The first match decides a semi- or anti-join.
+        let read = match yields_left_only(self.kind) && residual.is_empty() {
+            true => access.read / access.estimate.rows.max(1.0),
+            false => access.read,
+        };
+        let cost_of = |read| lookup_cost(access.unique, holds_row, read);
+        let by_index = left.total_cost + settings.round_trip + left.rows * cost_of(read);
+        let (scan_cost, scan_rows) = planner
+            .accesses(table, &[], &|id| self.right_need.has(id))
+            .into_iter()
+            .map(|access| (access.estimate.total_cost, access.estimate.rows))
+            .min_by(|a, b| a.0.total_cmp(&b.0))
+            .unwrap_or((0.0, 0.0));
+        let starts_sooner = self.left_goal.is_some_and(|goal| {
+            let per_right_row =
+                if self.keeps_order { goal.max(1.0) * PAIR_COST } else { 1.5 * settings.cpu_row };
+            goal.max(1.0) * cost_of(read * goal.min(1.0)) < scan_cost + scan_rows * per_right_row
+        });
+        let is_cheaper = if self.keys.is_empty() {
+            let is_by_equality = access.consumed.iter().any(|term| {
+                matches!(comparison(term), Some((_, Comparison::Equal, _)))
+                    && self.on.iter().any(|joining| walk::same(joining, term))
+            });
+            is_by_equality
+                || by_index < left.total_cost + scan_cost + left.rows * scan_rows * PAIR_COST
+        } else {
+            let by_hash = left.total_cost
+                + scan_cost
+                + (left.rows + scan_rows * 1.5) * settings.cpu_row
+                + if settings.hash_join { 0.0 } else { DISABLED };
+            by_index < by_hash
+        };
+        (starts_sooner || is_cheaper).then_some((by_index, scan_rows))
+    }
+
+    /// The right side with the join's conditions pushed into it, if running that for each left row
+    /// beats reading it once.
+    fn keyed_plan(
+        &self,
+        planner: &mut Planner<'_>,
+        right: &mut Logical,
+    ) -> SqlResult<Option<KeyedPlan>> {
+        let (settings, left) = (planner.settings, self.left.plan.estimate);
+        let runs = self.left_goal.unwrap_or(left.rows).max(1.0);
+        let may_push_keys = index_joinable(self.kind)
+            && !self.is_lateral
+            && !settings.is_reference
+            && settings.nested_loop;
+        let keyed = match &mut *right {
+            _ if !may_push_keys => None,
+            Logical::Table(table) if self.keys.is_empty() => planner.searched(table, &self.on),
+            other => planner.keyed(other, &self.on, runs),
+        };
+        let Some(keyed) = keyed else { return Ok(None) };
+        let limit = (yields_left_only(self.kind) && keyed.on.is_empty()).then_some(1.0);
+        let need = Need { limit, ..self.right_need.clone() };
+        let (planned, mut parameters) =
+            plan_right(planner, keyed.right, &need, self.is_parameterized)?;
+        let (right_rows, whole_cost) = size(planner, right);
+        let pairs = runs * right_rows * PAIR_COST;
+        let joining = match (self.keys.is_empty(), self.keeps_order) {
+            (true, _) => pairs,
+            (false, true) => pairs.min(left.total_cost + settings.sort_cost(left.rows)),
+            (false, false) => 0.0,
+        };
+        let is_cheaper =
+            runs * (planned.plan.estimate.total_cost + RESTART_COST) < whole_cost + joining;
+        Ok(is_cheaper.then(|| {
+            parameters.extend(keyed.parameters);
+            let sides = (left.rows, right_rows);
+            let rows = join_order::joined_rows(planner, self.kind, (right, &self.on), sides);
+            KeyedPlan { right: planned, parameters, on: keyed.on, rows }
+        }))
+    }
+
+    /// The estimated rows of the join.
+    fn rows(&self, planner: &Planner<'_>, right: &Physical) -> f64 {
+        let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
+        let selectivity = planner.estimator(left_rows.max(right_rows)).all(&self.on);
+        let matches = (left_rows * right_rows * selectivity).max(1.0);
+        match self.kind {
+            JoinKind::Inner => matches,
+            JoinKind::Left => matches.max(left_rows),
+            JoinKind::Right => matches.max(right_rows),
+            JoinKind::Full => matches.max(left_rows + right_rows),
+            JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+                let is_right = |id| right.layout.contains(&id);
+                let matched =
+                    join_order::match_fraction(planner, &self.on, &is_right, left_rows, right_rows);
+                (left_rows * join_order::kept_fraction(self.kind, matched)).max(1.0)
+            }
+        }
+    }
+
+    /// Whether a nested loop meets the row goal sooner than a hash join. A hash join that spills
+    /// loses the order of its left side, so all of that side would be read and sorted.
+    fn loops_sooner(&self, planner: &Planner<'_>, right: &Physical, rows: f64) -> bool {
+        let (settings, left) = (&planner.settings, self.left.plan.estimate);
+        self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
+            goal.max(1.0) * right.plan.estimate.rows * PAIR_COST
+                < left.total_cost * (1.0 - goal / left.rows) + settings.sort_cost(rows)
+        })
+    }
+
+    fn hash_join(
+        self,
+        planner: &mut Planner<'_>,
+        right: Physical,
+        rows: f64,
+    ) -> SqlResult<Physical> {
+        let Pair { kind, mut left, keys, residual, .. } = self;
+        let mut right = right;
+        let layout = [&left.layout[..], &right.layout].concat();
+        let condition = finish_condition(planner, residual, &layout)?;
+        let (mut left_keys, mut right_keys) = finish_keys(planner, keys, &left, &right)?;
+        let (probe, build, cpu_row) =
+            (left.plan.estimate, right.plan.estimate, planner.settings.cpu_row);
+        let work = (probe.rows + build.rows) * cpu_row + rows * cpu_row;
+        let estimate = Estimate {
+            startup_cost: build.total_cost + build.rows * cpu_row,
+            total_cost: probe.total_cost + build.total_cost + work,
+            rows,
+            width: 0,
+        };
+        // Build the hash table from the smaller side.
+        if kind == JoinKind::Inner && build.rows > probe.rows * 1.5 && condition.is_none() {
+            std::mem::swap(&mut left, &mut right);
+            std::mem::swap(&mut left_keys, &mut right_keys);
+        }
+        let layout = output_layout(kind, &left, &right);
+        let node =
+            HashJoin { left: left.plan, right: right.plan, kind, left_keys, right_keys, condition };
+        Ok(planner.physical(Operator::HashJoin(Box::new(node)), layout, estimate, Vec::new()))
+    }
+
+    fn merge_join(
+        self,
+        planner: &mut Planner<'_>,
+        right: Physical,
+        rows: f64,
+    ) -> SqlResult<Physical> {
+        let Pair { kind, left, keys, residual, .. } = self;
+        let startup_cost = left.plan.estimate.startup_cost;
+        let (left_order, right_order): (Vec<SortKey>, Vec<SortKey>) =
+            keys.iter().map(|(a, b)| (ascending(a.clone()), ascending(b.clone()))).unzip();
+        let left = planner.sorted(left, &left_order)?;
+        let right = planner.sorted(right, &right_order)?;
+        let layout = output_layout(kind, &left, &right);
+        let condition = finish_condition(planner, residual, &layout)?;
+        let (left_keys, right_keys) = finish_keys(planner, keys, &left, &right)?;
+        let total_cost = left.plan.estimate.total_cost
+            + right.plan.estimate.total_cost
+            + rows * planner.settings.cpu_row;
+        let estimate = Estimate { startup_cost, total_cost, rows, width: 0 };
+        // Right rows without a match have NULL keys on the left, anywhere in the result.
+        let order = if keeps_right(kind) { Vec::new() } else { left.order };
+        let node = MergeJoin {
+            left: left.plan,
+            right: right.plan,
+            kind,
+            left_keys,
+            right_keys,
+            condition,
+        };
+        Ok(planner.physical(Operator::MergeJoin(Box::new(node)), layout, estimate, order))
+    }
+}
+
+fn keeps_right(kind: JoinKind) -> bool {
+    matches!(kind, JoinKind::Right | JoinKind::Full)
+}
+
+fn yields_left_only(kind: JoinKind) -> bool {
+    matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti)
+}
+
+fn output_layout(kind: JoinKind, left: &Physical, right: &Physical) -> Vec<ColumnId> {
+    let right = if yields_left_only(kind) { &[][..] } else { &right.layout };
+    [&left.layout[..], right].concat()
+}
+
+/// The left and the right keys, each over the row of its own side.
+fn finish_keys(
+    planner: &mut Planner<'_>,
+    keys: Vec<(Expr, Expr)>,
+    left: &Physical,
+    right: &Physical,
+) -> SqlResult<(Vec<Expr>, Vec<Expr>)> {
+    let finished = keys.into_iter().map(|(mut a, mut b)| {
+        planner.finish(&mut a, &left.layout)?;
+        planner.finish(&mut b, &right.layout)?;
+        Ok((a, b))
+    });
+    finished.collect()
+}
+
+/// Plans a right side. If it is `parameterized`, also returns its outer references as execution
+/// parameters.
+fn plan_right(
+    planner: &mut Planner<'_>,
+    right: Logical,
+    need: &Need,
+    parameterized: bool,
+) -> SqlResult<(Physical, Vec<(ExecParameter, Expr)>)> {
+    if parameterized {
+        planner.frames.push(Vec::new());
+    }
+    let planned = planner.plan(right, need);
+    let frame = if parameterized { planner.frames.pop().unwrap_or_default() } else { Vec::new() };
+    let parameters = frame.into_iter().map(|(id, slot)| (slot, planner.columns.column(id)));
+    Ok((planned?, parameters.collect()))
+}
+
+fn nested_loop(
+    planner: &mut Planner<'_>,
+    kind: JoinKind,
+    (left_plan, right_plan): (Physical, Physical),
+    mut parameters: Vec<(ExecParameter, Expr)>,
+    on: Vec<Expr>,
+    rows: f64,
+) -> SqlResult<Physical> {
+    for (_, value) in &mut parameters {
+        planner.finish(value, &left_plan.layout)?;
+    }
+    let layout = [&left_plan.layout[..], &right_plan.layout].concat();
+    let condition = finish_condition(planner, on, &layout)?;
+    let out_layout = if yields_left_only(kind) { left_plan.layout } else { layout };
+    let order = if keeps_right(kind) { Vec::new() } else { left_plan.order };
+    let settings = planner.settings;
+    let (left_estimate, right_estimate) = (left_plan.plan.estimate, right_plan.plan.estimate);
+    let (left_rows, right_rows) = (left_estimate.rows, right_estimate.rows);
+    let mut estimate = Estimate {
+        startup_cost: left_estimate.startup_cost,
+        total_cost: left_estimate.total_cost + right_estimate.total_cost,
+        rows,
+        width: 0,
+    };
+    let mut inner = right_plan.plan;
+    let repeated = parameters.is_empty() && !matches!(inner.operator, Operator::Values { .. });
+    if repeated && settings.materialize {
+        let estimate = Estimate {
+            total_cost: inner.estimate.total_cost + right_rows * settings.cpu_operator,
+            ..inner.estimate
+        };
+        inner = Plan {
+            columns: inner.columns.clone(),
+            operator: Operator::Materialize { input: Box::new(inner) },
+            estimate,
+        };
+    }
+    estimate.total_cost += if parameters.is_empty() {
+        left_rows * right_rows * settings.cpu_operator
+    } else {
+        (left_rows - 1.0).max(0.0) * right_estimate.total_cost
+    };
+    estimate.total_cost += rows * settings.cpu_row;
+    if !settings.nested_loop {
+        estimate.total_cost += DISABLED;
+    }
+    let node = NestedLoop { left: left_plan.plan, right: inner, kind, parameters, condition };
+    Ok(planner.physical(Operator::NestedLoop(Box::new(node)), out_layout, estimate, order))
+}
+
+fn sortable(kind: JoinKind) -> bool {
+    matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full)
+}
+
+fn finish_condition(
+    planner: &mut Planner<'_>,
+    terms: Vec<Expr>,
+    layout: &[ColumnId],
+) -> SqlResult<Option<Expr>> {
+    let mut condition = ordered_conjunction(terms);
+    if let Some(condition) = &mut condition {
+        planner.finish(condition, layout)?;
+    }
+    Ok(condition)
+}
+
+pub(super) fn side_need(both: &Need, side: &Logical) -> Need {
+    let columns: Vec<ColumnId> =
+        both.columns.iter().copied().filter(|id| side.makes(*id)).collect();
+    Need::of(&columns)
+}
+
+fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
+    on.iter().any(|term| equal_sides(term, left, right).is_some())
+}
+
+/// The operands of `left expression = right expression`, converted to one type.
+pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
+    let (a, kind, b) = comparison(term)?;
+    let (a, b) = &families::as_one_type(a, b)?;
+    if kind != Comparison::Equal || walk::is_volatile(term) || walk::has_subplan(term) {
+        return None;
+    }
+    let within = |expr: &Expr, side: &Logical| {
+        let mut any = false;
+        let mut all = true;
+        walk::columns(expr, &mut |id| {
+            any = true;
+            all = all && side.makes(id);
+        });
+        any && all
+    };
+    if within(a, left) && within(b, right) {
+        Some((a.clone(), b.clone()))
+    } else if within(b, left) && within(a, right) {
+        Some((b.clone(), a.clone()))
+    } else {
+        None
+    }
+}
+
+/// The cheapest index search of the right table by the join's conditions, and the conditions that
+/// it does not cover.
+pub(super) fn lookup(
+    planner: &Planner<'_>,
+    table: &Table,
+    left: &Logical,
+    on: &[Expr],
+    need: &Need,
+) -> Option<Search> {
+    let (usable, residual): (Vec<Expr>, Vec<Expr>) = on.iter().cloned().partition(|term| {
+        !walk::is_volatile(term)
+            && !walk::all_columns(term, &|id| !left.makes(id))
+            && (!table.guarded
+                || !walk::leaks(term)
+                || matches!(comparison(term), Some((_, Comparison::Equal, _))))
+    });
+    if usable.is_empty() {
+        return None;
+    }
+    let wanted = need.clone().with(&table.filter).with(&residual);
+    let accesses = planner.accesses(table, &usable, &|id| wanted.has(id));
+    let mut best: Option<Access> = None;
+    for access in accesses {
+        let mut columns = access.ranges.iter().flat_map(|range| &range.equal);
+        let skips = columns.any(|to| matches!(to, crate::plan::EqualTo::Each));
+        let joins = access.consumed.iter().any(|term| usable.iter().any(|on| walk::same(on, term)));
+        if skips || !joins {
+            continue;
+        }
+        if best.as_ref().is_none_or(|known| access.estimate.total_cost < known.estimate.total_cost)
+        {
+            best = Some(access);
+        }
+    }
+    let mut access = best?;
+    // Join terms that the range does not cover are conditions over both sides.
+    let mut residual = residual;
+    let (own, joined): (Vec<Expr>, Vec<Expr>) = std::mem::take(&mut access.rest)
+        .into_iter()
+        .partition(|term| walk::all_columns(term, &|id| !left.makes(id)));
+    access.rest = own;
+    residual.extend(joined);
+    Some((access, residual))
+}
+
+#[allow(clippy::too_many_arguments)]
+pub(super) fn index_join(
+    planner: &mut Planner<'_>,
+    kind: JoinKind,
+    left: Physical,
+    table: &Table,
+    access: Access,
+    residual: Vec<Expr>,
+    need: &Need,
+    total_cost: f64,
+    match_fraction: f64,
+) -> SqlResult<Physical> {
+    let need = need.clone().with(&residual);
+    let own: Vec<ColumnId> =
+        need.columns.iter().copied().filter(|id| *id >= table.first && *id < table.end()).collect();
+    let need = Need::of(&own);
+    let (scan, scan_layout, _, scan_estimate) =
+        planner.scan_parts(table, access, &need, &left.layout)?;
+    let mut layout = left.layout.clone();
+    layout.extend(scan_layout);
+    let condition = finish_condition(planner, residual, &layout)?;
+    let left_rows = left.plan.estimate.rows;
+    let rows = match kind {
+        JoinKind::Semi | JoinKind::Anti => {
+            (left_rows * join_order::kept_fraction(kind, match_fraction)).max(1.0)
+        }
+        JoinKind::Left => (left_rows * scan_estimate.rows).max(left_rows),
+        _ => (left_rows * scan_estimate.rows).max(1.0),
+    };
+    let estimate = Estimate {
+        startup_cost: left.plan.estimate.startup_cost + 0.15,
+        total_cost,
+        rows,
+        width: 0,
+    };
+    let only_left = matches!(kind, JoinKind::Semi | JoinKind::Anti);
+    let out = if only_left { left.layout.clone() } else { layout };
+    let order = left.order;
+    let node = IndexJoin { left: left.plan, kind, scan, condition };
+    Ok(planner.physical(Operator::IndexJoin(Box::new(node)), out, estimate, order))
+}
