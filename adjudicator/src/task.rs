@@ -19,7 +19,7 @@ use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadersh
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
-use runtime::mischief::{Mark, Site, fires, reached};
+use runtime::fault_injection::{Mark, Site, fires, reached};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::handover::Handover;

@@ -16,7 +16,7 @@ use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampClos
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, Timestamp};
-use runtime::mischief::{Mark, Site, fires, reached};
+use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use crate::inbox::{Input, Shared};
 use crate::merge::{Merge, MergeError};

@@ -18,9 +18,9 @@ use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_SASL_BYTES;
 use crate::error::{Ended, fatal, violation};
+use crate::hba::{ClientCertificate, Proof, Rules, Visitor};
 use crate::messages;
 use crate::negotiation::{Encryption, read_body};
-use crate::rules::{ClientCertificate, Proof, Rules, Visitor};
 
 const PLAIN: &str = "SCRAM-SHA-256";
 const PLUS: &str = "SCRAM-SHA-256-PLUS";

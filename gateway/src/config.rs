@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use types::SqlError;
 
-use crate::rules::Rules;
+use crate::hba::Rules;
 
 /// Validates a setting from the startup message, and returns its canonical name and value. The
 /// arguments are the name, the value and whether the role is a superuser.

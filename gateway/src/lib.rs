@@ -27,9 +27,9 @@ mod admission;
 mod authentication;
 pub mod config;
 pub mod error;
+pub mod hba;
 mod messages;
 mod negotiation;
-pub mod rules;
 pub mod service;
 mod socket_options;
 mod startup;
@@ -38,5 +38,5 @@ mod unconfirmed_login;
 
 pub use config::{GatewayConfig, TlsIdentity, Validate};
 pub use error::GatewayError;
-pub use rules::Rules;
+pub use hba::Rules;
 pub use service::{Entrance, Gateway};

@@ -14,14 +14,14 @@
 //! | `lost_voters` | restores a quorum after half of the voters are lost |
 
 mod commit_updates;
-pub mod early;
+pub mod early_commit;
+pub(crate) mod fast_failover;
 mod feed;
 mod heartbeats;
-pub(crate) mod loss;
-pub(crate) mod machine;
+pub(crate) mod lost_voters;
 pub mod network;
+pub(crate) mod state_machine;
 pub(crate) mod storage;
-pub(crate) mod succession;
 pub mod types;
 pub mod wire;
 

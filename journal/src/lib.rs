@@ -23,8 +23,8 @@
 //! the effect of each failure.
 
 pub mod error;
-mod front;
 pub mod group;
+mod handle;
 pub mod log;
 pub mod membership;
 pub mod node;
@@ -38,10 +38,10 @@ mod transfer;
 mod wire_tests;
 
 pub use error::{LogFailure, OpenError};
+pub use group::fast_failover::Candidacy;
 pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
-pub use group::succession::Candidacy;
 pub use group::wire::{JournalService, WireTransport};
 pub use log::{LogProgress, Pace};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};

@@ -19,14 +19,14 @@ use runtime::files::Files;
 use tokio::sync::watch;
 
 use crate::error::{LogFailure, OpenError};
-use crate::front::{Front, Limits, Submitter};
-use crate::group::early::{self, Early};
-use crate::group::loss::Loss;
-use crate::group::machine::{Machine, MachineShared};
+use crate::group::early_commit::{self, Early};
+use crate::group::fast_failover::{self, Candidacy};
+use crate::group::lost_voters::Loss;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
+use crate::group::state_machine::{Machine, MachineShared};
 use crate::group::storage::GroupLog;
-use crate::group::succession::{self, Candidacy};
 use crate::group::types::JournalTypes;
+use crate::handle::{Front, Limits, Submitter};
 use crate::log::{Log, LogConfig, LogProgress, Pace};
 use crate::transfer::Transfers;
 
@@ -213,7 +213,7 @@ impl Node {
         ));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
         let may_campaign = Arc::new(AtomicBool::new(true));
-        runtime::spawn(succession::watch(
+        runtime::spawn(fast_failover::watch(
             raft.clone(),
             transport.clone(),
             heartbeat,
@@ -221,7 +221,7 @@ impl Node {
             may_campaign.clone(),
         ));
         if let Some(wanted) = &config.far_readers {
-            runtime::spawn(early::tell(raft.clone(), journal, transport, wanted.clone()));
+            runtime::spawn(early_commit::tell(raft.clone(), journal, transport, wanted.clone()));
         }
         let limits = Limits { appends: config.appends_max, bytes: config.append_bytes_max };
         let (front, queue) = Front::new(journal, limits, raft.clone(), shared.clone(), &self.log);

@@ -31,7 +31,7 @@ use runtime::files::Files;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{LogFailure, OpenError};
-use crate::group::machine::MachineState;
+use crate::group::state_machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
 use crate::log::format::{DATA_START, HeaderProblem, SegmentHeader};
 use crate::log::segment::parse_segment_name;

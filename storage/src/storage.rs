@@ -16,7 +16,7 @@ use protocol::storage::{
 };
 use protocol::threshold::Threshold;
 use protocol::{Timestamp, TransactionId};
-use runtime::mischief::{Mark, Site, fires, reached};
+use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use self::bulk_garbage::BulkGarbage;
 use crate::apply::BatchBuilder;

@@ -4,7 +4,7 @@
 //! a field or variant, here or in openraft, silently changes the encoding. Lines may be added but never changed.
 
 use adjudicator::remote::{ShardRequest, ShardResponse};
-use journal::group::early::Synced;
+use journal::group::early_commit::Synced;
 use journal::{GroupRequest, GroupResponse};
 use protocol::adjudication::{PushedClosedTimestamp, ShardMessage};
 use protocol::journal::JournalEntry;

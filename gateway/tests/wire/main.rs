@@ -1,7 +1,7 @@
 //! Tests of the gateway over real sockets, with a fake query processor and a fake directory.
 
+mod handover;
 mod hostile;
 mod limits;
 mod login;
-mod moves;
 mod support;

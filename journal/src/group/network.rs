@@ -27,10 +27,10 @@ use tokio::sync::watch;
 use transport::{StreamReceiver, StreamSender};
 
 use super::commit_updates::CoalescedAppends;
-use super::early::{Early, Synced};
+use super::early_commit::{Early, Synced};
 use super::heartbeats::{ANSWER_LIMIT, Heartbeats};
-use super::loss::Loss;
-use super::machine::Machine;
+use super::lost_voters::Loss;
+use super::state_machine::Machine;
 use super::types::{JournalTypes, SnapshotMeta, Vote};
 use crate::log::Log;
 use crate::log::space::Room;

@@ -10,7 +10,7 @@ use protocol::JournalId;
 use protocol::journal::{JournalEntry, JournalSink, Position};
 use runtime::files::SimulatedFiles;
 
-use super::machine::Machine;
+use super::state_machine::Machine;
 use super::storage::GroupLog;
 use super::types::{Entry, JournalTypes, LogId};
 use crate::error::LogFailure;

@@ -29,7 +29,7 @@ use serde::Serialize;
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
 use super::commit_updates::CoalescedAppends;
-use super::early::Synced;
+use super::early_commit::Synced;
 use super::network::{
     AppendStream, GroupRequest, GroupResponse, Receiver, Transport, TransportError,
     UNREACHABLE_PAUSE,

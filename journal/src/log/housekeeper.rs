@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use runtime::mischief::{Mark, reached};
+use runtime::fault_injection::{Mark, reached};
 
 use super::Shared;
 use super::segment::{Spare, prepare, spare_path};

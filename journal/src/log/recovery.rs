@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use runtime::fault_injection::{Mark, reached};
 use runtime::files::{File, Files};
-use runtime::mischief::{Mark, reached};
 
 use super::format::{
     DATA_START, HeaderProblem, Kind, NOTHING, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,

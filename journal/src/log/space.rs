@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::mischief::{Mark, Site, fires, reached};
+use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use super::format::{DATA_START, record_bytes};
 use super::{Log, Shared};

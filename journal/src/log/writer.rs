@@ -21,8 +21,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::files::File;
-use runtime::mischief::{Mark, Site, fires, reached};
 
 use super::Shared;
 use super::format::{

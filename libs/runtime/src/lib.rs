@@ -4,8 +4,8 @@
 //! `clippy.toml` bans the standard library's equivalents elsewhere.
 
 pub mod clock;
+pub mod fault_injection;
 pub mod files;
-pub mod mischief;
 mod tasks;
 
 pub use clock::{Clock, ManualClock, SystemClock, kernel_clock_error};

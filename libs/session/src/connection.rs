@@ -154,11 +154,6 @@ impl ClientConnection {
         Ok(Some(Frame { kind, body }))
     }
 
-    /// Whether the client has sent something that was not taken yet.
-    pub fn has_input(&self) -> bool {
-        !self.input.is_empty()
-    }
-
     /// The number of buffered input bytes.
     pub fn unread(&self) -> usize {
         self.input.len()

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use certificates::credentials::{Credentials, POLL_INTERVAL};
 use certificates::own::server_config;
 use exit::{Code, Exit, from_io};
-use gateway::rules::{Addresses, Line, Name, Rule, parse};
+use gateway::hba::{Addresses, Line, Name, Rule, parse};
 use gateway::{Gateway, Rules, TlsIdentity};
 use parking_lot::Mutex;
 use tokio::signal::unix::Signal;

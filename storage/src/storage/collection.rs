@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
-use runtime::mischief::{Mark, reached};
+use runtime::fault_injection::{Mark, reached};
 
 use super::Storage;
 use crate::collect::{collect_outcomes, collect_versions};

@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use runtime::mischief::{Mark, Site};
+use runtime::fault_injection::{Mark, Site};
 
 use crate::plan::MUTANTS;
 use crate::verdict::Outcome;

@@ -3,7 +3,7 @@
 //! Each place is on in one run of four, and fires seldom where it is. After the storm none does.
 
 use parking_lot::Mutex;
-use runtime::mischief::{self, Mark, Mischief, Site};
+use runtime::fault_injection::{self, Mark, Mischief, Site};
 use simulation_core::random::Random;
 
 use crate::plan::Plan;
@@ -45,7 +45,7 @@ fn per_mille(site: Site) -> u64 {
 
 /// For the rest of the process.
 pub fn install(plan: &Plan, trace: Trace) {
-    if !mischief::POSSIBLE {
+    if !fault_injection::POSSIBLE {
         panic!("fault injection needs debug assertions: build with `--profile simulation`");
     }
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
@@ -53,5 +53,5 @@ pub fn install(plan: &Plan, trace: Trace) {
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
     let naughty = Naughty { random: Mutex::new(random), on, trace };
     // A second world in one process is a test's, which has no use for it.
-    let _ = mischief::install(Box::new(naughty));
+    let _ = fault_injection::install(Box::new(naughty));
 }

@@ -424,5 +424,5 @@ fn with_mask(address: IpAddr, mask: &str) -> Result<Addresses, String> {
 }
 
 #[cfg(test)]
-#[path = "rules_tests.rs"]
+#[path = "hba_tests.rs"]
 mod tests;

@@ -21,7 +21,7 @@ use protocol::JournalId;
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::group::machine::MachineShared;
+use crate::group::state_machine::MachineShared;
 use crate::group::types::{Callback, Proposal};
 use crate::log::Log;
 use crate::log::format::PAYLOAD_BYTES_MAX;
