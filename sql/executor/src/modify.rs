@@ -384,8 +384,13 @@ impl<'a> Modification<'a> {
                     let checks = &update.policy_checks;
                     self.check_policies(checks, CheckedRow::Updated, &update.target, new)
                 };
-                let new =
-                    writers.update(&destination, &key, (&old, new), &update.additions, &allowed)?;
+                let new = writers.update(
+                    &destination,
+                    &key,
+                    (&old, new),
+                    &update.delta_columns,
+                    &allowed,
+                )?;
                 let Some((mut new, key)) = new else { return Ok(()) };
                 self.check_view(&update.view_checks, &update.target, &new)?;
                 self.affected += 1;

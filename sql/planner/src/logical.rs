@@ -312,7 +312,7 @@ pub struct PartitionedTable {
     pub levels: Vec<Level>,
     /// For each input, its path in the partition tree: pairs of a level and a position among that
     /// level's members.
-    pub ways: Vec<Vec<(usize, usize)>>,
+    pub paths: Vec<Vec<(usize, usize)>>,
     /// The conditions used for pruning, over the parent table's columns.
     pub conditions: Vec<Expr>,
 }
@@ -580,7 +580,7 @@ pub struct BoundUpdate {
     pub view_checks: Vec<Check>,
     pub policy_checks: Vec<PolicyCheck>,
     /// The positions of the delta columns, if the update only increments those.
-    pub additions: Vec<usize>,
+    pub delta_columns: Vec<usize>,
 }
 
 pub struct BoundDelete {

@@ -45,7 +45,7 @@ pub struct Pruning {
     pub members: Vec<Arc<Members>>,
     /// For each input, its path in the partition tree: pairs of a level and a position among that
     /// level's members.
-    pub ways: Vec<Vec<(usize, usize)>>,
+    pub paths: Vec<Vec<(usize, usize)>>,
     pub terms: Vec<Term>,
 }
 
@@ -210,19 +210,19 @@ impl Pruning {
     pub fn new(
         types: &dyn TypeCatalog,
         levels: &[Level],
-        ways: Vec<Vec<(usize, usize)>>,
+        paths: Vec<Vec<(usize, usize)>>,
         conditions: &[Expr],
     ) -> Pruning {
         let keys = Keys { types, levels };
         let terms = conditions.iter().flat_map(|condition| keys.terms(condition)).collect();
         let members = levels.iter().map(|level| Arc::clone(&level.members)).collect();
-        Pruning { members, ways, terms }
+        Pruning { members, paths, terms }
     }
 
     /// For each input, whether it may have matching rows. `value` evaluates an expression, or
     /// returns `None` if it is not known yet.
     pub fn kept(&self, value: &dyn Fn(&Expr) -> SqlResult<Option<Datum>>) -> SqlResult<Vec<bool>> {
-        let mut kept = vec![true; self.ways.len()];
+        let mut kept = vec![true; self.paths.len()];
         self.narrow(&self.terms, &mut vec![Vec::new(); self.members.len()], value, &mut kept)?;
         Ok(kept)
     }
@@ -260,8 +260,8 @@ impl Pruning {
             }
         }
         if choices.is_empty() {
-            for (kept, way) in kept.iter_mut().zip(&self.ways) {
-                for (level, member) in way {
+            for (kept, path) in kept.iter_mut().zip(&self.paths) {
+                for (level, member) in path {
                     *kept = *kept && self.members[*level].may_match(*member, &known[*level])?;
                 }
             }

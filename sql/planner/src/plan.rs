@@ -559,7 +559,7 @@ pub struct Exclusion {
 
 /// The error for a deferrable constraint as an arbiter: ON CONFLICT must detect a conflict
 /// immediately.
-pub fn no_arbiter(constraint: &str) -> SqlError {
+pub fn deferrable_arbiter_error(constraint: &str) -> SqlError {
     SqlError::new(
         sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
         "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as \
@@ -696,7 +696,7 @@ pub struct Update {
     pub policy_checks: Vec<PolicyCheck>,
     /// The positions of the delta columns, if the update only increments those. It then does not
     /// conflict with other such updates.
-    pub additions: Vec<usize>,
+    pub delta_columns: Vec<usize>,
 }
 
 #[derive(Clone)]

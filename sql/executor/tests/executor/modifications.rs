@@ -77,7 +77,7 @@ fn update(
         returning: None,
         view_checks: Vec::new(),
         policy_checks: Vec::new(),
-        additions: Vec::new(),
+        delta_columns: Vec::new(),
     };
     Ok(modify(Operator::Update(Box::new(update)), StatementKind::Update, env)?.1)
 }
@@ -277,7 +277,7 @@ fn update_changes_each_row_once() {
         returning: Some(vec![column(2), column(5)]),
         view_checks: Vec::new(),
         policy_checks: Vec::new(),
-        additions: Vec::new(),
+        delta_columns: Vec::new(),
     };
     let (rows, affected) =
         modify(Operator::Update(Box::new(update)), StatementKind::Update, &env).expect("valid");

@@ -46,7 +46,7 @@ pub fn exclude_descendants(input: &mut Logical) {
     {
         let own = usize::from(partitions.levels.is_empty());
         operation.inputs.truncate(own);
-        partitions.ways.truncate(own);
+        partitions.paths.truncate(own);
     }
 }
 

@@ -24,12 +24,12 @@ use crate::{CatalogView, walk};
 /// Limits the depth of subpartitioning, so that a corrupt catalog cannot cause an endless loop.
 const DEPTH_MAX: usize = 32;
 
-/// The flattened partition hierarchy. For each leaf, `ways` holds its path as (level, member)
+/// The flattened partition hierarchy. For each leaf, `paths` holds its path as (level, member)
 /// pairs.
 #[derive(Default)]
 struct Hierarchy {
     levels: Vec<Level>,
-    ways: Vec<Vec<(usize, usize)>>,
+    paths: Vec<Vec<(usize, usize)>>,
     leaves: Vec<Arc<Relation>>,
 }
 
@@ -97,7 +97,7 @@ fn collect_partitions(
     tree: &mut Hierarchy,
 ) -> SqlResult<()> {
     let Some(partitioning) = table.partitioning.as_ref().filter(|_| path.len() < DEPTH_MAX) else {
-        tree.ways.push(path.to_vec());
+        tree.paths.push(path.to_vec());
         tree.leaves.push(Arc::clone(table));
         return Ok(());
     };
@@ -119,7 +119,7 @@ fn collect_partitions(
 fn collect_inheritors(catalog: &dyn CatalogView, table: &Relation, tree: &mut Hierarchy) {
     catalog::inheritance::closure(table.oid, |oid| {
         let Some(member) = catalog.relation_by_oid(oid) else { return Vec::new() };
-        tree.ways.push(Vec::new());
+        tree.paths.push(Vec::new());
         tree.leaves.push(Arc::clone(&member));
         member.children().collect()
     });
@@ -158,7 +158,7 @@ pub(super) fn scan_partitions(
             alias: alias.to_owned(),
             is_target: false,
             levels: tree.levels,
-            ways: tree.ways,
+            paths: tree.paths,
             conditions: Vec::new(),
         })),
     })))

@@ -151,10 +151,10 @@ fn bind_update_clauses(
         returning,
         view_checks,
         policy_checks,
-        additions: Vec::new(),
+        delta_columns: Vec::new(),
     };
     if through.is_none() && !relation.is_partitioned() {
-        bound.additions = deltas::delta_columns(&mut bound);
+        bound.delta_columns = deltas::delta_columns(&mut bound);
     }
     Ok(bound)
 }

@@ -149,7 +149,7 @@ impl Planner<'_> {
             returning,
             view_checks,
             policy_checks,
-            additions: update.additions,
+            delta_columns: update.delta_columns,
         };
         Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
     }

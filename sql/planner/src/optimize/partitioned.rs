@@ -25,7 +25,7 @@ impl Planner<'_> {
         let mut pruning = Pruning::new(
             self.catalog.types(),
             &table.levels,
-            std::mem::take(&mut table.ways),
+            std::mem::take(&mut table.paths),
             &table.conditions,
         );
         let constants = |value: &Expr| {
@@ -38,7 +38,7 @@ impl Planner<'_> {
         let mut inputs = operation.inputs;
         inputs.retain(|_| kept.next().unwrap_or(true));
         let mut kept = pruning.kept(&constants)?.into_iter();
-        pruning.ways.retain(|_| kept.next().unwrap_or(true));
+        pruning.paths.retain(|_| kept.next().unwrap_or(true));
         let wanted: Vec<ColumnId> =
             operation.columns.iter().copied().filter(|id| need.has(*id)).collect();
         if inputs.len() <= 1 {

@@ -1,7 +1,7 @@
 //! Maintains the index entries of a written row, and checks unique and exclusion constraints on them.
 
 use bytes::Bytes;
-use planner::plan::{TargetIndex, no_arbiter};
+use planner::plan::{TargetIndex, deferrable_arbiter_error};
 use protocol::transaction::{ConflictClass, Write};
 use types::{Datum, Row, SqlResult};
 
@@ -104,7 +104,9 @@ impl TableWriter<'_> {
                 continue;
             }
             let found = match exclusion {
-                Some(exclusion) if exclusion.deferrable => return Err(no_arbiter(&exclusion.name)),
+                Some(exclusion) if exclusion.deferrable => {
+                    return Err(deferrable_arbiter_error(&exclusion.name));
+                }
                 Some(exclusion) => {
                     let Some(values) = self.index_values(position, row)? else { continue };
                     let (env, codec) = (self.env, &self.codec);
