@@ -246,7 +246,7 @@ impl ShardTask {
     fn on_leadership(&mut self, leadership: Result<Leadership, JournalError>) {
         self.leading = None;
         match leadership {
-            Ok(_) if fires(Site::LeadAgain) => self.lead_after(LEAD_RETRY),
+            Ok(_) if fires(Site::LeadRetried) => self.lead_after(LEAD_RETRY),
             Ok(leadership) => {
                 self.step(Input::LeadershipGained(leadership));
                 if self.machine.has_adopted() {
@@ -279,7 +279,7 @@ impl ShardTask {
                 self.step(Input::Message(message));
             }
             Request::Message(message) => self.step(Input::Message(message)),
-            Request::CloseTimestamp { reply, .. } if fires(Site::PromiseRefused) => {
+            Request::CloseTimestamp { reply, .. } if fires(Site::CloseTimestampRejected) => {
                 let reason = "injected failure".to_owned();
                 // A send fails only if the caller has stopped waiting.
                 let _ = reply.send(Err(CloseTimestampError::Unavailable { reason }));

@@ -300,7 +300,7 @@ impl Driver {
                 self.shared.signalled.store(true, Ordering::SeqCst);
             }
             Err(error) => {
-                reached(Mark::PromiseRefused);
+                reached(Mark::CloseTimestampRejected);
                 tracing::debug!(%error, "could not obtain a closed timestamp");
                 self.backing_off.insert(journal);
             }

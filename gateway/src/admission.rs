@@ -63,7 +63,7 @@ impl Admission {
 
     /// Admits a new, unauthenticated connection; `None` if the total or per-address limit is
     /// reached.
-    pub fn enter(self: &Arc<Admission>, address: IpAddr) -> Option<Candidate> {
+    pub fn admit_connection(self: &Arc<Admission>, address: IpAddr) -> Option<UnauthenticatedSlot> {
         let mut counts = self.counts.lock();
         if counts.unauthenticated >= self.maximum_unauthenticated {
             return None;
@@ -80,7 +80,7 @@ impl Admission {
         }
         counts.unauthenticated += 1;
         counts.report();
-        Some(Candidate { admission: Arc::clone(self), address: tracked })
+        Some(UnauthenticatedSlot { admission: Arc::clone(self), address: tracked })
     }
 
     /// Takes one token from the bucket, or fails with 53400.
@@ -106,13 +106,13 @@ impl Admission {
 
     /// Admits an authenticated session. A negative `role_limit` means no limit, and superusers are
     /// exempt from it.
-    pub fn admit(
+    pub fn admit_session(
         self: &Arc<Admission>,
         role: Oid,
         name: &str,
         role_limit: i32,
         superuser: bool,
-    ) -> Result<Slot, SqlError> {
+    ) -> Result<SessionSlot, SqlError> {
         let mut counts = self.counts.lock();
         if counts.sessions >= self.maximum_connections {
             return Err(fatal(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
@@ -134,7 +134,7 @@ impl Admission {
         counts.sessions += 1;
         counts.by_role.insert(role, of_role + 1);
         counts.report();
-        Ok(Slot { admission: Arc::clone(self), role, database: None })
+        Ok(SessionSlot { admission: Arc::clone(self), role, database: None })
     }
 
     pub fn unauthenticated(&self) -> usize {
@@ -163,12 +163,12 @@ impl Admission {
 }
 
 /// Counts an unauthenticated connection until it is dropped.
-pub struct Candidate {
+pub struct UnauthenticatedSlot {
     admission: Arc<Admission>,
     address: Option<IpAddr>,
 }
 
-impl Drop for Candidate {
+impl Drop for UnauthenticatedSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.counts.lock();
         counts.unauthenticated -= 1;
@@ -187,20 +187,20 @@ impl Drop for Candidate {
 }
 
 /// Counts an authenticated session until it is dropped.
-pub struct Slot {
+pub struct SessionSlot {
     admission: Arc<Admission>,
     role: Oid,
     database: Option<Oid>,
 }
 
-fn leave(counts: &mut HashMap<Oid, usize>, of: Oid) {
+fn decrement(counts: &mut HashMap<Oid, usize>, of: Oid) {
     match counts.get_mut(&of) {
         Some(count) if *count > 1 => *count -= 1,
         _ => drop(counts.remove(&of)),
     }
 }
 
-impl Slot {
+impl SessionSlot {
     /// Counts the session against its database's connection limit.
     pub fn enter_database(
         &mut self,
@@ -221,13 +221,13 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for SessionSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.counts.lock();
         counts.sessions -= 1;
-        leave(&mut counts.by_role, self.role);
+        decrement(&mut counts.by_role, self.role);
         if let Some(database) = self.database {
-            leave(&mut counts.by_database, database);
+            decrement(&mut counts.by_database, database);
         }
         counts.report();
         drop(counts);
@@ -252,14 +252,14 @@ mod tests {
             config.maximum_unauthenticated_per_address = 2;
         });
         let first: IpAddr = "192.0.2.1".parse().expect("address");
-        let held = [admission.enter(first), admission.enter(first)];
-        assert!(held.iter().all(Option::is_some) && admission.enter(first).is_none());
+        let held = [admission.admit_connection(first), admission.admit_connection(first)];
+        assert!(held.iter().all(Option::is_some) && admission.admit_connection(first).is_none());
         let loopback: IpAddr = "::ffff:127.0.0.1".parse().expect("address");
-        let others = [admission.enter(loopback), admission.enter(loopback)];
+        let others = [admission.admit_connection(loopback), admission.admit_connection(loopback)];
         assert!(others.iter().all(Option::is_some));
-        assert!(admission.enter("192.0.2.2".parse().expect("address")).is_none());
+        assert!(admission.admit_connection("192.0.2.2".parse().expect("address")).is_none());
         drop(held);
-        assert!(admission.enter(first).is_some());
+        assert!(admission.admit_connection(first).is_some());
         drop(others);
         assert_eq!(admission.unauthenticated(), 0);
         assert!(admission.counts.lock().by_address.is_empty());
@@ -271,14 +271,15 @@ mod tests {
             config.maximum_connections = 3;
             config.reserved_connections = 1;
         });
-        let first = admission.admit(10, "a", 1, false).expect("a slot");
-        let error = admission.admit(10, "a", 1, false).err().expect("over the role's limit");
+        let first = admission.admit_session(10, "a", 1, false).expect("a slot");
+        let error =
+            admission.admit_session(10, "a", 1, false).err().expect("over the role's limit");
         assert_eq!(error.message(), "too many connections for role \"a\"");
-        let _second = admission.admit(11, "b", -1, false).expect("a slot");
-        let error = admission.admit(12, "c", -1, false).err().expect("reserved");
+        let _second = admission.admit_session(11, "b", -1, false).expect("a slot");
+        let error = admission.admit_session(12, "c", -1, false).err().expect("reserved");
         assert!(error.message().contains("reserved"));
-        let _third = admission.admit(1, "root", 0, true).expect("a reserved slot");
-        let error = admission.admit(1, "root", 0, true).err().expect("full");
+        let _third = admission.admit_session(1, "root", 0, true).expect("a reserved slot");
+        let error = admission.admit_session(1, "root", 0, true).err().expect("full");
         assert_eq!(error.message(), "sorry, too many clients already");
         drop(first);
         assert_eq!(admission.sessions(), 2);

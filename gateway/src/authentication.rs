@@ -17,10 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_SASL_BYTES;
-use crate::error::{Ended, fatal, violation};
-use crate::hba::{ClientCertificate, Proof, Rules, Visitor};
+use crate::error::{ConnectionError, fatal, violation};
+use crate::hba::{AuthMethod, ClientCertificate, HbaRules, LoginAttempt};
 use crate::messages;
-use crate::negotiation::{Encryption, read_body};
+use crate::negotiation::{TlsInfo, read_body};
 
 const PLAIN: &str = "SCRAM-SHA-256";
 const PLUS: &str = "SCRAM-SHA-256-PLUS";
@@ -59,33 +59,35 @@ pub fn effective_verifier(
 /// Finds the matching rule, checks the client certificate if the rule requires one, and returns the
 /// rule's method.
 pub fn check_rules(
-    rules: &Rules,
-    visitor: Visitor<'_>,
-    encryption: &Encryption,
-) -> Result<Proof, SqlError> {
+    rules: &HbaRules,
+    attempt: LoginAttempt<'_>,
+    encryption: &TlsInfo,
+) -> Result<AuthMethod, SqlError> {
     let refused = |message: String| fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message);
     let shown = || {
-        let Visitor { address, database, user, .. } = visitor;
+        let LoginAttempt { address, database, user, .. } = attempt;
         let address = address.to_canonical();
         format!("host \"{address}\", user \"{user}\", database \"{database}\", SSL encryption")
     };
-    let Some((proof, certificate)) = rules.of(visitor) else {
+    let Some((method, certificate)) = rules.find_match(attempt) else {
         return Err(refused(format!("no pg_hba.conf entry for {}", shown())));
     };
     match (certificate, &encryption.client) {
-        (ClientCertificate::NotAsked, _) | (ClientCertificate::Valid, Some(_)) => {}
-        (ClientCertificate::OfRole, Some(Some(name))) if name == visitor.user => {}
+        (ClientCertificate::NotRequired, _) | (ClientCertificate::VerifyCa, Some(_)) => {}
+        (ClientCertificate::VerifyFull, Some(Some(name))) if name == attempt.user => {}
         (_, None) => {
             return Err(refused("connection requires a valid client certificate".to_owned()));
         }
-        (ClientCertificate::OfRole, Some(_)) => {
-            let user = visitor.user;
+        (ClientCertificate::VerifyFull, Some(_)) => {
+            let user = attempt.user;
             return Err(refused(format!("certificate authentication failed for user \"{user}\"")));
         }
     }
-    match proof {
-        Proof::Refused => Err(refused(format!("pg_hba.conf rejects connection for {}", shown()))),
-        _ => Ok(proof),
+    match method {
+        AuthMethod::Reject => {
+            Err(refused(format!("pg_hba.conf rejects connection for {}", shown())))
+        }
+        _ => Ok(method),
     }
 }
 
@@ -100,7 +102,7 @@ pub async fn exchange(
     verifier: ScramVerifier,
     user: &str,
     output: &mut BytesMut,
-) -> Result<(), Ended> {
+) -> Result<(), ConnectionError> {
     let binding = server.supports_channel_binding();
     let mechanisms: &[&str] = if binding { &[PLUS, PLAIN] } else { &[PLAIN] };
     messages::sasl_mechanisms(output, mechanisms);
@@ -133,23 +135,24 @@ pub async fn exchange(
     };
     let (challenge, waiting) = server
         .on_client_first_message_with_secret(&data, secret)
-        .map_err(|error| refusal(&error, user))?;
+        .map_err(|error| to_sql_error(&error, user))?;
     messages::sasl_continue(output, &challenge);
     send(stream, output).await?;
     let proof = read_sasl(stream).await?;
-    let last = waiting.on_client_final_message(&proof).map_err(|error| refusal(&error, user))?;
+    let last =
+        waiting.on_client_final_message(&proof).map_err(|error| to_sql_error(&error, user))?;
     messages::sasl_final(output, &last);
     Ok(())
 }
 
-async fn send(stream: &mut dyn ByteStream, output: &mut BytesMut) -> Result<(), Ended> {
+async fn send(stream: &mut dyn ByteStream, output: &mut BytesMut) -> Result<(), ConnectionError> {
     stream.write_all(output).await?;
     output.clear();
     Ok(stream.flush().await?)
 }
 
 /// Reads the next message, which must be a SASL response of at most `MAXIMUM_SASL_BYTES`.
-async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, Ended> {
+async fn read_sasl(stream: &mut dyn ByteStream) -> Result<Vec<u8>, ConnectionError> {
     let mut header = [0u8; 5];
     stream.read_exact(&mut header).await?;
     let [kind, length @ ..] = header;
@@ -204,7 +207,7 @@ fn check_binding_flag(data: &[u8], plus: bool, offered: bool) -> Result<(), SqlE
     }
 }
 
-fn refusal(error: &PgWireError, user: &str) -> SqlError {
+fn to_sql_error(error: &PgWireError, user: &str) -> SqlError {
     match error {
         PgWireError::InvalidPassword(_) => password_failed(user),
         PgWireError::InvalidScramMessage(why) if why.starts_with("Channel binding mismatch") => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use types::SqlError;
 
-use crate::hba::Rules;
+use crate::hba::HbaRules;
 
 /// Validates a setting from the startup message, and returns its canonical name and value. The
 /// arguments are the name, the value and whether the role is a superuser.
@@ -37,7 +37,7 @@ pub struct GatewayConfig {
     /// loopback.
     pub insecure: bool,
     /// The `pg_hba.conf` rules. Ignored if `insecure`.
-    pub rules: Rules,
+    pub rules: HbaRules,
     /// The time allowed from accept to the end of authentication. Activity does not extend it.
     pub authentication_deadline: Duration,
     /// The maximum number of authenticated sessions. Further ones are rejected with 53300.
@@ -84,7 +84,7 @@ impl Default for GatewayConfig {
         GatewayConfig {
             tls: None,
             insecure: false,
-            rules: Rules::default(),
+            rules: HbaRules::default(),
             authentication_deadline: Duration::from_secs(10),
             maximum_connections: 10_000,
             reserved_connections: 3,

@@ -17,7 +17,7 @@ pub enum GatewayError {
 
 /// Why a connection ended before its session started.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum ConnectionError {
     /// The socket or the TLS handshake failed.
     Io(io::Error),
     /// The connection is closed without a reply, because the client does not speak the protocol or
@@ -27,15 +27,15 @@ pub(crate) enum Ended {
     Fatal(SqlError),
 }
 
-impl From<io::Error> for Ended {
-    fn from(error: io::Error) -> Ended {
-        Ended::Io(error)
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> ConnectionError {
+        ConnectionError::Io(error)
     }
 }
 
-impl From<SqlError> for Ended {
-    fn from(error: SqlError) -> Ended {
-        Ended::Fatal(error)
+impl From<SqlError> for ConnectionError {
+    fn from(error: SqlError) -> ConnectionError {
+        ConnectionError::Fatal(error)
     }
 }
 

@@ -11,46 +11,46 @@ use regex::Regex;
 
 /// How a client must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proof {
-    Nothing,
-    Password,
+pub enum AuthMethod {
+    Trust,
+    Scram,
     /// A client certificate whose common name is the role's name.
-    Certificate,
+    Cert,
     /// The connection is always rejected.
-    Refused,
+    Reject,
 }
 
 /// The `clientcert` option of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificate {
     #[default]
-    NotAsked,
+    NotRequired,
     /// The certificate must be signed by the cluster's CA.
-    Valid,
+    VerifyCa,
     /// As `VerifyCa`, and its common name must be the role's name.
-    OfRole,
+    VerifyFull,
 }
 
 impl ClientCertificate {
     /// The option as written in `pg_hba.conf`; `None` for the default.
     pub fn option(self) -> Option<&'static str> {
         match self {
-            ClientCertificate::NotAsked => None,
-            ClientCertificate::Valid => Some("clientcert=verify-ca"),
-            ClientCertificate::OfRole => Some("clientcert=verify-full"),
+            ClientCertificate::NotRequired => None,
+            ClientCertificate::VerifyCa => Some("clientcert=verify-ca"),
+            ClientCertificate::VerifyFull => Some("clientcert=verify-full"),
         }
     }
 }
 
 /// PostgreSQL's authentication methods. `None` marks those that are not supported.
-const METHODS: &[(&str, Option<Proof>)] = &[
-    ("trust", Some(Proof::Nothing)),
-    ("reject", Some(Proof::Refused)),
-    ("scram-sha-256", Some(Proof::Password)),
+const METHODS: &[(&str, Option<AuthMethod>)] = &[
+    ("trust", Some(AuthMethod::Trust)),
+    ("reject", Some(AuthMethod::Reject)),
+    ("scram-sha-256", Some(AuthMethod::Scram)),
     // PostgreSQL also uses SCRAM for `md5` if the stored password is a SCRAM verifier, as all are
     // here.
-    ("md5", Some(Proof::Password)),
-    ("cert", Some(Proof::Certificate)),
+    ("md5", Some(AuthMethod::Scram)),
+    ("cert", Some(AuthMethod::Cert)),
     ("password", None),
     ("peer", None),
     ("ident", None),
@@ -76,11 +76,11 @@ const CONNECTIONS: &[(&str, bool)] = &[
 #[derive(Clone, Debug)]
 pub struct Name {
     pub text: String,
-    means: Meaning,
+    matcher: NameMatcher,
 }
 
 #[derive(Clone, Debug)]
-enum Meaning {
+enum NameMatcher {
     All,
     /// The database has the role's name.
     SameUser,
@@ -90,7 +90,7 @@ enum Meaning {
     Replication,
     MemberOf(String),
     Pattern(Regex),
-    Exactly,
+    Literal,
 }
 
 /// The client addresses that a rule matches.
@@ -105,7 +105,7 @@ pub enum Addresses {
 }
 
 impl Addresses {
-    fn contain(self, client: IpAddr) -> bool {
+    fn contains(self, client: IpAddr) -> bool {
         match (self, client) {
             (Addresses::All, _) => true,
             (
@@ -131,7 +131,7 @@ pub struct Rule {
     pub method: &'static str,
     pub client_certificate: ClientCertificate,
     /// `None` if the rule's connection type never matches.
-    proof: Option<Proof>,
+    auth_method: Option<AuthMethod>,
 }
 
 /// A line of the file that is neither empty nor a comment.
@@ -145,7 +145,7 @@ pub struct Line {
 
 /// The attributes of a connection that rules are matched against.
 #[derive(Clone, Copy, Debug)]
-pub struct Visitor<'a> {
+pub struct LoginAttempt<'a> {
     pub address: IpAddr,
     pub database: &'a str,
     pub user: &'a str,
@@ -155,64 +155,64 @@ pub struct Visitor<'a> {
 
 /// A validated list of rules.
 #[derive(Clone, Debug)]
-pub struct Rules {
+pub struct HbaRules {
     rules: Vec<Rule>,
 }
 
-impl Default for Rules {
+impl Default for HbaRules {
     /// Requires a password from every client.
-    fn default() -> Rules {
-        Rules::new(parse(Rules::DEFAULT)).expect("the rule is correct")
+    fn default() -> HbaRules {
+        HbaRules::new(parse(HbaRules::DEFAULT)).expect("the rule is correct")
     }
 }
 
-impl Rules {
+impl HbaRules {
     /// The rule that applies when there is no `pg_hba.conf`.
     pub const DEFAULT: &str = "hostssl all all all scram-sha-256";
 
     /// Fails with the line number and error of the first invalid line.
-    pub fn new(lines: Vec<Line>) -> Result<Rules, (usize, String)> {
+    pub fn new(lines: Vec<Line>) -> Result<HbaRules, (usize, String)> {
         let rules = lines.into_iter().map(|line| line.rule.map_err(|error| (line.number, error)));
-        Ok(Rules { rules: rules.collect::<Result<_, _>>()? })
+        Ok(HbaRules { rules: rules.collect::<Result<_, _>>()? })
     }
 
     /// Whether any rule checks client certificates. The server requests one only in that case.
-    pub fn want_certificates(&self) -> bool {
-        let wants = |rule: &Rule| rule.client_certificate != ClientCertificate::NotAsked;
+    pub fn use_client_certificates(&self) -> bool {
+        let wants = |rule: &Rule| rule.client_certificate != ClientCertificate::NotRequired;
         self.rules.iter().any(wants)
     }
 
     /// The method and `clientcert` option of the first matching rule.
-    pub fn of(&self, visitor: Visitor<'_>) -> Option<(Proof, ClientCertificate)> {
-        let client = visitor.address.to_canonical();
+    pub fn find_match(&self, attempt: LoginAttempt<'_>) -> Option<(AuthMethod, ClientCertificate)> {
+        let client = attempt.address.to_canonical();
         self.rules.iter().find_map(|rule| {
-            let proof = rule.proof?;
-            let fits = rule.addresses.contain(client)
-                && rule.databases.iter().any(|name| name.fits(visitor.database, visitor))
-                && rule.users.iter().any(|name| name.fits(visitor.user, visitor));
-            fits.then_some((proof, rule.client_certificate))
+            let auth_method = rule.auth_method?;
+            let matches = rule.addresses.contains(client)
+                && rule.databases.iter().any(|name| name.matches(attempt.database, attempt))
+                && rule.users.iter().any(|name| name.matches(attempt.user, attempt));
+            matches.then_some((auth_method, rule.client_certificate))
         })
     }
 }
 
 impl Name {
-    fn fits(&self, name: &str, visitor: Visitor<'_>) -> bool {
-        let is_member = |role: &str| visitor.member_of.iter().any(|group| group == role);
-        match &self.means {
-            Meaning::All => true,
-            Meaning::SameUser => visitor.database == visitor.user,
-            Meaning::SameRole => is_member(visitor.database),
-            Meaning::Replication => false,
-            Meaning::MemberOf(group) => is_member(group),
-            Meaning::Pattern(pattern) => pattern.is_match(name),
-            Meaning::Exactly => self.text == name,
+    fn matches(&self, name: &str, attempt: LoginAttempt<'_>) -> bool {
+        let is_member = |role: &str| attempt.member_of.iter().any(|group| group == role);
+        match &self.matcher {
+            NameMatcher::All => true,
+            NameMatcher::SameUser => attempt.database == attempt.user,
+            NameMatcher::SameRole => is_member(attempt.database),
+            NameMatcher::Replication => false,
+            NameMatcher::MemberOf(group) => is_member(group),
+            NameMatcher::Pattern(pattern) => pattern.is_match(name),
+            NameMatcher::Literal => self.text == name,
         }
     }
 }
 
 /// A token of a line. A field is a comma-separated list of tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Word {
+struct Token {
     text: String,
     is_quoted: bool,
 }
@@ -237,19 +237,19 @@ pub fn parse(text: &str) -> Vec<Line> {
 }
 
 /// Splits a line into fields at whitespace, and fields into tokens at commas. `#` starts a comment.
-fn fields(line: &str) -> Vec<Vec<Word>> {
-    let mut fields: Vec<Vec<Word>> = Vec::new();
+fn fields(line: &str) -> Vec<Vec<Token>> {
+    let mut fields: Vec<Vec<Token>> = Vec::new();
     // A comma continues the field, even across whitespace.
-    let mut goes_on = false;
+    let mut continues_field = false;
     let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {
-        let (word, after) = word(rest);
-        match fields.last_mut().filter(|_| goes_on) {
-            Some(field) => field.push(word),
-            None => fields.push(vec![word]),
+        let (token, after) = token(rest);
+        match fields.last_mut().filter(|_| continues_field) {
+            Some(field) => field.push(token),
+            None => fields.push(vec![token]),
         }
         let after_comma = after.strip_prefix(',');
-        goes_on = after_comma.is_some();
+        continues_field = after_comma.is_some();
         rest = after_comma.unwrap_or(after).trim_start();
     }
     fields
@@ -257,36 +257,36 @@ fn fields(line: &str) -> Vec<Vec<Word>> {
 
 /// Splits off the first token. Inside quotes, whitespace, commas and `#` are literal, and `""` is a
 /// quote.
-fn word(text: &str) -> (Word, &str) {
-    let mut word = Word { text: String::new(), is_quoted: text.starts_with('"') };
+fn token(text: &str) -> (Token, &str) {
+    let mut token = Token { text: String::new(), is_quoted: text.starts_with('"') };
     let (mut in_quotes, mut was_quote) = (false, false);
     for (place, letter) in text.char_indices() {
         if !in_quotes && (letter.is_whitespace() || letter == ',' || letter == '#') {
-            return (word, &text[place..]);
+            return (token, &text[place..]);
         }
         if letter == '"' {
             in_quotes = !in_quotes;
             if in_quotes && was_quote {
-                word.text.push('"');
+                token.text.push('"');
             }
             was_quote = !in_quotes;
         } else {
             was_quote = false;
-            word.text.push(letter);
+            token.text.push(letter);
         }
     }
-    (word, "")
+    (token, "")
 }
 
 /// Returns the field's token, or an error if it has several.
-fn single<'a>(field: &'a [Word], what: &str) -> Result<&'a Word, String> {
+fn single<'a>(field: &'a [Token], what: &str) -> Result<&'a Token, String> {
     match field {
-        [word] => Ok(word),
+        [token] => Ok(token),
         _ => Err(format!("multiple values specified for {what}")),
     }
 }
 
-fn rule(fields: &[Vec<Word>]) -> Result<Rule, String> {
+fn rule(fields: &[Vec<Token>]) -> Result<Rule, String> {
     let mut rest = fields.iter().map(Vec::as_slice);
     let mut next = |what: &str| rest.next().ok_or_else(|| format!("end-of-line before {what}"));
     let connection = &single(next("connection type")?, "connection type")?.text;
@@ -315,23 +315,23 @@ fn rule(fields: &[Vec<Word>]) -> Result<Rule, String> {
         }
     }
     let written = &single(next("authentication method")?, "authentication type")?.text;
-    let (method, proof) = METHODS
+    let (method, auth_method) = METHODS
         .iter()
         .find(|(name, _)| name == written)
         .ok_or_else(|| format!("invalid authentication method \"{written}\""))?;
-    if *exists && proof.is_none() {
+    if *exists && auth_method.is_none() {
         return Err(format!("authentication method \"{method}\" is not supported"));
     }
     if *method == "cert" && *connection != "hostssl" {
         return Err("cert authentication is only supported on hostssl connections".to_owned());
     }
     let mut client_certificate = match *method {
-        "cert" => ClientCertificate::OfRole,
-        _ => ClientCertificate::NotAsked,
+        "cert" => ClientCertificate::VerifyFull,
+        _ => ClientCertificate::NotRequired,
     };
     for option in rest.flatten() {
         let wanted = option_value(&option.text, connection)?;
-        if *method == "cert" && wanted != ClientCertificate::OfRole {
+        if *method == "cert" && wanted != ClientCertificate::VerifyFull {
             let why =
                 "clientcert can only be set to \"verify-full\" when using \"cert\" authentication";
             return Err(why.to_owned());
@@ -345,7 +345,7 @@ fn rule(fields: &[Vec<Word>]) -> Result<Rule, String> {
         addresses,
         method,
         client_certificate,
-        proof: proof.filter(|_| *exists),
+        auth_method: auth_method.filter(|_| *exists),
     })
 }
 
@@ -355,43 +355,43 @@ fn option_value(option: &str, connection: &str) -> Result<ClientCertificate, Str
         Some(("clientcert", _)) if connection != "hostssl" => {
             Err("clientcert can only be configured for \"hostssl\" rows".to_owned())
         }
-        Some(("clientcert", "verify-ca")) => Ok(ClientCertificate::Valid),
-        Some(("clientcert", "verify-full")) => Ok(ClientCertificate::OfRole),
+        Some(("clientcert", "verify-ca")) => Ok(ClientCertificate::VerifyCa),
+        Some(("clientcert", "verify-full")) => Ok(ClientCertificate::VerifyFull),
         Some(("clientcert", value)) => Err(format!("invalid value for clientcert: \"{value}\"")),
         Some((name, _)) => Err(format!("unrecognized authentication option name: \"{name}\"")),
     }
 }
 
-fn database(word: &Word) -> Result<Name, String> {
-    let means = match word.text.as_str() {
-        "all" if !word.is_quoted => Meaning::All,
-        "sameuser" if !word.is_quoted => Meaning::SameUser,
-        "samerole" | "samegroup" if !word.is_quoted => Meaning::SameRole,
-        "replication" if !word.is_quoted => Meaning::Replication,
-        _ => other_name(word)?,
+fn database(token: &Token) -> Result<Name, String> {
+    let matcher = match token.text.as_str() {
+        "all" if !token.is_quoted => NameMatcher::All,
+        "sameuser" if !token.is_quoted => NameMatcher::SameUser,
+        "samerole" | "samegroup" if !token.is_quoted => NameMatcher::SameRole,
+        "replication" if !token.is_quoted => NameMatcher::Replication,
+        _ => other_name(token)?,
     };
-    Ok(Name { text: word.text.clone(), means })
+    Ok(Name { text: token.text.clone(), matcher })
 }
 
-fn user(word: &Word) -> Result<Name, String> {
-    let means = match word.text.strip_prefix('+') {
-        Some(group) if !word.is_quoted => Meaning::MemberOf(group.to_owned()),
-        _ if word.text == "all" && !word.is_quoted => Meaning::All,
-        _ => other_name(word)?,
+fn user(token: &Token) -> Result<Name, String> {
+    let matcher = match token.text.strip_prefix('+') {
+        Some(group) if !token.is_quoted => NameMatcher::MemberOf(group.to_owned()),
+        _ if token.text == "all" && !token.is_quoted => NameMatcher::All,
+        _ => other_name(token)?,
     };
-    Ok(Name { text: word.text.clone(), means })
+    Ok(Name { text: token.text.clone(), matcher })
 }
 
-fn other_name(word: &Word) -> Result<Meaning, String> {
-    if word.text.starts_with('@') && !word.is_quoted {
-        return Err(format!("{} is not supported: list the names in the rule", word.text));
+fn other_name(token: &Token) -> Result<NameMatcher, String> {
+    if token.text.starts_with('@') && !token.is_quoted {
+        return Err(format!("{} is not supported: list the names in the rule", token.text));
     }
-    match word.text.strip_prefix('/') {
+    match token.text.strip_prefix('/') {
         Some(pattern) => match Regex::new(pattern) {
-            Ok(pattern) => Ok(Meaning::Pattern(pattern)),
+            Ok(pattern) => Ok(NameMatcher::Pattern(pattern)),
             Err(_) => Err(format!("invalid regular expression \"{pattern}\"")),
         },
-        None => Ok(Meaning::Exactly),
+        None => Ok(NameMatcher::Literal),
     }
 }
 

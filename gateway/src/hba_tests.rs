@@ -83,18 +83,21 @@ fn hba_line_numbers_count_blank_lines_and_comments() {
     let lines = parse("# first\n\n  \nhost all all all trust\nhost\n");
     let numbers: Vec<usize> = lines.iter().map(|line| line.number).collect();
     assert_eq!(numbers, [4, 5]);
-    let (line, error) = Rules::new(lines).expect_err("line 5 is wrong");
+    let (line, error) = HbaRules::new(lines).expect_err("line 5 is wrong");
     assert_eq!((line, error.as_str()), (5, "end-of-line before database specification"));
 }
 
-fn decide(rules: &str, database: &str, user: &str, address: &str) -> Option<Proof> {
+fn decide(rules: &str, database: &str, user: &str, address: &str) -> Option<AuthMethod> {
     let member_of = match user {
         "ann" => vec!["ann".to_owned(), "staff".to_owned()],
         _ => vec![user.to_owned()],
     };
     let address = address.parse().expect("an address");
-    let visitor = Visitor { address, database, user, member_of: &member_of };
-    Rules::new(parse(rules)).expect("correct rules").of(visitor).map(|(proof, _)| proof)
+    let attempt = LoginAttempt { address, database, user, member_of: &member_of };
+    HbaRules::new(parse(rules))
+        .expect("correct rules")
+        .find_match(attempt)
+        .map(|(auth_method, _)| auth_method)
 }
 
 #[test]
@@ -110,18 +113,18 @@ fn first_matching_hba_rule_wins() {
         host      \"all\"      all      192.168.1.77 255.255.255.0 scram-sha-256
     ";
     for (database, user, address, expected) in [
-        ("shop", "mallory", "10.1.2.3", Some(Proof::Refused)),
-        ("mallory", "mallory", "10.1.2.3", Some(Proof::Refused)),
-        ("bob", "bob", "8.8.8.8", Some(Proof::Password)),
-        ("test12", "ann", "10.1.2.3", Some(Proof::Nothing)),
-        ("test12", "ann", "::ffff:10.1.2.3", Some(Proof::Nothing)),
+        ("shop", "mallory", "10.1.2.3", Some(AuthMethod::Reject)),
+        ("mallory", "mallory", "10.1.2.3", Some(AuthMethod::Reject)),
+        ("bob", "bob", "8.8.8.8", Some(AuthMethod::Scram)),
+        ("test12", "ann", "10.1.2.3", Some(AuthMethod::Trust)),
+        ("test12", "ann", "::ffff:10.1.2.3", Some(AuthMethod::Trust)),
         ("test12", "ann", "11.1.2.3", None),
         ("test12", "bob", "10.1.2.3", None),
         ("my_test12", "ann", "10.1.2.3", None),
-        ("staff", "ann", "fd00::1", Some(Proof::Certificate)),
+        ("staff", "ann", "fd00::1", Some(AuthMethod::Cert)),
         ("staff", "bob", "fd00::1", None),
         ("staff", "ann", "fe00::1", None),
-        ("all", "bob", "192.168.1.2", Some(Proof::Password)),
+        ("all", "bob", "192.168.1.2", Some(AuthMethod::Scram)),
         ("all", "bob", "192.168.2.2", None),
         ("shop", "bob", "192.168.1.2", None),
         ("replication", "bob", "10.1.2.3", None),
@@ -133,13 +136,16 @@ fn first_matching_hba_rule_wins() {
 
 #[test]
 fn default_hba_rule_requires_password() {
-    let visitor = Visitor {
+    let attempt = LoginAttempt {
         address: Ipv4Addr::LOCALHOST.into(),
         database: "postgres",
         user: "admin",
         member_of: &[],
     };
-    let rules = Rules::default();
-    assert_eq!(rules.of(visitor), Some((Proof::Password, ClientCertificate::NotAsked)));
-    assert!(!rules.want_certificates());
+    let rules = HbaRules::default();
+    assert_eq!(
+        rules.find_match(attempt),
+        Some((AuthMethod::Scram, ClientCertificate::NotRequired))
+    );
+    assert!(!rules.use_client_certificates());
 }

@@ -38,5 +38,5 @@ mod unconfirmed_login;
 
 pub use config::{GatewayConfig, TlsIdentity, Validate};
 pub use error::GatewayError;
-pub use hba::Rules;
-pub use service::{Entrance, Gateway};
+pub use hba::HbaRules;
+pub use service::{ClientListener, Gateway};

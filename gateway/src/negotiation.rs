@@ -13,9 +13,9 @@ use tokio_rustls::TlsAcceptor;
 use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_STARTUP_BYTES;
-use crate::error::{Ended, fatal, violation};
+use crate::error::{ConnectionError, fatal, violation};
 use crate::messages;
-use crate::startup::{Malformed, Packet, Startup, decode};
+use crate::startup::{Packet, Startup, StartupError, decode};
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -23,20 +23,20 @@ const ALPN: &[u8] = b"postgresql";
 
 /// The server side of TLS for one certificate. A reload replaces it.
 #[derive(Clone)]
-pub struct TlsOffer {
+pub struct TlsContext {
     pub acceptor: TlsAcceptor,
     /// The SCRAM server, configured with the certificate for channel binding.
     pub scram: ScramServerAuth,
 }
 
 /// The request that ends the negotiation.
-pub enum Wanted {
+pub enum ClientRequest {
     Session(Startup),
     Cancel { process_id: i32, key: Vec<u8> },
 }
 
 /// The properties of an established TLS connection.
-pub struct Encryption {
+pub struct TlsInfo {
     /// The SCRAM server for the certificate that this connection was given.
     pub scram: ScramServerAuth,
     /// The TLS version and cipher suite.
@@ -48,29 +48,29 @@ pub struct Encryption {
 
 /// A client connection before authentication. Exactly one of `plain` and `stream` is set, except
 /// during the TLS handshake and after it has failed.
-pub struct Peer {
+pub struct PendingConnection {
     plain: Option<TcpStream>,
     stream: Option<Box<dyn ByteStream>>,
     /// Set when TLS is on.
-    pub tls: Option<Encryption>,
+    pub tls: Option<TlsInfo>,
 }
 
-impl Peer {
-    pub fn new(stream: TcpStream) -> Peer {
-        Peer { plain: Some(stream), stream: None, tls: None }
+impl PendingConnection {
+    pub fn new(stream: TcpStream) -> PendingConnection {
+        PendingConnection { plain: Some(stream), stream: None, tls: None }
     }
 
     /// Wraps an in-process stream, which counts as encrypted and has no certificates.
-    pub fn in_process(stream: Box<dyn ByteStream>) -> Peer {
-        let tls = Encryption { scram: ScramServerAuth::new(), name: String::new(), client: None };
-        Peer { plain: None, stream: Some(stream), tls: Some(tls) }
+    pub fn in_process(stream: Box<dyn ByteStream>) -> PendingConnection {
+        let tls = TlsInfo { scram: ScramServerAuth::new(), name: String::new(), client: None };
+        PendingConnection { plain: None, stream: Some(stream), tls: Some(tls) }
     }
 
-    pub fn stream(&mut self) -> Result<&mut dyn ByteStream, Ended> {
+    pub fn stream(&mut self) -> Result<&mut dyn ByteStream, ConnectionError> {
         match (&mut self.plain, &mut self.stream) {
             (Some(plain), _) => Ok(plain),
             (_, Some(stream)) => Ok(&mut **stream),
-            (None, None) => Err(Ended::Silent("TLS handshake failed")),
+            (None, None) => Err(ConnectionError::Silent("TLS handshake failed")),
         }
     }
 
@@ -86,18 +86,19 @@ impl Peer {
     /// `required`, a plaintext StartupMessage is rejected.
     pub async fn negotiate(
         &mut self,
-        offer: Option<&TlsOffer>,
+        context: Option<&TlsContext>,
         required: bool,
-    ) -> Result<Wanted, Ended> {
+    ) -> Result<ClientRequest, ConnectionError> {
         let mut first = [0u8; 1];
         if let Some(plain) = &self.plain
             && plain.peek(&mut first).await? == 0
         {
-            return Err(Ended::Silent("closed before a startup packet"));
+            return Err(ConnectionError::Silent("closed before a startup packet"));
         }
         if first[0] == TLS_HANDSHAKE {
-            let offer = offer.ok_or(Ended::Silent("direct TLS, but there is no certificate"))?;
-            self.start_tls(offer, true).await?;
+            let context = context
+                .ok_or(ConnectionError::Silent("direct TLS, but there is no certificate"))?;
+            self.start_tls(context, true).await?;
         }
         let mut ssl_allowed = self.tls.is_none();
         let mut gss_allowed = self.tls.is_none();
@@ -107,11 +108,11 @@ impl Peer {
             match decode(&body, ssl_allowed, gss_allowed) {
                 Ok(Packet::SslRequest) => {
                     ssl_allowed = false;
-                    self.refuse_early_bytes()?;
-                    match offer {
-                        Some(offer) => {
+                    self.reject_plaintext_after_ssl_request()?;
+                    match context {
+                        Some(context) => {
                             self.answer(b'S').await?;
-                            self.start_tls(offer, false).await?;
+                            self.start_tls(context, false).await?;
                             gss_allowed = false;
                         }
                         None => self.answer(b'N').await?,
@@ -122,66 +123,70 @@ impl Peer {
                     self.answer(b'N').await?;
                 }
                 Ok(Packet::Cancel { process_id, key }) => {
-                    return Ok(Wanted::Cancel { process_id, key });
+                    return Ok(ClientRequest::Cancel { process_id, key });
                 }
                 // The error is a fixed text that echoes no input, because a client cannot
                 // authenticate a plaintext reply.
                 Ok(Packet::Startup(_)) if required && self.tls.is_none() => {
-                    return Err(Ended::Fatal(tls_required()));
+                    return Err(ConnectionError::Fatal(tls_required()));
                 }
-                Ok(Packet::Startup(startup)) => return Ok(Wanted::Session(startup)),
-                Err(Malformed::Foreign(why)) => return Err(Ended::Silent(why)),
+                Ok(Packet::Startup(startup)) => return Ok(ClientRequest::Session(startup)),
+                Err(StartupError::NotPostgres(why)) => return Err(ConnectionError::Silent(why)),
                 Err(_) if required && self.tls.is_none() => {
-                    return Err(Ended::Silent("invalid packet before TLS"));
+                    return Err(ConnectionError::Silent("invalid packet before TLS"));
                 }
-                Err(Malformed::Refused(error)) => return Err(Ended::Fatal(error)),
-                Err(Malformed::TooOld(error)) => {
+                Err(StartupError::Rejected(error)) => return Err(ConnectionError::Fatal(error)),
+                Err(StartupError::TooOld(error)) => {
                     let mut output = bytes::BytesMut::new();
                     messages::error_before_version_3(&mut output, &error);
                     self.stream()?.write_all(&output).await?;
-                    return Err(Ended::Silent("protocol version older than 3.0"));
+                    return Err(ConnectionError::Silent("protocol version older than 3.0"));
                 }
             }
         }
     }
 
-    async fn answer(&mut self, answer: u8) -> Result<(), Ended> {
+    async fn answer(&mut self, answer: u8) -> Result<(), ConnectionError> {
         let stream = self.stream()?;
         stream.write_all(&[answer]).await?;
         Ok(stream.flush().await?)
     }
 
     /// Reads a packet that has no type byte, and returns its body.
-    async fn read_packet(&mut self) -> Result<Vec<u8>, Ended> {
+    async fn read_packet(&mut self) -> Result<Vec<u8>, ConnectionError> {
         let stream = self.stream()?;
         let mut length = [0u8; 4];
         stream.read_exact(&mut length).await?;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if !(8..=MAXIMUM_STARTUP_BYTES).contains(&length) {
-            return Err(Ended::Silent("invalid length of startup packet"));
+            return Err(ConnectionError::Silent("invalid length of startup packet"));
         }
         read_body(stream, length - 4).await
     }
 
     /// Fails if plaintext follows an SSLRequest, since it could be mistaken for data received over
     /// TLS.
-    fn refuse_early_bytes(&self) -> Result<(), Ended> {
+    fn reject_plaintext_after_ssl_request(&self) -> Result<(), ConnectionError> {
         let mut early = [0u8; 1];
         let waiting = self.plain.as_ref().and_then(|plain| plain.peek(&mut early).now_or_never());
         match waiting {
-            Some(Ok(count)) if count > 0 => {
-                Err(Ended::Fatal(violation("received unencrypted data after SSL request").detail(
+            Some(Ok(count)) if count > 0 => Err(ConnectionError::Fatal(
+                violation("received unencrypted data after SSL request").detail(
                     "This could be either a client-software bug or evidence of an attempted \
                      man-in-the-middle attack.",
-                )))
-            }
+                ),
+            )),
             _ => Ok(()),
         }
     }
 
-    async fn start_tls(&mut self, offer: &TlsOffer, direct: bool) -> Result<(), Ended> {
-        let plain = self.plain.take().ok_or(Ended::Silent("TLS inside TLS"))?;
-        let stream = offer.acceptor.accept(plain).await?;
+    async fn start_tls(
+        &mut self,
+        context: &TlsContext,
+        direct: bool,
+    ) -> Result<(), ConnectionError> {
+        let plain = self.plain.take().ok_or(ConnectionError::Silent("TLS inside TLS"))?;
+        let stream = context.acceptor.accept(plain).await?;
         let (_, connection) = stream.get_ref();
         let has_alpn = connection.alpn_protocol() == Some(ALPN);
         let version = match connection.protocol_version() {
@@ -200,9 +205,11 @@ impl Peer {
         if direct && !has_alpn {
             // Without ALPN, this may be a redirected client of another protocol (the ALPACA
             // attack).
-            return Err(Ended::Silent("direct TLS without the ALPN protocol \"postgresql\""));
+            return Err(ConnectionError::Silent(
+                "direct TLS without the ALPN protocol \"postgresql\"",
+            ));
         }
-        self.tls = Some(Encryption { scram: offer.scram.clone(), name, client });
+        self.tls = Some(TlsInfo { scram: context.scram.clone(), name, client });
         Ok(())
     }
 }
@@ -217,11 +224,14 @@ fn common_name(certificate: &[u8]) -> Option<String> {
 
 /// Reads exactly `length` bytes. The buffer grows as bytes arrive, so a declared length alone
 /// allocates nothing.
-pub async fn read_body(stream: &mut dyn ByteStream, length: usize) -> Result<Vec<u8>, Ended> {
+pub async fn read_body(
+    stream: &mut dyn ByteStream,
+    length: usize,
+) -> Result<Vec<u8>, ConnectionError> {
     let mut body = Vec::new();
     let limit = u64::try_from(length).unwrap_or(u64::MAX);
     if stream.take(limit).read_to_end(&mut body).await? < length {
-        return Err(Ended::Silent("closed in the middle of a message"));
+        return Err(ConnectionError::Silent("closed in the middle of a message"));
     }
     Ok(body)
 }

@@ -22,10 +22,10 @@ use parking_lot::Mutex;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use rand::TryRngCore;
 use runtime::clock::machine_time;
-use session::state::ServerFacts;
+use session::state::ServerInfo;
 use session::{
-    CancelKey, CancelRegistry, ClientConnection, DatabaseTerms, Directory, Greet, RoleCredentials,
-    Route, Served, SessionHandle, SessionState, StopReason,
+    CancelKey, CancelRegistry, ClientConnection, DatabaseAccess, Directory, RoleCredentials, Route,
+    Served, SessionHandle, SessionStart, SessionState, StopReason,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -35,11 +35,11 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use types::{Severity, SqlError, sqlstate};
 
-use crate::admission::{Admission, Candidate, Slot};
+use crate::admission::{Admission, SessionSlot, UnauthenticatedSlot};
 use crate::config::{GatewayConfig, TlsIdentity};
-use crate::error::{Ended, GatewayError, fatal};
-use crate::hba::{Proof, Rules, Visitor};
-use crate::negotiation::{Peer, TlsOffer, Wanted};
+use crate::error::{ConnectionError, GatewayError, fatal};
+use crate::hba::{AuthMethod, HbaRules, LoginAttempt};
+use crate::negotiation::{ClientRequest, PendingConnection, TlsContext};
 use crate::startup::Startup;
 use crate::threads::ConnectionThreads;
 use crate::unconfirmed_login::{self, Login};
@@ -68,20 +68,20 @@ enum Phase {
     /// New connections are rejected.
     Closing,
     /// All remaining connections are dropped.
-    Over,
+    Closed,
 }
 
 /// The reloadable part of the configuration. A connection uses one version of it for its whole
 /// login.
-struct Access {
-    tls: Option<TlsOffer>,
-    rules: Rules,
+struct AccessConfig {
+    tls: Option<TlsContext>,
+    rules: HbaRules,
     loaded_at: i64,
 }
 
 struct Shared {
     config: GatewayConfig,
-    access: ArcSwap<Access>,
+    access: ArcSwap<AccessConfig>,
     route: Arc<dyn Route>,
     directory: Arc<dyn Directory>,
     registry: Arc<CancelRegistry>,
@@ -95,7 +95,7 @@ struct Shared {
 }
 
 /// A bound socket on which the gateway accepts clients.
-pub struct Entrance {
+pub struct ClientListener {
     pub listener: std::net::TcpListener,
     /// Sessions from this listener are read-only and report `in_hot_standby`, like those of a
     /// PostgreSQL standby.
@@ -112,7 +112,7 @@ pub struct Gateway {
 impl Gateway {
     /// Serves the bound listeners. Must be called inside a tokio runtime.
     pub fn start(
-        entrances: Vec<Entrance>,
+        client_listeners: Vec<ClientListener>,
         config: GatewayConfig,
         route: Arc<dyn Route>,
         directory: Arc<dyn Directory>,
@@ -121,9 +121,9 @@ impl Gateway {
         if config.tls.is_none() && !config.insecure {
             return Err(GatewayError::NoTls);
         }
-        let listeners = entrances
+        let listeners = client_listeners
             .into_iter()
-            .map(|Entrance { listener, reads_only }| {
+            .map(|ClientListener { listener, reads_only }| {
                 listener.set_nonblocking(true)?;
                 Ok((TcpListener::from_std(listener)?, reads_only))
             })
@@ -135,8 +135,8 @@ impl Gateway {
             threads,
             started_at: now_micros(),
             last_accepted: Mutex::new(Instant::now()),
-            access: ArcSwap::from_pointee(Access {
-                tls: config.tls.as_ref().map(offer),
+            access: ArcSwap::from_pointee(AccessConfig {
+                tls: config.tls.as_ref().map(tls_context),
                 rules: config.rules.clone(),
                 loaded_at: now_micros(),
             }),
@@ -158,9 +158,9 @@ impl Gateway {
 
     /// Replaces the certificate and the rules for new connections. Existing connections are
     /// unaffected.
-    pub fn reload(&self, identity: &TlsIdentity, rules: Rules) {
-        self.shared.access.store(Arc::new(Access {
-            tls: Some(offer(identity)),
+    pub fn reload(&self, identity: &TlsIdentity, rules: HbaRules) {
+        self.shared.access.store(Arc::new(AccessConfig {
+            tls: Some(tls_context(identity)),
             rules,
             loaded_at: now_micros(),
         }));
@@ -177,7 +177,7 @@ impl Gateway {
     }
 
     /// Resolves when no client has connected or been logging in for `period`, counted from now at the earliest.
-    pub async fn until_no_arrivals(&self, period: Duration) {
+    pub async fn until_no_new_connections(&self, period: Duration) {
         loop {
             let (since, is_logging_in) = (Instant::now(), self.unauthenticated() > 0);
             tokio::time::sleep(period).await;
@@ -203,17 +203,17 @@ impl Gateway {
                 tracing::warn!(sessions = self.sessions(), "closing the remaining sessions");
             }
         }
-        shared.phase.send_replace(Phase::Over);
+        shared.phase.send_replace(Phase::Closed);
         shared.admission.wait_until_empty(TERMINATE_GRACE).await;
     }
 }
 
-fn offer(identity: &TlsIdentity) -> TlsOffer {
+fn tls_context(identity: &TlsIdentity) -> TlsContext {
     let mut scram = ScramServerAuth::new();
     if let Err(error) = scram.configure_certificate(&identity.certificate_pem) {
         tracing::warn!(%error, "the certificate does not support channel binding");
     }
-    TlsOffer { acceptor: TlsAcceptor::from(Arc::clone(&identity.server)), scram }
+    TlsContext { acceptor: TlsAcceptor::from(Arc::clone(&identity.server)), scram }
 }
 
 async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
@@ -231,7 +231,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
                 continue;
             }
         };
-        let Some(candidate) = shared.admission.enter(address.ip()) else {
+        let Some(login_slot) = shared.admission.admit_connection(address.ip()) else {
             // Close without a reply: no text is sent before TLS, and a flood of connections should
             // cost as little as possible.
             metrics::counter!("quorate_connections_total", "outcome" => "refused").increment(1);
@@ -242,10 +242,10 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
         socket_options::set_defaults(&stream);
         let serving = Arc::clone(&shared);
         let local_address = stream.local_addr().ok();
-        let visit = Visit { address, local_address, reads_only, is_in_process: false };
-        let spawned = shared
-            .threads
-            .spawn(stream, move |stream| connection(serving, Peer::new(stream), visit, candidate));
+        let info = ConnectionInfo { address, local_address, reads_only, is_in_process: false };
+        let spawned = shared.threads.spawn(stream, move |stream| {
+            handle_connection(serving, PendingConnection::new(stream), info, login_slot)
+        });
         if let Err(error) = spawned {
             tracing::warn!(%address, %error, "could not serve a connection");
         }
@@ -254,7 +254,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {
 
 /// The origin of a connection, and the listener that accepted it.
 #[derive(Clone, Copy)]
-struct Visit {
+struct ConnectionInfo {
     address: SocketAddr,
     local_address: Option<SocketAddr>,
     reads_only: bool,
@@ -263,14 +263,19 @@ struct Visit {
 }
 
 /// Runs one connection from accept to close.
-async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Candidate) {
+async fn handle_connection(
+    shared: Arc<Shared>,
+    peer: PendingConnection,
+    info: ConnectionInfo,
+    login_slot: UnauthenticatedSlot,
+) {
     let mut phase = shared.phase.subscribe();
     let deadline = Instant::now() + shared.config.authentication_deadline;
     let admitted = tokio::select! {
-        admitted = tokio::time::timeout_at(deadline, open(&shared, peer, visit)) => admitted,
+        admitted = tokio::time::timeout_at(deadline, establish_session(&shared, peer, info)) => admitted,
         _ = phase.wait_for(|phase| *phase != Phase::Open) => return,
     };
-    drop(candidate);
+    drop(login_slot);
     match admitted {
         Ok(Some(mut admitted)) => {
             // A drain that began during the login may have missed this session in the registry.
@@ -287,28 +292,28 @@ async fn connection(shared: Arc<Shared>, peer: Peer, visit: Visit, candidate: Ca
             };
             tokio::select! {
                 () = confirm => {}
-                () = serve(&shared, admitted) => {}
-                _ = phase.wait_for(|phase| *phase == Phase::Over) => {}
+                () = serve_session(&shared, admitted) => {}
+                _ = phase.wait_for(|phase| *phase == Phase::Closed) => {}
             }
         }
         Ok(None) => {}
         Err(_) => {
             metrics::counter!("quorate_authentication_failures_total", "reason" => "timeout")
                 .increment(1);
-            tracing::debug!(address = %visit.address, "authentication timed out");
+            tracing::debug!(address = %info.address, "authentication timed out");
         }
     }
 }
 
 /// A session's entry in the cancel registry and its admission slot. Dropping it releases both.
-struct Registered {
+struct RegisteredSession {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
     unconfirmed: Option<Box<Login>>,
-    _slot: Slot,
+    _slot: SessionSlot,
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredSession {
     fn drop(&mut self) {
         self.registry.remove(self.handle.process_id);
     }
@@ -317,13 +322,17 @@ impl Drop for Registered {
 struct Admitted {
     connection: Box<ClientConnection>,
     state: Box<SessionState>,
-    session: Registered,
+    session: RegisteredSession,
 }
 
 /// Runs the startup phase. Returns `None` if the connection was rejected or was a CancelRequest.
-async fn open(shared: &Shared, mut peer: Peer, visit: Visit) -> Option<Admitted> {
+async fn establish_session(
+    shared: &Shared,
+    mut peer: PendingConnection,
+    info: ConnectionInfo,
+) -> Option<Admitted> {
     let mut output = BytesMut::new();
-    match prepare(shared, &mut peer, visit, &mut output).await {
+    match negotiate_and_log_in(shared, &mut peer, info, &mut output).await {
         Ok(Some((state, session))) => {
             let mut connection =
                 Box::new(ClientConnection::new(peer.into_stream()?, BytesMut::new()));
@@ -333,18 +342,25 @@ async fn open(shared: &Shared, mut peer: Peer, visit: Visit) -> Option<Admitted>
         }
         Ok(None) => None,
         Err(ended) => {
-            refuse(&mut peer, visit.address, output, ended).await;
+            reject(&mut peer, info.address, output, ended).await;
             None
         }
     }
 }
 
 /// Logs the error, sends it to the client if it is `Fatal`, and shuts the connection down.
-async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ended: Ended) {
+async fn reject(
+    peer: &mut PendingConnection,
+    address: SocketAddr,
+    mut output: BytesMut,
+    ended: ConnectionError,
+) {
     let error = match ended {
-        Ended::Io(error) => return tracing::debug!(%address, %error, "connection lost"),
-        Ended::Silent(why) => return tracing::debug!(%address, why, "connection rejected"),
-        Ended::Fatal(error) => error.severity(Severity::Fatal),
+        ConnectionError::Io(error) => return tracing::debug!(%address, %error, "connection lost"),
+        ConnectionError::Silent(why) => {
+            return tracing::debug!(%address, why, "connection rejected");
+        }
+        ConnectionError::Fatal(error) => error.severity(Severity::Fatal),
     };
     tracing::info!(%address, sqlstate = error.sqlstate(), "connection rejected");
     let reason = match error.sqlstate() {
@@ -357,7 +373,7 @@ async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ende
     metrics::counter!("quorate_authentication_failures_total", "reason" => reason).increment(1);
     messages::error(&mut output, &error);
     let Ok(stream) = peer.stream() else { return };
-    let farewell = async {
+    let send_and_linger = async {
         stream.write_all(&output).await?;
         stream.shutdown().await?;
         let mut ignored = [0u8; 1_024];
@@ -371,22 +387,22 @@ async fn refuse(peer: &mut Peer, address: SocketAddr, mut output: BytesMut, ende
         std::io::Result::Ok(())
     };
     // Errors are ignored, because the client may have disconnected.
-    let _ = tokio::time::timeout(LINGER, farewell).await;
+    let _ = tokio::time::timeout(LINGER, send_and_linger).await;
 }
 
 /// Negotiates TLS, and then logs in or handles a CancelRequest. Messages that must precede the
 /// session's first ParameterStatus are left in `output`.
-async fn prepare(
+async fn negotiate_and_log_in(
     shared: &Shared,
-    peer: &mut Peer,
-    visit: Visit,
+    peer: &mut PendingConnection,
+    info: ConnectionInfo,
     output: &mut BytesMut,
-) -> Result<Option<(Box<SessionState>, Registered)>, Ended> {
+) -> Result<Option<(Box<SessionState>, RegisteredSession)>, ConnectionError> {
     let access = shared.access.load_full();
-    let wanted = peer.negotiate(access.tls.as_ref(), !shared.config.insecure).await?;
-    let startup = match wanted {
-        Wanted::Session(startup) => startup,
-        Wanted::Cancel { process_id, key } => {
+    let request = peer.negotiate(access.tls.as_ref(), !shared.config.insecure).await?;
+    let startup = match request {
+        ClientRequest::Session(startup) => startup,
+        ClientRequest::Cancel { process_id, key } => {
             // The client is not told whether the key matched.
             match &shared.config.forward_cancel {
                 Some(forward) if !shared.registry.contains(process_id) => {
@@ -407,7 +423,7 @@ async fn prepare(
         messages::negotiate_protocol_version(output, startup.minor, &startup.unknown_options);
     }
     let is_current = shared.directory.catch_up().await;
-    match log_in(shared, &access, peer, visit, &startup, output).await {
+    match log_in(shared, &access, peer, info, &startup, output).await {
         Ok((state, mut session, role)) => {
             if !is_current {
                 let (user, database) = (state.session_user.clone(), state.database.clone());
@@ -423,27 +439,27 @@ async fn prepare(
 /// Authenticates the role, checks its access to the database, and registers the session.
 async fn log_in(
     shared: &Shared,
-    access: &Access,
-    peer: &mut Peer,
-    visit: Visit,
+    access: &AccessConfig,
+    peer: &mut PendingConnection,
+    info: ConnectionInfo,
     startup: &Startup,
     output: &mut BytesMut,
-) -> Result<(Box<SessionState>, Registered, RoleCredentials), Ended> {
+) -> Result<(Box<SessionState>, RegisteredSession, RoleCredentials), ConnectionError> {
     let now = now_micros();
     let role = shared.directory.role(&startup.user).await?;
     let database = database_name(shared, startup, role.as_ref()).await?;
     if !shared.config.insecure {
         let Some(encryption) = &peer.tls else {
-            return Err(Ended::Silent("authentication without TLS"));
+            return Err(ConnectionError::Silent("authentication without TLS"));
         };
-        let visitor = Visitor {
-            address: visit.address.ip(),
+        let attempt = LoginAttempt {
+            address: info.address.ip(),
             database: &database,
             user: &startup.user,
             member_of: role.as_ref().map_or(&[], |role| &role.member_of),
         };
-        let proof = authentication::check_rules(&access.rules, visitor, encryption)?;
-        if proof == Proof::Password || visit.is_in_process {
+        let auth_method = authentication::check_rules(&access.rules, attempt, encryption)?;
+        if auth_method == AuthMethod::Scram || info.is_in_process {
             let mock = authentication::mock_verifier(&shared.mock_secret, &startup.user);
             let verifier = authentication::effective_verifier(role.as_ref(), mock, now);
             let server = encryption.scram.clone();
@@ -472,15 +488,15 @@ async fn log_in(
     let mut state = SessionState::new(process_id, database, startup.user.clone(), role.oid);
     state.database_oid = terms.oid;
     state.protocol_minor = startup.minor;
-    state.client = Some(visit.address);
-    state.tls = peer.tls.take().filter(|_| !visit.is_in_process).map(|encryption| encryption.name);
+    state.client = Some(info.address);
+    state.tls = peer.tls.take().filter(|_| !info.is_in_process).map(|encryption| encryption.name);
     state.started_at = now;
-    state.server = visit.local_address.map(|address| server_facts(shared, access, address));
+    state.server = info.local_address.map(|address| server_info(shared, access, address));
     for (name, value) in &startup.settings {
         let (name, value) = (shared.config.validate)(name, value, role.superuser)?;
         state.settings.insert(name, value);
     }
-    if visit.reads_only {
+    if info.reads_only {
         // Clients cannot change this parameter.
         state.settings.insert(STANDBY.to_owned(), "on".to_owned());
     }
@@ -489,9 +505,9 @@ async fn log_in(
     Ok((Box::new(state), session, role))
 }
 
-fn server_facts(shared: &Shared, access: &Access, address: SocketAddr) -> ServerFacts {
+fn server_info(shared: &Shared, access: &AccessConfig, address: SocketAddr) -> ServerInfo {
     let config = &shared.config;
-    ServerFacts {
+    ServerInfo {
         address,
         started_at: shared.started_at,
         configured_at: access.loaded_at,
@@ -511,14 +527,14 @@ fn check_role(
     shared: &Shared,
     role: &RoleCredentials,
     startup: &Startup,
-) -> Result<Slot, SqlError> {
+) -> Result<SessionSlot, SqlError> {
     if !role.login {
         return Err(fatal(
             sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
             format!("role \"{}\" is not permitted to log in", startup.user),
         ));
     }
-    shared.admission.admit(role.oid, &startup.user, role.connection_limit, role.superuser)
+    shared.admission.admit_session(role.oid, &startup.user, role.connection_limit, role.superuser)
 }
 
 /// The requested database. The default is the user's name, or `postgres` if no database has that
@@ -541,9 +557,9 @@ async fn database_name(
 }
 
 fn check_database(
-    slot: &mut Slot,
+    slot: &mut SessionSlot,
     name: &str,
-    terms: &DatabaseTerms,
+    terms: &DatabaseAccess,
     role: &RoleCredentials,
 ) -> Result<(), SqlError> {
     if !terms.accepts_connections {
@@ -564,7 +580,7 @@ fn check_database(
 }
 
 /// Registers the session under an unused process id, with a random cancel key.
-fn register(shared: &Shared, slot: Slot, minor: u16) -> Result<Registered, SqlError> {
+fn register(shared: &Shared, slot: SessionSlot, minor: u16) -> Result<RegisteredSession, SqlError> {
     let mut key = vec![0u8; if minor >= 2 { 32 } else { 4 }];
     rand::rngs::OsRng
         .try_fill_bytes(&mut key)
@@ -576,22 +592,22 @@ fn register(shared: &Shared, slot: Slot, minor: u16) -> Result<Registered, SqlEr
         let process_id = ids.start + next.rem_euclid(ids.end - ids.start);
         if let Some(handle) = shared.registry.register(process_id, CancelKey(key.clone())) {
             let registry = Arc::clone(&shared.registry);
-            return Ok(Registered { handle, registry, unconfirmed: None, _slot: slot });
+            return Ok(RegisteredSession { handle, registry, unconfirmed: None, _slot: slot });
         }
     }
     Err(fatal(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
 }
 
 /// Hands the session from one query processor to the next until it ends.
-async fn serve(shared: &Shared, admitted: Admitted) {
+async fn serve_session(shared: &Shared, admitted: Admitted) {
     let Admitted { mut connection, mut state, session } = admitted;
-    let mut greet = Greet::NewSession;
+    let mut session_start = SessionStart::NewSession;
     let mut quick_returns = 0;
     loop {
         let processor = shared.route.current();
         let began = Instant::now();
         let served = AssertUnwindSafe(async {
-            processor.serve(connection, state, session.handle.clone(), greet).await
+            processor.serve(connection, state, session.handle.clone(), session_start).await
         })
         .catch_unwind()
         .await;
@@ -599,7 +615,7 @@ async fn serve(shared: &Shared, admitted: Admitted) {
             Ok(Served::Closed) => return,
             Ok(Served::Detached(returned, kept)) => {
                 (connection, state) = (returned, kept);
-                greet = Greet::Resumed;
+                session_start = SessionStart::Resumed;
                 metrics::counter!("quorate_session_moves_total").increment(1);
             }
             Ok(Served::Refused(returned, kept)) => (connection, state) = (returned, kept),

@@ -37,17 +37,17 @@ pub struct Startup {
 
 /// Why a startup packet is rejected.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Malformed {
+pub enum StartupError {
     /// The client does not speak the PostgreSQL protocol, so it gets no reply.
-    Foreign(&'static str),
+    NotPostgres(&'static str),
     /// The client uses protocol 2.0 or older, which has another error format.
     TooOld(SqlError),
-    Refused(SqlError),
+    Rejected(SqlError),
 }
 
-impl From<SqlError> for Malformed {
-    fn from(error: SqlError) -> Malformed {
-        Malformed::Refused(error)
+impl From<SqlError> for StartupError {
+    fn from(error: SqlError) -> StartupError {
+        StartupError::Rejected(error)
     }
 }
 
@@ -64,28 +64,28 @@ fn unsupported(code: u32) -> SqlError {
 
 /// Decodes a packet's body, after the length. As in PostgreSQL, an encryption request that is no
 /// longer allowed is reported as an unsupported protocol version.
-pub fn decode(body: &[u8], ssl_allowed: bool, gss_allowed: bool) -> Result<Packet, Malformed> {
+pub fn decode(body: &[u8], ssl_allowed: bool, gss_allowed: bool) -> Result<Packet, StartupError> {
     let Some((code, rest)) = body.split_first_chunk::<4>() else {
-        return Err(Malformed::Foreign("startup packet too short"));
+        return Err(StartupError::NotPostgres("startup packet too short"));
     };
     match u32::from_be_bytes(*code) {
         SSL_REQUEST | GSS_REQUEST if !rest.is_empty() => {
-            Err(Malformed::Foreign("invalid length of an encryption request"))
+            Err(StartupError::NotPostgres("invalid length of an encryption request"))
         }
         SSL_REQUEST if ssl_allowed => Ok(Packet::SslRequest),
         GSS_REQUEST if gss_allowed => Ok(Packet::GssRequest),
         CANCEL_REQUEST => {
             let Some((process_id, key)) = rest.split_first_chunk::<4>() else {
-                return Err(Malformed::Foreign("cancel request too short"));
+                return Err(StartupError::NotPostgres("cancel request too short"));
             };
             if key.is_empty() || key.len() > MAXIMUM_CANCEL_KEY_BYTES {
-                return Err(Malformed::Foreign("invalid length of a cancel key"));
+                return Err(StartupError::NotPostgres("invalid length of a cancel key"));
             }
             Ok(Packet::Cancel { process_id: i32::from_be_bytes(*process_id), key: key.to_vec() })
         }
         code if code >> 16 == 3 => Ok(Packet::Startup(decode_startup(code, rest)?)),
-        code if code >> 16 < 3 => Err(Malformed::TooOld(unsupported(code))),
-        code => Err(Malformed::Refused(unsupported(code))),
+        code if code >> 16 < 3 => Err(StartupError::TooOld(unsupported(code))),
+        code => Err(StartupError::Rejected(unsupported(code))),
     }
 }
 
@@ -107,8 +107,10 @@ fn decode_startup(code: u32, body: &[u8]) -> Result<Startup, SqlError> {
         }
         let value = c_string(&mut rest)?;
         match name {
-            "user" => startup.user = cut(value),
-            "database" => startup.database = Some(cut(value)).filter(|name| !name.is_empty()),
+            "user" => startup.user = truncate_name(value),
+            "database" => {
+                startup.database = Some(truncate_name(value)).filter(|name| !name.is_empty())
+            }
             "options" => options = Some(value),
             "replication" => refuse_replication(value)?,
             _ if name.starts_with("_pq_.") => startup.unknown_options.push(name.to_owned()),
@@ -145,7 +147,7 @@ fn c_string<'a>(rest: &mut &'a [u8]) -> Result<&'a str, SqlError> {
 }
 
 /// Truncates a name to `MAXIMUM_NAME_BYTES` at a character boundary, as PostgreSQL does.
-fn cut(name: &str) -> String {
+fn truncate_name(name: &str) -> String {
     name[..name.floor_char_boundary(MAXIMUM_NAME_BYTES)].to_owned()
 }
 

@@ -23,7 +23,7 @@ fn startup(code: u32, pairs: &[(&str, &str)]) -> Startup {
 
 fn refusal(body: &[u8]) -> SqlError {
     match decode(body, true, true) {
-        Err(Malformed::Refused(error) | Malformed::TooOld(error)) => error,
+        Err(StartupError::Rejected(error) | StartupError::TooOld(error)) => error,
         other => panic!("{other:?}"),
     }
 }
@@ -47,8 +47,11 @@ fn protocol_version_is_negotiated_down() {
 fn ssl_request_is_accepted_only_while_allowed() {
     let ssl = SSL_REQUEST.to_be_bytes();
     assert_eq!(decode(&ssl, true, false), Ok(Packet::SslRequest));
-    assert!(matches!(decode(&ssl, false, true), Err(Malformed::Refused(_))));
-    assert!(matches!(decode(&packet(SSL_REQUEST, &[]), true, true), Err(Malformed::Foreign(_))));
+    assert!(matches!(decode(&ssl, false, true), Err(StartupError::Rejected(_))));
+    assert!(matches!(
+        decode(&packet(SSL_REQUEST, &[]), true, true),
+        Err(StartupError::NotPostgres(_))
+    ));
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn cancel_key_length_is_1_to_256_bytes() {
         assert_eq!(cancel(length), Ok(Packet::Cancel { process_id: 7, key: vec![9; length] }));
     }
     for length in [0, 257, 5_000] {
-        assert!(matches!(cancel(length), Err(Malformed::Foreign(_))), "{length}");
+        assert!(matches!(cancel(length), Err(StartupError::NotPostgres(_))), "{length}");
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use session::{Directory, RoleCredentials, SessionHandle, StopReason};
 use types::{SqlError, sqlstate};
 
-use crate::error::{Ended, fatal};
+use crate::error::{ConnectionError, fatal};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,7 @@ impl Login {
 }
 
 /// Turns a rejection that may be due to a stale catalog into 57P03, which clients retry.
-pub fn retryable(ended: Ended) -> Ended {
+pub fn retryable(ended: ConnectionError) -> ConnectionError {
     const FROM_CATALOG: [&str; 4] = [
         sqlstate::INVALID_PASSWORD,
         sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
@@ -49,7 +49,7 @@ pub fn retryable(ended: Ended) -> Ended {
         sqlstate::INSUFFICIENT_PRIVILEGE,
     ];
     match ended {
-        Ended::Fatal(error) if FROM_CATALOG.contains(&error.sqlstate()) => {
+        ConnectionError::Fatal(error) if FROM_CATALOG.contains(&error.sqlstate()) => {
             fatal(sqlstate::CANNOT_CONNECT_NOW, "could not verify the login: no quorum")
                 .detail(format!("By this node's last known state: {}.", error.message()))
                 .into()
@@ -64,7 +64,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use protocol::journal::BoxFuture;
-    use session::{CancelKey, CancelRegistry, DatabaseTerms};
+    use session::{CancelKey, CancelRegistry, DatabaseAccess};
 
     use super::*;
 
@@ -97,9 +97,9 @@ mod tests {
             Box::pin(ready(Ok(if is_current { self.present.clone() } else { Some(role("old")) })))
         }
 
-        fn database(&self, _: &str, _: u32) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
+        fn database(&self, _: &str, _: u32) -> BoxFuture<Result<Option<DatabaseAccess>, SqlError>> {
             let may_connect = self.may_connect;
-            let terms = DatabaseTerms {
+            let terms = DatabaseAccess {
                 oid: 5,
                 accepts_connections: true,
                 may_connect,

@@ -32,22 +32,22 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 /// The real file system, recording the size of each vectored write. Each such write is one WAL
 /// batch.
 #[derive(Default)]
-struct Watched {
+struct RecordingFiles {
     batches: Arc<Mutex<Vec<usize>>>,
 }
 
-struct WatchedFile {
+struct RecordingFile {
     file: Arc<dyn File>,
     batches: Arc<Mutex<Vec<usize>>>,
 }
 
-impl Watched {
+impl RecordingFiles {
     fn watch(&self, file: Arc<dyn File>) -> Arc<dyn File> {
-        Arc::new(WatchedFile { file, batches: self.batches.clone() })
+        Arc::new(RecordingFile { file, batches: self.batches.clone() })
     }
 }
 
-impl Files for Watched {
+impl Files for RecordingFiles {
     fn create_directory(&self, path: &Path) -> io::Result<()> {
         SystemFiles.create_directory(path)
     }
@@ -81,7 +81,7 @@ impl Files for Watched {
     }
 }
 
-impl File for WatchedFile {
+impl File for RecordingFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.file.write_at(bytes, offset)
     }
@@ -147,7 +147,8 @@ impl Appenders {
         next.to_start -= 1;
         let id = EntryId { term: 1, index: next.index };
         next.index += 1;
-        let entry = LogEntry { id, payload: self.payload.clone(), decoded: None, room: None };
+        let entry =
+            LogEntry { id, payload: self.payload.clone(), decoded: None, reservation: None };
         let appenders = self.clone();
         let done = Box::new(move |result: Result<(), _>| {
             assert!(result.is_ok(), "durable");
@@ -166,7 +167,7 @@ impl Appenders {
         if next.to_answer == 0
             && let Some(finished) = next.finished.take()
         {
-            finished.send(()).expect("heard");
+            finished.send(()).expect("the receiver is alive");
         }
     }
 
@@ -237,7 +238,7 @@ fn group_commit(criterion: &mut Criterion) {
         segment_bytes: SEGMENT_BYTES,
         cache_bytes: 4 << 20,
     };
-    let files = Watched::default();
+    let files = RecordingFiles::default();
     let batches = files.batches.clone();
     let log = Log::open(Arc::new(files), config).expect("opens");
     let appenders = Appenders::new(log.clone());

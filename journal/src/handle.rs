@@ -21,14 +21,14 @@ use protocol::JournalId;
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::group::state_machine::MachineShared;
+use crate::group::state_machine::StateMachineShared;
 use crate::group::types::{Callback, Proposal};
 use crate::log::Log;
 use crate::log::format::PAYLOAD_BYTES_MAX;
-use crate::log::space::NoRoom;
-use crate::node::Group;
+use crate::log::space::ReserveError;
+use crate::node::RaftGroup;
 
-type Answer = Result<Position, JournalError>;
+type AppendResult = Result<Position, JournalError>;
 
 /// The maximum number of appends dequeued at once.
 const SUBMIT_MAX: usize = 256;
@@ -46,24 +46,24 @@ struct InFlight {
 }
 
 /// Counts one append against the limits until it is dropped.
-struct Share {
+struct AppendPermit {
     in_flight: Arc<InFlight>,
     bytes: usize,
 }
 
-impl Share {
-    fn take(in_flight: &Arc<InFlight>, bytes: usize, limits: Limits) -> Option<Share> {
-        let share = Share { in_flight: in_flight.clone(), bytes };
+impl AppendPermit {
+    fn take(in_flight: &Arc<InFlight>, bytes: usize, limits: Limits) -> Option<AppendPermit> {
+        let permit = AppendPermit { in_flight: in_flight.clone(), bytes };
         let appends = in_flight.appends.fetch_add(1, Ordering::AcqRel);
         let before = in_flight.bytes.fetch_add(bytes, Ordering::AcqRel);
         // The byte limit does not apply to the only append in flight.
         let fits = appends < limits.appends && (before == 0 || before + bytes <= limits.bytes);
         // A permit that does not fit is dropped here, which undoes both increments.
-        fits.then_some(share)
+        fits.then_some(permit)
     }
 }
 
-impl Drop for Share {
+impl Drop for AppendPermit {
     fn drop(&mut self) {
         self.in_flight.appends.fetch_sub(1, Ordering::AcqRel);
         self.in_flight.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -74,18 +74,18 @@ pub(crate) struct Submission {
     proposal: Proposal,
     /// The term in which the caller believes it is the leader. Zero accepts any term.
     term: u64,
-    answer: oneshot::Sender<Answer>,
-    share: Share,
+    reply: oneshot::Sender<AppendResult>,
+    permit: AppendPermit,
 }
 
-pub(crate) struct Front {
+pub(crate) struct JournalHandle {
     journal: JournalId,
     limits: Limits,
     in_flight: Arc<InFlight>,
     queue: mpsc::UnboundedSender<Submission>,
     closed: AtomicBool,
-    raft: Group,
-    machine: Arc<MachineShared>,
+    raft: RaftGroup,
+    machine: Arc<StateMachineShared>,
     log: Log,
     /// The term that [`Journal::lead`] last returned. Appends are valid only in that term: this
     /// node may have lost and regained the leadership without the caller noticing, and another
@@ -93,17 +93,17 @@ pub(crate) struct Front {
     led_term: Arc<AtomicU64>,
 }
 
-impl Front {
+impl JournalHandle {
     pub fn new(
         journal: JournalId,
         limits: Limits,
-        raft: Group,
-        machine: Arc<MachineShared>,
+        raft: RaftGroup,
+        machine: Arc<StateMachineShared>,
         log: &Log,
-    ) -> (Front, mpsc::UnboundedReceiver<Submission>) {
+    ) -> (JournalHandle, mpsc::UnboundedReceiver<Submission>) {
         // The permits bound the queue's length.
         let (queue, receiver) = mpsc::unbounded_channel();
-        let front = Front {
+        let handle = JournalHandle {
             journal,
             limits,
             in_flight: Arc::default(),
@@ -114,14 +114,17 @@ impl Front {
             log: log.clone(),
             led_term: Arc::default(),
         };
-        (front, receiver)
+        (handle, receiver)
     }
 
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
     }
 
-    fn submit(&self, entry: Arc<JournalEntry>) -> Result<oneshot::Receiver<Answer>, JournalError> {
+    fn submit(
+        &self,
+        entry: Arc<JournalEntry>,
+    ) -> Result<oneshot::Receiver<AppendResult>, JournalError> {
         let closed = |reason: String| JournalError::Closed { reason };
         if self.closed.load(Ordering::Acquire) {
             return Err(closed("the journal is closed".into()));
@@ -131,23 +134,23 @@ impl Front {
         }
         let proposal = Proposal::new(entry).map_err(|error| closed(error.to_string()))?;
         let bytes = proposal.encoded.len();
-        let share = Share::take(&self.in_flight, bytes, self.limits);
-        let share = share.filter(|_| bytes <= PAYLOAD_BYTES_MAX);
-        let share = share.ok_or(JournalError::Overloaded)?;
-        let (answer, receiver) = oneshot::channel();
+        let permit = AppendPermit::take(&self.in_flight, bytes, self.limits);
+        let permit = permit.filter(|_| bytes <= PAYLOAD_BYTES_MAX);
+        let permit = permit.ok_or(JournalError::Overloaded)?;
+        let (reply, receiver) = oneshot::channel();
         let term = self.led_term.load(Ordering::Acquire);
-        let submission = Submission { proposal, term, answer, share };
+        let submission = Submission { proposal, term, reply, permit };
         self.queue.send(submission).map_err(|_| closed("the journal has stopped".into()))?;
         Ok(receiver)
     }
 }
 
-impl Journal for Front {
+impl Journal for JournalHandle {
     fn id(&self) -> JournalId {
         self.journal
     }
 
-    fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Answer> {
+    fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<AppendResult> {
         let submitted = self.submit(entry);
         Box::pin(async move {
             let stopped = || JournalError::Unknown { reason: "the journal stopped".into() };
@@ -170,12 +173,12 @@ impl Journal for Front {
                     let leads = server.state == ServerState::Leader && server.vote.committed;
                     leads.then_some(server.vote.leader_id.term)
                 };
-                let begun = *leadership.borrow_and_update();
-                if let Some(begun) = begun
-                    && term == Some(begun.term)
+                let term_start = *leadership.borrow_and_update();
+                if let Some(term_start) = term_start
+                    && term == Some(term_start.term)
                 {
-                    led_term.store(begun.term, Ordering::Release);
-                    return Ok(begun);
+                    led_term.store(term_start.term, Ordering::Release);
+                    return Ok(term_start);
                 }
                 let ended = tokio::select! {
                     changed = server.changed() => changed.is_err(),
@@ -192,7 +195,7 @@ impl Journal for Front {
 
 /// Proposes queued appends to the Raft group, in order.
 pub(crate) struct Submitter {
-    pub raft: Group,
+    pub raft: RaftGroup,
     pub log: Log,
     pub queue: mpsc::UnboundedReceiver<Submission>,
 }
@@ -209,25 +212,27 @@ impl Submitter {
     }
 
     async fn submit(&self, submission: Submission) {
-        let Submission { mut proposal, term, answer, share } = submission;
+        let Submission { mut proposal, term, reply, permit } = submission;
         match self.log.reserve(proposal.encoded.len()).await {
-            Ok(room) => proposal.room = Some(Arc::new(room)),
+            Ok(reservation) => proposal.reservation = Some(Arc::new(reservation)),
             Err(refused) => {
-                drop(share);
+                drop(permit);
                 let error = match refused {
-                    NoRoom::Full { .. } => JournalError::Full,
-                    NoRoom::Failed(failure) => JournalError::Closed { reason: failure.to_string() },
+                    ReserveError::Full { .. } => JournalError::Full,
+                    ReserveError::Failed(failure) => {
+                        JournalError::Closed { reason: failure.to_string() }
+                    }
                 };
                 // The caller may have stopped waiting.
-                let _ = answer.send(Err(error));
+                let _ = reply.send(Err(error));
                 return;
             }
         }
         let callback = Callback(Box::new(move |result: Result<_, _>| {
-            drop(share);
-            let _ = answer.send(
+            drop(permit);
+            let _ = reply.send(
                 result
-                    .map_err(refusal)
+                    .map_err(to_journal_error)
                     .map(|done: openraft::raft::ClientWriteResponse<_>| done.data),
             );
         }));
@@ -242,7 +247,7 @@ impl Submitter {
     }
 }
 
-fn refusal(error: ClientWriteError<crate::group::types::JournalTypes>) -> JournalError {
+fn to_journal_error(error: ClientWriteError<crate::group::types::JournalTypes>) -> JournalError {
     match error {
         ClientWriteError::ForwardToLeader(leader) => {
             JournalError::NotLeader { leader: leader.leader_id }

@@ -43,7 +43,7 @@ pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
 pub use group::wire::{JournalService, WireTransport};
-pub use log::{LogProgress, Pace};
+pub use log::{DiskLatency, LogProgress};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use node::{JournalConfig, Node};
 pub use transfer::{LeaderState, TransferGuard};

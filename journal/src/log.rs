@@ -68,13 +68,13 @@ use tokio::sync::{Notify, watch};
 
 pub use self::progress::LogProgress;
 pub use self::state::{Completion, EntryId, LogEntry, StoredVote};
-pub use self::task::Pace;
+pub use self::task::DiskLatency;
 
-use self::format::{Kind, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader, checksum};
+use self::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, checksum};
 use self::progress::WriterProgress;
 use self::recovery::Recovered;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
-use self::task::Bell;
+use self::task::WriterSignal;
 use self::writer::{Writer, WrittenSegment};
 use crate::error::{LogFailure, OpenError};
 
@@ -116,10 +116,10 @@ pub(crate) struct Shared {
     pub files: Arc<dyn Files>,
     pub state: Mutex<State>,
     /// Wakes the writer.
-    pub wake: Bell,
+    pub wake: WriterSignal,
     /// Set in simulations: the writer is a tokio task, and does the housekeeper's work between
     /// batches.
-    pub in_task: bool,
+    pub runs_as_task: bool,
     /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
     /// Wakes the housekeeper.
@@ -129,14 +129,14 @@ pub(crate) struct Shared {
     /// Notified when the writer or the housekeeper exits.
     pub ended: Condvar,
     /// Notified when reserved space is released, and after each attempt to prepare a spare segment.
-    pub room: Notify,
+    pub space_changed: Notify,
     pub progress: WriterProgress,
     pub failure: watch::Sender<Option<LogFailure>>,
 }
 
 impl Shared {
-    pub fn ring(&self) {
-        self.wake.ring(self.in_task);
+    pub fn wake_writer(&self) {
+        self.wake.notify(self.runs_as_task);
     }
 
     /// Stops the WAL permanently. All queued and future requests fail.
@@ -157,7 +157,7 @@ impl Shared {
                 Request::Truncate { .. } => {}
             }
         }
-        self.room.notify_waiters();
+        self.space_changed.notify_waiters();
         self.housekeeping.notify_all();
     }
 }
@@ -169,7 +169,7 @@ pub struct Log {
 }
 
 /// The location of an entry: in the cache or in a segment.
-enum Found {
+enum EntryLocation {
     Cached(EntryId, Arc<Cached>),
     Stored { id: EntryId, file: Arc<dyn File>, segment: u64, offset: u32, payload_bytes: u32 },
 }
@@ -185,7 +185,7 @@ impl Log {
     pub(crate) fn open_with(
         files: Arc<dyn Files>,
         config: LogConfig,
-        pace: Option<Pace>,
+        latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let mut config = config;
         config.segment_bytes = config
@@ -200,7 +200,7 @@ impl Log {
         if recovered.torn {
             tracing::info!("truncated a torn write at the end of the WAL");
         }
-        Self::begin(files, config, recovered, pace)
+        Self::begin(files, config, recovered, latency)
     }
 
     /// Makes the recovered tail durable and starts a new segment after it.
@@ -208,7 +208,7 @@ impl Log {
         files: Arc<dyn Files>,
         config: LogConfig,
         recovered: Recovered,
-        pace: Option<Pace>,
+        latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let directory = &config.directory;
         let (mut sequence, mut previous_end) = (0, 0);
@@ -241,7 +241,7 @@ impl Log {
             SegmentHeader { identity: config.identity, sequence: sequence + 1, previous_end };
         let path = segment::activate(&*files, directory, &spare, header)
             .map_err(OpenError::files(&path, "start"))?;
-        let (shared, written) = Self::shared(files, config, recovered, pace.is_some());
+        let (shared, written) = Self::shared(files, config, recovered, latency.is_some());
         let mut writer = Writer {
             shared: shared.clone(),
             file: spare.file.clone(),
@@ -260,10 +260,10 @@ impl Log {
             }
             other => OpenError::Files { path, doing: "write to", error: io::Error::other(other) },
         })?;
-        match pace {
+        match latency {
             None => start_threads(&shared, writer)?,
-            Some(pace) => {
-                tokio::spawn(task::write(writer, pace));
+            Some(latency) => {
+                tokio::spawn(task::write(writer, latency));
             }
         }
         Ok(Log { shared })
@@ -273,7 +273,7 @@ impl Log {
         files: Arc<dyn Files>,
         config: LogConfig,
         recovered: Recovered,
-        in_task: bool,
+        runs_as_task: bool,
     ) -> (Arc<Shared>, Vec<WrittenSegment>) {
         let mut segments = BTreeMap::new();
         let mut written = Vec::new();
@@ -301,20 +301,20 @@ impl Log {
             closing: false,
             writer_ended: false,
             housekeeper_ended: false,
-            next_ticket: 1,
+            next_serial: 1,
             cache: state::Cache::default(),
         };
         let shared = Shared {
             config,
             files,
             state: Mutex::new(state),
-            wake: Bell::default(),
-            in_task,
+            wake: WriterSignal::default(),
+            runs_as_task,
             spares: AtomicU64::new(1),
             housekeeping: Condvar::new(),
             rotation: Condvar::new(),
             ended: Condvar::new(),
-            room: Notify::new(),
+            space_changed: Notify::new(),
             progress: WriterProgress::default(),
             failure: watch::Sender::new(None),
         };
@@ -337,22 +337,22 @@ impl Log {
                 target.first = entry.id.index;
             }
             assert_eq!(entry.id.index, target.next(), "entries of a group have no gaps");
-            let ticket = state.next_ticket;
-            state.next_ticket += 1;
+            let serial = state.next_serial;
+            state.next_serial += 1;
             let (payload, decoded) = (entry.payload.clone(), entry.decoded.clone());
             target.slots.push_back(Slot {
                 term: entry.id.term,
-                ticket,
+                serial,
                 segment: 0,
                 offset: 0,
                 payload_bytes: entry.payload.len() as u32,
                 cached: Some(Arc::new(Cached { payload, decoded })),
             });
-            numbered.push((entry, ticket));
+            numbered.push((entry, serial));
         }
         state.queue.push_back(Request::Append { group, entries: numbered, done });
         drop(guard);
-        self.shared.ring();
+        self.shared.wake_writer();
     }
 
     /// Removes a group's entries after `keep`, or all of them if it is `None`. The truncation is
@@ -367,10 +367,10 @@ impl Log {
         let next = keep.map_or(0, |keep| keep.index + 1);
         let count = next.saturating_sub(target.first).min(target.slots.len() as u64);
         let dropped: Vec<Slot> = target.slots.drain(count as usize..).collect();
-        state.forget(dropped);
+        state.uncache(dropped);
         state.queue.push_back(Request::Truncate { group, keep });
         drop(guard);
-        self.shared.ring();
+        self.shared.wake_writer();
         Ok(())
     }
 
@@ -403,7 +403,7 @@ impl Log {
             target.first = target.first.max(upto.index + 1);
         }
         target.metadata.purged = target.metadata.purged.max(Some(upto));
-        state.forget(dropped);
+        state.uncache(dropped);
         drop(guard);
         self.request(group, done, |_, done| Request::Purge { group, upto, done });
     }
@@ -430,7 +430,7 @@ impl Log {
         let request = make(guard.groups.entry(group).or_default(), done);
         guard.queue.push_back(request);
         drop(guard);
-        self.shared.ring();
+        self.shared.wake_writer();
     }
 
     pub fn vote(&self, group: u32) -> Option<StoredVote> {
@@ -476,8 +476,8 @@ impl Log {
                 }
                 let id = EntryId { term: slot.term, index };
                 found.push(match (&slot.cached, state.segments.get(&slot.segment)) {
-                    (Some(cached), _) => Found::Cached(id, cached.clone()),
-                    (None, Some(segment)) => Found::Stored {
+                    (Some(cached), _) => EntryLocation::Cached(id, cached.clone()),
+                    (None, Some(segment)) => EntryLocation::Stored {
                         id,
                         file: segment.file.clone(),
                         segment: slot.segment,
@@ -507,7 +507,7 @@ impl Log {
     pub(crate) fn stop(&self, failure: LogFailure) {
         if self.shared.state.lock().failure.is_none() {
             self.shared.poison(failure);
-            self.shared.ring();
+            self.shared.wake_writer();
         }
     }
 
@@ -515,13 +515,13 @@ impl Log {
     pub fn close(&self) {
         let mut state = self.shared.state.lock();
         state.closing = true;
-        self.shared.ring();
+        self.shared.wake_writer();
         self.shared.rotation.notify_all();
         while !(state.writer_ended && state.housekeeper_ended) {
             self.shared.ended.wait(&mut state);
         }
         drop(state);
-        self.shared.room.notify_waiters();
+        self.shared.space_changed.notify_waiters();
     }
 
     /// The number of segments that hold records.
@@ -568,15 +568,15 @@ fn start_threads(shared: &Arc<Shared>, writer: Writer) -> Result<(), OpenError> 
     Ok(())
 }
 
-fn load(group: u32, found: Found) -> io::Result<LogEntry> {
+fn load(group: u32, found: EntryLocation) -> io::Result<LogEntry> {
     let (id, payload, decoded): (_, _, Option<Arc<JournalEntry>>) = match found {
-        Found::Cached(id, cached) => (id, cached.payload.clone(), cached.decoded.clone()),
-        Found::Stored { id, file, segment, offset, payload_bytes } => {
+        EntryLocation::Cached(id, cached) => (id, cached.payload.clone(), cached.decoded.clone()),
+        EntryLocation::Stored { id, file, segment, offset, payload_bytes } => {
             let mut bytes = vec![0; RECORD_HEADER_BYTES + payload_bytes as usize];
             let count = file.read_at(&mut bytes, u64::from(offset))?;
             let header = RecordHeader::decode(segment, &bytes).filter(|header| {
                 count == bytes.len()
-                    && header.kind == Kind::Entry
+                    && header.kind == RecordKind::Entry
                     && (header.group, header.term, header.index) == (group, id.term, id.index)
                     && header.payload_crc == checksum(segment, &bytes[RECORD_HEADER_BYTES..])
             });
@@ -588,5 +588,5 @@ fn load(group: u32, found: Found) -> io::Result<LogEntry> {
             (id, Bytes::from(bytes).slice(RECORD_HEADER_BYTES..), None)
         }
     };
-    Ok(LogEntry { id, payload, decoded, room: None })
+    Ok(LogEntry { id, payload, decoded, reservation: None })
 }

@@ -14,7 +14,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use protocol::JournalId;
 
 use crate::group::types::JournalTypes;
-use crate::node::{Node, Running};
+use crate::node::{Node, RunningGroup};
 
 /// A learner that lags by more entries is not promoted, because commits might have to wait for it.
 pub const PROMOTION_LAG_MAX: u64 = 1_000;
@@ -29,7 +29,7 @@ pub enum MembershipError {
     /// The node is neither a voter nor a learner of the journal.
     NotMember { node: u64 },
     /// The learner lags too far to be promoted. `lag` is `u64::MAX` if it has never responded.
-    Behind { node: u64, lacks: u64 },
+    Behind { node: u64, lag: u64 },
     /// The only voter cannot be removed.
     LastVoter { node: u64 },
     /// Raft rejected the change, because another one is in progress or the group is stopping.
@@ -54,17 +54,14 @@ impl fmt::Display for MembershipError {
                     "node {node} does not have the journal; add it as a learner first"
                 )
             }
-            MembershipError::Behind { node, lacks: u64::MAX } => {
+            MembershipError::Behind { node, lag: u64::MAX } => {
                 write!(
                     formatter,
                     "node {node} has not answered yet; check that it runs and is reachable"
                 )
             }
-            MembershipError::Behind { node, lacks } => {
-                write!(
-                    formatter,
-                    "node {node} lags by {lacks} entries; wait until it has caught up"
-                )
+            MembershipError::Behind { node, lag } => {
+                write!(formatter, "node {node} lags by {lag} entries; wait until it has caught up")
             }
             MembershipError::LastVoter { node } => {
                 write!(formatter, "node {node} is the only voter of the journal")
@@ -80,10 +77,10 @@ impl fmt::Display for MembershipError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub node: u64,
-    pub votes: bool,
+    pub is_voter: bool,
     /// The number of entries by which the replica lags. Known only on the leader, after the replica
     /// has responded.
-    pub lacks: Option<u64>,
+    pub lag: Option<u64>,
 }
 
 /// This node's view of a journal's Raft group.
@@ -119,7 +116,7 @@ fn refused(error: RaftError<JournalTypes, ClientWriteError<JournalTypes>>) -> Me
 }
 
 impl Node {
-    pub(crate) fn group(&self, journal: JournalId) -> Result<&Running, MembershipError> {
+    pub(crate) fn group(&self, journal: JournalId) -> Result<&RunningGroup, MembershipError> {
         self.running.get(&journal).ok_or(MembershipError::NoJournal { journal: journal.0 })
     }
 
@@ -149,10 +146,10 @@ impl Node {
         if status.leader != Some(*raft.node_id()) {
             return Err(MembershipError::NotLeader { leader: status.leader });
         }
-        let lacks = member.lacks.unwrap_or(u64::MAX);
+        let lag = member.lag.unwrap_or(u64::MAX);
         // A learner that has never responded may belong to another cluster, or not exist.
-        if !member.votes && lacks > PROMOTION_LAG_MAX {
-            return Err(MembershipError::Behind { node, lacks });
+        if !member.is_voter && lag > PROMOTION_LAG_MAX {
+            return Err(MembershipError::Behind { node, lag });
         }
         self.change(journal, ChangeMembers::AddVoterIds(BTreeSet::from([node])), true).await
     }
@@ -163,10 +160,10 @@ impl Node {
         let member = status.members.iter().find(|member| member.node == node);
         let member = member.ok_or(MembershipError::NotMember { node })?;
         let nodes = BTreeSet::from([node]);
-        if !member.votes {
+        if !member.is_voter {
             return self.change(journal, ChangeMembers::RemoveNodes(nodes), false).await;
         }
-        if status.members.iter().filter(|member| member.votes).count() == 1 {
+        if status.members.iter().filter(|member| member.is_voter).count() == 1 {
             return Err(MembershipError::LastVoter { node });
         }
         self.change(journal, ChangeMembers::RemoveVoters(nodes), false).await
@@ -195,7 +192,7 @@ impl Node {
         lost: &BTreeSet<u64>,
     ) -> Result<(), MembershipError> {
         if let Some(half) = self.lost_half(journal, lost)? {
-            self.group(journal)?.loss.declare(half);
+            self.group(journal)?.lost_voters.declare(half);
         }
         Ok(())
     }
@@ -230,17 +227,17 @@ impl Node {
         let mut affected = membership.membership().get_joint_config().clone();
         affected.retain(|voters| !voters.is_disjoint(lost));
         for voters in &affected {
-            let (gone, all) = (voters & lost, voters.len());
-            match (gone.len() * 2).cmp(&all) {
+            let (lost_voters, all) = (voters & lost, voters.len());
+            match (lost_voters.len() * 2).cmp(&all) {
                 Ordering::Less => {}
-                Ordering::Equal if affected.len() == 1 => return Ok(Some(gone)),
+                Ordering::Equal if affected.len() == 1 => return Ok(Some(lost_voters)),
                 Ordering::Equal => {
                     return refuse(format!("journal {journal} was changing its voters"));
                 }
                 Ordering::Greater => {
-                    let gone = gone.len();
+                    let lost_voters = lost_voters.len();
                     return refuse(format!(
-                        "{gone} of the {all} voters of journal {journal} may have held the only copy of some commits"
+                        "{lost_voters} of the {all} voters of journal {journal} may have held the only copy of some commits"
                     ));
                 }
             }
@@ -253,7 +250,7 @@ impl Node {
         let group = self.group(journal).ok()?;
         let membership = group.raft.server_metrics().borrow_watched().membership_config.clone();
         let (lost, left): (BTreeSet<u64>, _) =
-            membership.voter_ids().partition(|voter| group.loss.includes(*voter));
+            membership.voter_ids().partition(|voter| group.lost_voters.includes(*voter));
         (!lost.is_empty()).then_some(left)
     }
 
@@ -276,7 +273,7 @@ impl Node {
 
     /// The journal's leader, voters and learners, and their lag.
     pub fn status(&self, journal: JournalId) -> Result<GroupStatus, MembershipError> {
-        let Running { raft, loss, .. } = self.group(journal)?;
+        let RunningGroup { raft, lost_voters, .. } = self.group(journal)?;
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -286,14 +283,14 @@ impl Node {
             .replication
             .iter()
             .flatten()
-            .filter(|(node, _)| !loss.includes(**node))
+            .filter(|(node, _)| !lost_voters.includes(**node))
             // The lag of a node that has not responded yet is unknown.
             .filter_map(|(node, id)| Some((*node, id.as_ref()?.index + 1)))
             .collect();
         let members = membership.nodes().map(|(node, _)| Member {
             node: *node,
-            votes: voters.contains(node),
-            lacks: matched.get(node).map(|matched| last.saturating_sub(*matched)),
+            is_voter: voters.contains(node),
+            lag: matched.get(node).map(|matched| last.saturating_sub(*matched)),
         });
         let changed = metrics.membership_config.log_id().as_ref().map(|id| id.index);
         let applied = metrics.last_applied.as_ref().map(|id| id.index);

@@ -19,18 +19,18 @@ use runtime::files::Files;
 use tokio::sync::watch;
 
 use crate::error::{LogFailure, OpenError};
-use crate::group::early_commit::{self, Early};
+use crate::group::early_commit::{self, EarlyCommit};
 use crate::group::fast_failover::{self, Candidacy};
-use crate::group::lost_voters::Loss;
+use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
-use crate::group::state_machine::{Machine, MachineShared};
+use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
-use crate::handle::{Front, Limits, Submitter};
-use crate::log::{Log, LogConfig, LogProgress, Pace};
+use crate::handle::{JournalHandle, Limits, Submitter};
+use crate::log::{DiskLatency, Log, LogConfig, LogProgress};
 use crate::transfer::Transfers;
 
-pub(crate) type Group = Raft<JournalTypes, Machine>;
+pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
 
 /// The configuration of a node's journals.
 #[derive(Clone, Debug)]
@@ -64,11 +64,11 @@ pub struct JournalConfig {
     pub trim_stride: u64,
     /// Whether the cluster has readers in a remote region, which enables
     /// [`crate::group::early_commit`].
-    pub far_readers: Option<watch::Receiver<bool>>,
+    pub has_remote_readers: Option<watch::Receiver<bool>>,
     /// The other nodes that have readers. The rest learn of commits a little later, with fewer messages. `None` means all.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
-    pub in_task: Option<Pace>,
+    pub simulated_latency: Option<DiskLatency>,
 }
 
 impl JournalConfig {
@@ -87,25 +87,25 @@ impl JournalConfig {
             election_ms: 1000,
             candidacy: Candidacy::InTurn,
             trim_stride: 64,
-            far_readers: None,
+            has_remote_readers: None,
             reading_nodes: None,
-            in_task: None,
+            simulated_latency: None,
         }
     }
 }
 
-pub(crate) struct Running {
-    pub raft: Group,
-    pub loss: Loss,
-    pub machine: Arc<MachineShared>,
-    front: Arc<Front>,
+pub(crate) struct RunningGroup {
+    pub raft: RaftGroup,
+    pub lost_voters: LostVoters,
+    pub machine: Arc<StateMachineShared>,
+    handle: Arc<JournalHandle>,
     may_campaign: Arc<AtomicBool>,
 }
 
 /// The journals of a node.
 pub struct Node {
     pub(crate) log: Log,
-    pub(crate) running: HashMap<JournalId, Running>,
+    pub(crate) running: HashMap<JournalId, RunningGroup>,
     pub(crate) transfers: Transfers,
     receiver: Receiver,
     closing: watch::Sender<bool>,
@@ -127,8 +127,8 @@ impl Node {
             segment_bytes: config.segment_bytes,
             cache_bytes: config.cache_bytes,
         };
-        let log = match config.in_task.clone() {
-            Some(pace) => Log::open_with(files, log_config, Some(pace))?,
+        let log = match config.simulated_latency.clone() {
+            Some(latency) => Log::open_with(files, log_config, Some(latency))?,
             None => {
                 let opening = runtime::spawn_blocking(move || Log::open(files, log_config));
                 match opening.await {
@@ -141,7 +141,7 @@ impl Node {
         let receiver = Receiver {
             log: log.clone(),
             groups: Arc::new(Mutex::new(HashMap::new())),
-            early: Early::default(),
+            early_commit: EarlyCommit::default(),
             announced: Arc::default(),
         };
         let closing = watch::Sender::new(false);
@@ -174,7 +174,7 @@ impl Node {
         let consensus = |reason: String| OpenError::Consensus { journal: journal.0, reason };
         let storage = GroupLog { log: self.log.clone(), group: journal.0 };
         let mut machine =
-            Machine::open(journal, storage.clone(), sink, persisted, config.trim_stride)
+            StateMachine::open(journal, storage.clone(), sink, persisted, config.trim_stride)
                 .map_err(|error| consensus(error.to_string()))?;
         if persisted < machine.trimmed() {
             let (asked, trimmed) = (persisted.0, machine.trimmed().0);
@@ -189,15 +189,15 @@ impl Node {
             // campaigns at once, so a single node would become leader before the write completes,
             // and log a warning about the late completion.
             let voters: BTreeSet<u64> = config.voters.iter().copied().collect();
-            storage.found(voters).await.map_err(|error| consensus(error.to_string()))?;
+            storage.bootstrap(voters).await.map_err(|error| consensus(error.to_string()))?;
         }
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
-        let loss = Loss::default();
+        let lost_voters = LostVoters::default();
         let network = GroupNetwork {
             transport: transport.clone(),
             journal,
-            loss: loss.clone(),
+            lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
         };
         let raft = Raft::new(config.node, Arc::new(raft_config), network, storage, machine)
@@ -220,14 +220,26 @@ impl Node {
             config.candidacy,
             may_campaign.clone(),
         ));
-        if let Some(wanted) = &config.far_readers {
-            runtime::spawn(early_commit::tell(raft.clone(), journal, transport, wanted.clone()));
+        if let Some(enabled) = &config.has_remote_readers {
+            runtime::spawn(early_commit::announce_syncs(
+                raft.clone(),
+                journal,
+                transport,
+                enabled.clone(),
+            ));
         }
         let limits = Limits { appends: config.appends_max, bytes: config.append_bytes_max };
-        let (front, queue) = Front::new(journal, limits, raft.clone(), shared.clone(), &self.log);
+        let (handle, queue) =
+            JournalHandle::new(journal, limits, raft.clone(), shared.clone(), &self.log);
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
         runtime::spawn(submitter.run());
-        let running = Running { raft, loss, machine: shared, front: Arc::new(front), may_campaign };
+        let running = RunningGroup {
+            raft,
+            lost_voters,
+            machine: shared,
+            handle: Arc::new(handle),
+            may_campaign,
+        };
         self.running.insert(journal, running);
         Ok(())
     }
@@ -235,7 +247,7 @@ impl Node {
     /// A handle to the journal; `None` if this node did not open it.
     pub fn journal(&self, journal: JournalId) -> Option<Arc<dyn Journal>> {
         let running = self.running.get(&journal)?;
-        Some(running.front.clone())
+        Some(running.handle.clone())
     }
 
     /// Reports that storage has persisted the entries up to `position`. They need not be delivered
@@ -261,7 +273,7 @@ impl Node {
         let Some(segment) = self.log.oldest_segment_within(bytes) else { return BTreeMap::new() };
         let positions = self.running.iter().filter_map(|(journal, running)| {
             let index = self.log.first_index_from(journal.0, segment)?;
-            Some((*journal, running.machine.mark_at(index)?))
+            Some((*journal, running.machine.trim_point_at(index)?))
         });
         positions.collect()
     }
@@ -321,7 +333,7 @@ impl Node {
     pub async fn shutdown(&self) {
         self.closing.send_replace(true);
         for running in self.running.values() {
-            running.front.close();
+            running.handle.close();
         }
         let groups = std::mem::take(&mut *self.receiver.groups.lock());
         for raft in groups.into_values() {
@@ -369,7 +381,7 @@ fn raft_config(config: &JournalConfig) -> Config {
 /// Enables ticks while the group has other members, elects a sole member, and poisons the WAL if
 /// the group stops unexpectedly.
 async fn follow_membership(
-    raft: Group,
+    raft: RaftGroup,
     journal: JournalId,
     node: u64,
     log: Log,

@@ -32,8 +32,8 @@ impl JournalSink for Sink {
 
     fn back_pressure(&self, _journal: JournalId) -> Option<BoxFuture<()>> {
         let mut is_full = self.is_full.subscribe();
-        let room = async move { drop(is_full.wait_for(|is_full| !is_full).await) };
-        self.is_full.borrow().then(|| Box::pin(room) as _)
+        let drained = async move { drop(is_full.wait_for(|is_full| !is_full).await) };
+        self.is_full.borrow().then(|| Box::pin(drained) as _)
     }
 }
 
@@ -91,7 +91,9 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
+    tokio::time::timeout(LIMIT, wait)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,8 +119,8 @@ async fn read_after_spans_terms_and_retention_limits_trimming() {
     node.retain_after(None);
     until("trimmed as requested", || read(11).is_none()).await;
     assert_eq!(read(12), rest(12));
-    let mark = |at| node.mark_before(FIRST, Position(at)).map(|(mark, _)| mark.0);
-    assert_eq!([mark(11), mark(12), mark(99)], [None, Some(12), Some(15)]);
+    let point = |at| node.trim_point_before(FIRST, Position(at)).map(|(point, _)| point.0);
+    assert_eq!([point(11), point(12), point(99)], [None, Some(12), Some(15)]);
     assert_eq!(node.end(FIRST), Some(Position(15)));
     node.shutdown().await;
 }
@@ -312,8 +314,8 @@ async fn member(
     let config = JournalConfig { voters: voters.to_vec(), ..config(number) };
     let files: Arc<dyn Files> = Arc::new(files.clone());
     let journals = vec![(FIRST, Position(from))];
-    let carrier = Arc::new(transport.clone());
-    let node = Node::open(config, files, journals, sink.clone(), Some(carrier)).await;
+    let raft_transport = Arc::new(transport.clone());
+    let node = Node::open(config, files, journals, sink.clone(), Some(raft_transport)).await;
     let node = node.expect("opens");
     transport.connect(number, node.receiver());
     Member { node, sink }
@@ -322,7 +324,7 @@ async fn member(
 async fn leader_among(members: &[(u64, &Member)]) -> u64 {
     let leads = |(number, member): &(u64, &Member)| member.node.leader(FIRST) == Some(*number);
     until("a leader", || members.iter().any(leads)).await;
-    members.iter().find(|member| leads(member)).expect("there is one").0
+    members.iter().find(|member| leads(member)).expect("at least one exists").0
 }
 
 /// Checks: D1
@@ -396,11 +398,11 @@ async fn append_from_earlier_term_is_rejected() {
     let disks = [SimulatedFiles::new(), SimulatedFiles::new()];
     let first = member(&transport, &disks[0], 1, &[1], 0).await;
     let second = member(&transport, &disks[1], 2, &[], 0).await;
-    let front = journal(&first.node, FIRST);
-    let begun = within(front.lead()).await.expect("leads");
+    let handle = journal(&first.node, FIRST);
+    let begun = within(handle.lead()).await.expect("leads");
     within(first.node.add_learner(FIRST, 2)).await.expect("learns");
     within(first.node.change_voters(FIRST, BTreeSet::from([1, 2]))).await.expect("votes");
-    within(front.append(ceiling(1))).await.expect("appended");
+    within(handle.append(ceiling(1))).await.expect("appended");
     for (from, to) in [(&first, 2), (&second, 1)] {
         let mut asked = from.node.transfer_leader(FIRST, to).await;
         while asked.is_err() {
@@ -413,11 +415,11 @@ async fn append_from_earlier_term_is_rejected() {
         })
         .await;
     }
-    let stale = within(front.append(ceiling(2))).await;
+    let stale = within(handle.append(ceiling(2))).await;
     assert!(matches!(stale, Err(JournalError::NotLeader { .. })), "{stale:?}");
-    let again = within(front.lead()).await.expect("leads again");
+    let again = within(handle.lead()).await.expect("leads again");
     assert!(again.term > begun.term);
-    within(front.append(ceiling(3))).await.expect("appended");
+    within(handle.append(ceiling(3))).await.expect("appended");
     first.node.shutdown().await;
     second.node.shutdown().await;
 }

@@ -80,12 +80,12 @@ impl Node {
 
     /// A position at or shortly before `position` that [`Node::read_after`] can start from, and the timestamp of the last
     /// commit up to there, even if that commit was trimmed. `None` if `position` was trimmed.
-    pub fn mark_before(
+    pub fn trim_point_before(
         &self,
         journal: JournalId,
         position: Position,
     ) -> Option<(Position, Timestamp)> {
-        self.running.get(&journal)?.machine.mark_before(position)
+        self.running.get(&journal)?.machine.trim_point_before(position)
     }
 
     pub fn journal_ids(&self) -> impl Iterator<Item = JournalId> + '_ {

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{LogFailure, OpenError};
 use crate::group::state_machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
-use crate::log::format::{DATA_START, HeaderProblem, SegmentHeader};
+use crate::log::format::{DATA_START, HeaderError, SegmentHeader};
 use crate::log::segment::parse_segment_name;
 use crate::log::{Completion, EntryId, Log, LogConfig, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
@@ -159,7 +159,7 @@ pub fn overwritten_segment(files: &dyn Files, directory: &Path) -> Option<PathBu
         let mut bytes = vec![0; DATA_START as usize];
         let read = files.open(path).and_then(|file| file.read_at(&mut bytes, 0));
         read.is_ok_and(|count| {
-            matches!(SegmentHeader::decode(&bytes[..count]), Err(HeaderProblem::NotASegment))
+            matches!(SegmentHeader::decode(&bytes[..count]), Err(HeaderError::NotASegment))
         })
     })
 }
@@ -211,7 +211,8 @@ impl StoppedLog {
         let mut entries = Vec::new();
         for (term, index, payload) in tail.entries {
             let id = EntryId { term, index };
-            entries.push(cut_entry(LogEntry { id, payload, decoded: None, room: None }, cut)?);
+            entries
+                .push(cut_entry(LogEntry { id, payload, decoded: None, reservation: None }, cut)?);
         }
         // A node without entries has no configuration under which it could vote.
         let Some(last) = entries.last().map(|entry| entry.id).or(after) else { return Ok(()) };
@@ -259,7 +260,7 @@ mod tests {
     fn stored(index: u64, entry: JournalEntry) -> LogEntry {
         let proposal = Proposal::new(Arc::new(entry)).expect("encoded");
         let id = EntryId { term: 1, index };
-        LogEntry { id, payload: proposal.encoded, decoded: None, room: None }
+        LogEntry { id, payload: proposal.encoded, decoded: None, reservation: None }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use protocol::JournalId;
 use protocol::journal::BoxFuture;
 
 use crate::membership::MembershipError;
-use crate::node::{Group, Node};
+use crate::node::{Node, RaftGroup};
 
 /// A transfer has failed if no other node is the leader after this time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -96,13 +96,13 @@ impl Node {
     }
 }
 
-async fn start_election(raft: &Group, to: u64) -> Result<(), MembershipError> {
+async fn start_election(raft: &RaftGroup, to: u64) -> Result<(), MembershipError> {
     let handed = raft.trigger().transfer_leader(to).await;
     handed.map_err(|error| MembershipError::Refused { reason: error.to_string() })
 }
 
 /// Resolves when another node is the leader or the group stops.
-async fn another_leads(raft: Group) {
+async fn another_leads(raft: RaftGroup) {
     let mut metrics = raft.server_metrics();
     loop {
         let leader = metrics.borrow_watched().current_leader;

@@ -78,7 +78,9 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
+    tokio::time::timeout(LIMIT, wait)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
@@ -147,9 +149,10 @@ impl Cluster {
         };
         let files = self.disks.entry(number).or_default().clone();
         let sink = Arc::new(Sink::default());
-        let carrier = Arc::new(WireTransport::new(Arc::new(network.clone())));
+        let raft_transport = Arc::new(WireTransport::new(Arc::new(network.clone())));
         let journals = JOURNALS.map(|journal| (journal, Position(from))).to_vec();
-        let node = Node::open(config, Arc::new(files), journals, sink.clone(), Some(carrier));
+        let node =
+            Node::open(config, Arc::new(files), journals, sink.clone(), Some(raft_transport));
         let node = node.await.expect("opens");
         services.register(ServiceId::Journal, Arc::new(JournalService::new(node.receiver())));
         self.members.insert(number, Member { node, sink, network });
@@ -172,7 +175,7 @@ impl Cluster {
         };
         until("a leader", || self.members.iter().any(|member| leads(&member))).await;
         let found = self.members.iter().find(leads);
-        *found.expect("there is one").0
+        *found.expect("at least one exists").0
     }
 
     fn journal(&self, number: u64, journal: JournalId) -> Arc<dyn Journal> {
@@ -219,13 +222,13 @@ impl Cluster {
                 let caught_up = || {
                     let status = founder.status(journal).expect("a status");
                     let member = status.members.iter().find(|member| member.node == number);
-                    member.is_some_and(|member| member.lacks == Some(0) && !member.votes)
+                    member.is_some_and(|member| member.lag == Some(0) && !member.is_voter)
                 };
                 until("progress", caught_up).await;
                 within(founder.promote(journal, number)).await.expect("votes");
             }
             let status = founder.status(journal).expect("a status");
-            assert!(status.members.iter().all(|member| member.votes) && !status.is_joint);
+            assert!(status.members.iter().all(|member| member.is_voter) && !status.is_joint);
         }
         cluster.all_have(100).await;
         cluster
@@ -340,7 +343,7 @@ async fn partition_replaces_isolated_leader_but_not_for_isolated_follower() {
     within(cluster.journal(new, FIRST).lead()).await.expect("leads");
     within(cluster.journal(new, FIRST).append(ceiling(5000))).await.expect("appended");
     heal();
-    assert!(within(lost).await.is_err(), "what the old leader took in alone is not acknowledged");
+    assert!(within(lost).await.is_err(), "the isolated leader's append must fail");
     until("all agree", || {
         let mut sinks = cluster.members.values().map(|member| member.sink.of(FIRST));
         let first = sinks.next().expect("three");
@@ -363,12 +366,16 @@ async fn voter_is_removed_and_foreign_learner_is_never_promoted() {
     assert_eq!(status.members.len(), 2);
     within(cluster.journal(leader, FIRST).append(ceiling(500))).await.expect("two voters serve on");
     // A node with the same CA but another cluster id can be added as a learner, but never connects.
-    let stranger = cluster.network(9, 2, Services::default()).await;
-    member.network.set_address(9, stranger.address().to_string());
-    within(member.node.add_learner(FIRST, 9)).await.expect("decided: it has no vote");
+    let foreign = cluster.network(9, 2, Services::default()).await;
+    member.network.set_address(9, foreign.address().to_string());
+    within(member.node.add_learner(FIRST, 9))
+        .await
+        .expect("adding a learner needs no response from it");
     until("it is refused", || {
-        let problem =
-            member.network.problem(9, Class::Control).or(member.network.problem(9, Class::Journal));
+        let problem = member
+            .network
+            .connection_error(9, Class::Control)
+            .or(member.network.connection_error(9, Class::Journal));
         problem.is_some_and(|problem| problem.contains("another cluster"))
     })
     .await;
@@ -376,7 +383,7 @@ async fn voter_is_removed_and_foreign_learner_is_never_promoted() {
     assert!(matches!(behind, Err(MembershipError::Behind { node: 9, .. })), "{behind:?}");
     within(member.node.remove(FIRST, 9)).await.expect("removed");
     within(cluster.journal(leader, FIRST).append(ceiling(501))).await.expect("serves on");
-    stranger.close();
+    foreign.close();
     cluster.stop().await;
 }
 

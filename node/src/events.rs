@@ -129,7 +129,7 @@ impl Recorder {
     /// Whether a majority of the first journal's voters answers this node's heartbeats.
     fn reaches_majority(&self) -> bool {
         let Ok(status) = self.member.journals().status(JournalId(0)) else { return false };
-        let voters = || status.members.iter().filter(|one| one.votes);
+        let voters = || status.members.iter().filter(|one| one.is_voter);
         let answering = voters()
             .filter_map(|one| self.member.heartbeats().last_response(one.node.try_into().ok()?));
         answering.count() * 2 > voters().count()
@@ -162,7 +162,7 @@ impl Recorder {
     fn observe(&self, term: u64, nodes: Vec<NodeObservation>) -> Observation {
         let journal = |journal: u32| {
             let status = self.member.journals().status(JournalId(journal)).ok()?;
-            let voters = status.members.iter().filter(|one| one.votes).map(|one| one.node);
+            let voters = status.members.iter().filter(|one| one.is_voter).map(|one| one.node);
             let is_settled = !status.is_changing && !status.is_joint;
             let state = JournalState {
                 term: status.term,

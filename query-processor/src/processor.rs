@@ -8,8 +8,8 @@ use catalog::scope::role_name;
 use dashmap::DashMap;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
-use session::state::ServerFacts;
-use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
+use session::state::ServerInfo;
+use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
 use types::{Severity, SqlError, SqlResult};
 
 use crate::execution::identity::role_to_set;
@@ -82,7 +82,7 @@ impl session::QueryProcessor for Processor {
         connection: Box<ClientConnection>,
         state: Box<SessionState>,
         handle: SessionHandle,
-        greet: Greet,
+        session_start: SessionStart,
     ) -> BoxFuture<Served> {
         let services = Arc::clone(&self.services);
         let draining = Arc::clone(&self.draining);
@@ -90,13 +90,13 @@ impl session::QueryProcessor for Processor {
         let counted = Counted(Arc::clone(&self.sessions), handle.process_id);
         Box::pin(async move {
             let _counted = counted;
-            serve(services, connection, state, handle, greet, draining, None).await
+            serve(services, connection, state, handle, session_start, draining, None).await
         })
     }
 }
 
 /// The read-only parameters that describe the gateway.
-fn server_settings(server: ServerFacts) -> [(String, String); 6] {
+fn server_settings(server: ServerInfo) -> [(String, String); 6] {
     [
         ("port", server.address.port().to_string()),
         ("listen_addresses", server.address.ip().to_string()),
@@ -159,7 +159,7 @@ pub async fn serve(
     connection: Box<ClientConnection>,
     state: Box<SessionState>,
     handle: SessionHandle,
-    greet: Greet,
+    session_start: SessionStart,
     draining: Arc<AtomicBool>,
     reporter: Option<StateReporter>,
 ) -> Served {
@@ -168,23 +168,23 @@ pub async fn serve(
         .ok()
         .and_then(|catalog| catalog.role(state.session_user_oid).map(|role| role.superuser))
         .unwrap_or(false);
-    if greet == Greet::NewSession {
+    if session_start == SessionStart::NewSession {
         // A session of this number may have ended where nobody saw it.
         services.session_ended(handle.process_id);
     }
     let mut state = state;
-    let (refused, role_error) = match greet {
-        Greet::NewSession => (
+    let (refused, role_error) = match session_start {
+        SessionStart::NewSession => (
             starting_settings(&services, &mut state),
             assume_starting_role(&services, &mut state).err(),
         ),
-        Greet::Resumed => (Vec::new(), None),
+        SessionStart::Resumed => (Vec::new(), None),
     };
     let mut session =
         Session::new(services, state, handle, connection, superuser, reporter, Session::serve);
-    match (greet, role_error) {
+    match (session_start, role_error) {
         (_, Some(error)) => session.send_error(&error.severity(Severity::Fatal), ""),
-        (Greet::NewSession, None) => {
+        (SessionStart::NewSession, None) => {
             session.live.counters().add(crate::statistics::database::Counter::Sessions, 1);
             session.send_reports();
             for warning in refused {
@@ -200,7 +200,7 @@ pub async fn serve(
             let status = session.status();
             wire::ready(&mut session.connection.output, status);
         }
-        (Greet::Resumed, None) => {
+        (SessionStart::Resumed, None) => {
             session.cell.assume_reported();
             session.restore_state();
         }

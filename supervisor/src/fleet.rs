@@ -12,12 +12,12 @@ use session::{QueryProcessor, Route};
 use tokio::time::Instant;
 
 use crate::config::SupervisorConfig;
-use crate::service::{Factory, Running, Supervisor};
+use crate::service::{Factory, ProcessorStatus, Supervisor};
 
 /// Another query processor is started when the average number of sessions exceeds this.
 const SESSIONS_EACH: usize = 64;
 /// How often the sessions are counted.
-const COUNT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A query processor is removed after the others would have sufficed for this long.
 const SHRINKS_AFTER: Duration = Duration::from_secs(60);
 
@@ -46,7 +46,7 @@ impl Fleet {
         }
         let fleet = Arc::new(Fleet { members: ArcSwap::from_pointee(members), factory, config });
         if size.start() < size.end() {
-            tokio::spawn(follow(Arc::downgrade(&fleet), size));
+            tokio::spawn(autoscale(Arc::downgrade(&fleet), size));
         }
         Ok(fleet)
     }
@@ -57,8 +57,8 @@ impl Fleet {
     }
 
     /// The serving query processors, followed by the draining ones.
-    pub fn views(&self) -> Vec<Running> {
-        let mut all: Vec<Running> =
+    pub fn views(&self) -> Vec<ProcessorStatus> {
+        let mut all: Vec<ProcessorStatus> =
             self.members.load().iter().flat_map(|member| member.views()).collect();
         all.sort_by_key(|one| !one.is_serving);
         all
@@ -84,7 +84,7 @@ impl Fleet {
         if let Some(leaving) = members.pop() {
             // Stop routing to the member before draining it.
             self.members.store(Arc::new(members));
-            tokio::spawn(leaving.leave());
+            tokio::spawn(leaving.shut_down());
         }
     }
 }
@@ -94,23 +94,25 @@ impl Route for Fleet {
         let members = self.members.load();
         let emptiest = match &members[..] {
             [only] => only,
-            several => several.iter().min_by_key(|member| member.sessions()).expect("there is one"),
+            several => {
+                several.iter().min_by_key(|member| member.sessions()).expect("at least one exists")
+            }
         };
         emptiest.current()
     }
 
     fn crashed(&self, processor: &Arc<dyn QueryProcessor>) {
-        if let Some(member) = self.members.load().iter().find(|member| member.has(processor)) {
+        if let Some(member) = self.members.load().iter().find(|member| member.manages(processor)) {
             member.crashed(processor);
         }
     }
 }
 
 /// Periodically grows or shrinks the fleet to fit the number of sessions.
-async fn follow(fleet: Weak<Fleet>, size: RangeInclusive<usize>) {
+async fn autoscale(fleet: Weak<Fleet>, size: RangeInclusive<usize>) {
     let mut idle_since: Option<Instant> = None;
     loop {
-        tokio::time::sleep(COUNT).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(fleet) = fleet.upgrade() else { return };
         let (count, sessions) = (fleet.members.load().len(), fleet.sessions());
         if count < *size.end() && sessions > count * SESSIONS_EACH {

@@ -5,44 +5,44 @@ use std::sync::atomic::Ordering;
 use super::*;
 use crate::service::tests::{Fake, factory};
 
-fn fakes(made: &[Arc<Fake>]) -> Vec<usize> {
-    made.iter().map(|one| one.sessions.load(Ordering::SeqCst)).collect()
+fn fakes(created: &[Arc<Fake>]) -> Vec<usize> {
+    created.iter().map(|one| one.sessions.load(Ordering::SeqCst)).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn fleet_grows_with_sessions_and_shrinks_after_delay() {
-    let (factory, made) = factory();
+    let (factory, created) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 1..=3).await.expect("nothing fails here");
     assert_eq!(fleet.views().len(), 1);
-    made.lock()[0].sessions.store(65, Ordering::SeqCst);
+    created.lock()[0].sessions.store(65, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(fakes(&made.lock()), [65, 0], "one is enough for the next 63");
+    assert_eq!(fakes(&created.lock()), [65, 0], "one is enough for the next 63");
     let next = fleet.current();
-    assert!(std::ptr::addr_eq(Arc::as_ptr(&next), Arc::as_ptr(&made.lock()[1])), "the emptiest");
-    made.lock()[1].sessions.store(200, Ordering::SeqCst);
+    assert!(std::ptr::addr_eq(Arc::as_ptr(&next), Arc::as_ptr(&created.lock()[1])), "the emptiest");
+    created.lock()[1].sessions.store(200, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(fleet.views().len(), 3, "no more than are allowed");
-    made.lock()[1].sessions.store(5, Ordering::SeqCst);
+    created.lock()[1].sessions.store(5, Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!(fleet.views().len(), 3, "not at once");
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(fleet.views().len(), 2);
-    assert!(made.lock()[2].drained.load(Ordering::SeqCst));
-    assert!(made.lock()[2].retired.load(Ordering::SeqCst));
+    assert!(created.lock()[2].drained.load(Ordering::SeqCst));
+    assert!(created.lock()[2].retired.load(Ordering::SeqCst));
 }
 
 #[tokio::test(start_paused = true)]
 async fn fleet_replaces_only_the_crashed_processor() {
-    let (factory, made) = factory();
+    let (factory, created) = factory();
     let config = SupervisorConfig::default();
     let fleet = Fleet::start(factory, config, 2..=2).await.expect("nothing fails here");
-    made.lock()[0].sessions.store(1, Ordering::SeqCst);
+    created.lock()[0].sessions.store(1, Ordering::SeqCst);
     let broken = fleet.current();
     fleet.crashed(&broken);
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!(made.lock().len(), 3);
+    assert_eq!(created.lock().len(), 3);
     let drained: Vec<bool> =
-        made.lock().iter().map(|one| one.drained.load(Ordering::SeqCst)).collect();
+        created.lock().iter().map(|one| one.drained.load(Ordering::SeqCst)).collect();
     assert_eq!(drained, [false, true, false]);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
-use session::{ManagedProcessor, ProcessorView, QueryProcessor, Route, Trouble};
+use session::{ManagedProcessor, ProcessorFault, ProcessorView, QueryProcessor, Route};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -21,8 +21,8 @@ pub type Factory =
 
 /// The initial interval for polling the session counts of draining query processors. It doubles up
 /// to `MAXIMUM_POLL_INTERVAL`.
-const FIRST_COUNT: Duration = Duration::from_millis(20);
-const LATER_COUNT: Duration = Duration::from_secs(1);
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAXIMUM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The capacity of the event loop's inbox. Further requests would only repeat queued ones.
 const MAXIMUM_REQUESTS: usize = 16;
 
@@ -34,7 +34,7 @@ enum Message {
 
 /// The status of a query processor, for operators.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub struct ProcessorStatus {
     pub view: ProcessorView,
     /// False while it drains.
     pub is_serving: bool,
@@ -49,7 +49,7 @@ struct Shared {
     started_at: Instant,
     factory: Factory,
     /// This supervisor's current contribution to the gauge of draining query processors.
-    told_draining: usize,
+    reported_draining: usize,
 }
 
 /// Keeps one query processor in service and recycles it. Implements the gateway's [`Route`].
@@ -82,7 +82,7 @@ impl Supervisor {
         let started_at = Instant::now();
         let ready_at = processors.keys().map(|id| (*id, started_at)).collect();
         let shared =
-            Shared { machine, processors, ready_at, started_at, factory, told_draining: 0 };
+            Shared { machine, processors, ready_at, started_at, factory, reported_draining: 0 };
         serving_gauge().increment(1.0);
         let supervisor = Arc::new(Supervisor {
             shared: Arc::new(Mutex::new(shared)),
@@ -103,13 +103,13 @@ impl Supervisor {
     }
 
     /// The serving query processor, followed by the draining ones.
-    pub fn views(&self) -> Vec<Running> {
+    pub fn views(&self) -> Vec<ProcessorStatus> {
         let shared = self.shared.lock();
         let serving = shared.machine.serving();
         let ids = serving.into_iter().chain(shared.machine.draining());
         let running = |id: ProcessorId| {
             let processor = shared.processors.get(&id)?;
-            Some(Running {
+            Some(ProcessorStatus {
                 view: processor.view(),
                 is_serving: serving == Some(id),
                 sessions: processor.sessions(),
@@ -132,7 +132,7 @@ impl Supervisor {
             self.perform(&mut shared, output);
         }
         let draining = shared.machine.draining().count();
-        let before = std::mem::replace(&mut shared.told_draining, draining);
+        let before = std::mem::replace(&mut shared.reported_draining, draining);
         let gauge = metrics::gauge!("quorate_query_processors", "state" => "draining");
         gauge.increment(draining as f64 - before as f64);
     }
@@ -151,13 +151,13 @@ impl Supervisor {
     }
 
     /// Whether this supervisor manages `processor`.
-    pub fn has(&self, processor: &Arc<dyn QueryProcessor>) -> bool {
+    pub fn manages(&self, processor: &Arc<dyn QueryProcessor>) -> bool {
         self.id_of(processor).is_some()
     }
 
     /// Drains and retires all query processors of this supervisor. Another supervisor must exist to
     /// take their sessions.
-    pub async fn leave(self: Arc<Self>) {
+    pub async fn shut_down(self: Arc<Self>) {
         if let Some(task) = self.task.lock().take() {
             task.abort();
         }
@@ -170,7 +170,7 @@ impl Supervisor {
         for limit in limits {
             let ends = Instant::now() + limit;
             while all.iter().any(|processor| processor.sessions() > 0) && Instant::now() < ends {
-                tokio::time::sleep(FIRST_COUNT).await;
+                tokio::time::sleep(FIRST_POLL_INTERVAL).await;
             }
             let left = all.iter().filter(|processor| processor.sessions() > 0);
             left.for_each(|processor| processor.terminate());
@@ -287,18 +287,18 @@ async fn watch(
     requests: mpsc::Sender<Message>,
 ) {
     loop {
-        let Some(trouble) = processor.upgrade().map(|processor| processor.trouble()) else {
+        let Some(fault) = processor.upgrade().map(|processor| processor.next_fault()) else {
             return;
         };
-        let trouble = trouble.await;
-        let input = match trouble {
-            Trouble::Large => Input::Recycle,
-            Trouble::Dead => {
+        let fault = fault.await;
+        let input = match fault {
+            ProcessorFault::OverMemoryLimit => Input::Recycle,
+            ProcessorFault::Exited => {
                 metrics::counter!("quorate_query_processor_crashes_total").increment(1);
                 Input::Crashed(id)
             }
         };
-        if requests.send(Message::Input(input)).await.is_err() || trouble == Trouble::Dead {
+        if requests.send(Message::Input(input)).await.is_err() || fault == ProcessorFault::Exited {
             return;
         }
     }
@@ -307,7 +307,7 @@ async fn watch(
 /// The event loop. It sleeps until the state machine's next deadline, a message or, during a drain,
 /// the next poll.
 async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
-    let mut count_after = FIRST_COUNT;
+    let mut poll_interval = FIRST_POLL_INTERVAL;
     loop {
         let (deadline, draining) = {
             let Some(supervisor) = supervisor.upgrade() else { return };
@@ -315,7 +315,7 @@ async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
             let deadline = shared.machine.next_deadline().map(|at| shared.started_at + at);
             (deadline, shared.machine.draining().next().is_some())
         };
-        let count_at = draining.then(|| Instant::now() + count_after);
+        let count_at = draining.then(|| Instant::now() + poll_interval);
         let wake = deadline.into_iter().chain(count_at).min();
         let sleep = async {
             match wake {
@@ -336,9 +336,9 @@ async fn run(supervisor: Weak<Supervisor>, mut inbox: mpsc::Receiver<Message>) {
             Message::Input(input) => supervisor.apply(input),
             Message::Started(id, processor) => supervisor.started(id, processor),
         }
-        count_after = match supervisor.count_sessions() && is_tick {
-            true => (count_after * 2).min(LATER_COUNT),
-            false => FIRST_COUNT,
+        poll_interval = match supervisor.count_sessions() && is_tick {
+            true => (poll_interval * 2).min(MAXIMUM_POLL_INTERVAL),
+            false => FIRST_POLL_INTERVAL,
         };
     }
 }

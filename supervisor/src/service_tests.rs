@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use protocol::journal::BoxFuture;
-use session::{ClientConnection, Greet, Served, SessionHandle, SessionState};
+use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState};
 
 use super::*;
 
@@ -21,7 +21,7 @@ impl QueryProcessor for Fake {
         _: Box<ClientConnection>,
         _: Box<SessionState>,
         _: SessionHandle,
-        _: Greet,
+        _: SessionStart,
     ) -> BoxFuture<Served> {
         Box::pin(async { Served::Closed })
     }
@@ -51,39 +51,39 @@ impl ManagedProcessor for Fake {
 
 /// Returns a factory of fakes, and the list of all fakes that it has created.
 pub(crate) fn factory() -> (Factory, Arc<Mutex<Vec<Arc<Fake>>>>) {
-    let made: Arc<Mutex<Vec<Arc<Fake>>>> = Arc::default();
-    let inside = Arc::clone(&made);
+    let created: Arc<Mutex<Vec<Arc<Fake>>>> = Arc::default();
+    let inside = Arc::clone(&created);
     let factory: Factory = Arc::new(move || {
         let fake = Arc::new(Fake::default());
         inside.lock().push(Arc::clone(&fake));
         let fake: Arc<dyn ManagedProcessor> = fake;
         Box::pin(std::future::ready(Ok(fake)))
     });
-    (factory, made)
+    (factory, created)
 }
 
 async fn start(config: SupervisorConfig) -> (Arc<Supervisor>, Arc<Mutex<Vec<Arc<Fake>>>>) {
-    let (factory, made) = factory();
+    let (factory, created) = factory();
     let supervisor = Supervisor::start(factory, config).await;
-    (supervisor.expect("nothing fails here"), made)
+    (supervisor.expect("nothing fails here"), created)
 }
 
 #[tokio::test(start_paused = true)]
 async fn idle_supervisor_recycles_hourly() {
-    let (supervisor, made) = start(SupervisorConfig::default()).await;
+    let (supervisor, created) = start(SupervisorConfig::default()).await;
     tokio::time::sleep(Duration::from_secs(53 * 60)).await;
-    assert_eq!(made.lock().len(), 1);
+    assert_eq!(created.lock().len(), 1);
     tokio::time::sleep(Duration::from_secs(14 * 60)).await;
-    assert_eq!(made.lock().len(), 2);
-    assert!(made.lock()[0].drained.load(Ordering::SeqCst));
+    assert_eq!(created.lock().len(), 2);
+    assert!(created.lock()[0].drained.load(Ordering::SeqCst));
     assert_eq!(supervisor.draining(), 0, "it had no session and was retired");
-    assert!(std::ptr::addr_eq(Arc::as_ptr(&supervisor.current()), Arc::as_ptr(&made.lock()[1])));
+    assert!(std::ptr::addr_eq(Arc::as_ptr(&supervisor.current()), Arc::as_ptr(&created.lock()[1])));
 }
 
 #[tokio::test(start_paused = true)]
 async fn remaining_session_is_terminated_at_drain_limit() {
-    let (supervisor, made) = start(SupervisorConfig::default()).await;
-    let first = Arc::clone(&made.lock()[0]);
+    let (supervisor, created) = start(SupervisorConfig::default()).await;
+    let first = Arc::clone(&created.lock()[0]);
     first.sessions.store(1, Ordering::SeqCst);
     supervisor.recycle();
     tokio::time::sleep(Duration::from_secs(300)).await;
@@ -98,12 +98,12 @@ async fn remaining_session_is_terminated_at_drain_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn crashed_processor_is_replaced_immediately() {
-    let (supervisor, made) = start(SupervisorConfig::default()).await;
+    let (supervisor, created) = start(SupervisorConfig::default()).await;
     let broken = supervisor.current();
     supervisor.crashed(&broken);
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert_eq!(made.lock().len(), 2);
+    assert_eq!(created.lock().len(), 2);
     supervisor.crashed(&broken);
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(made.lock().len(), 2, "the broken one is out of service already");
+    assert_eq!(created.lock().len(), 2, "the broken one is out of service already");
 }

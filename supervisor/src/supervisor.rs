@@ -62,7 +62,7 @@ pub struct Machine {
     serving: Option<Serving>,
     draining: Vec<Draining>,
     /// The earliest time at which a requested replacement may start.
-    wanted: Option<Duration>,
+    replace_at: Option<Duration>,
     last_crash: Option<Duration>,
     backoff: Duration,
 }
@@ -75,7 +75,7 @@ impl Machine {
             starting: None,
             serving: None,
             draining: Vec::new(),
-            wanted: Some(Duration::ZERO),
+            replace_at: Some(Duration::ZERO),
             last_crash: None,
             backoff: Duration::ZERO,
         }
@@ -99,13 +99,14 @@ impl Machine {
     /// When `step` must be called with [`Input::Tick`] if no other input arrives.
     pub fn next_deadline(&self) -> Option<Duration> {
         let expiry = self.serving.map(|serving| serving.expires);
-        let replacement = self.wanted.or(expiry);
+        let replacement = self.replace_at.or(expiry);
         // No replacement can start while one is starting or too many are draining.
-        let replacement = replacement.filter(|_| self.starting.is_none() && !self.is_crowded());
+        let replacement =
+            replacement.filter(|_| self.starting.is_none() && !self.too_many_draining());
         self.draining.iter().map(|draining| draining.limit).chain(replacement).min()
     }
 
-    fn is_crowded(&self) -> bool {
+    fn too_many_draining(&self) -> bool {
         self.draining.len() >= MAXIMUM_DRAINING
     }
 
@@ -118,12 +119,15 @@ impl Machine {
             Input::StartFailed(id) => {
                 if self.starting == Some(id) {
                     self.starting = None;
-                    self.want_after_failure(now);
+                    self.schedule_restart(now);
                 }
             }
             Input::Crashed(id) => {
-                if self.serving() == Some(id) && self.wanted.is_none() && self.starting.is_none() {
-                    self.want_after_failure(now);
+                if self.serving() == Some(id)
+                    && self.replace_at.is_none()
+                    && self.starting.is_none()
+                {
+                    self.schedule_restart(now);
                 }
             }
             Input::Sessions(id, 0) => {
@@ -135,17 +139,17 @@ impl Machine {
             Input::Sessions(..) => {}
             Input::Recycle => {
                 if self.starting.is_none() {
-                    self.wanted.get_or_insert(now);
+                    self.replace_at.get_or_insert(now);
                 }
             }
         }
-        self.pass_time(now, &mut outputs);
+        self.handle_deadlines(now, &mut outputs);
         outputs
     }
 
     /// Schedules a replacement: immediately after an isolated failure, and with back-off after
     /// repeated ones.
-    fn want_after_failure(&mut self, now: Duration) {
+    fn schedule_restart(&mut self, now: Duration) {
         let quiet = self.config.maximum_crash_backoff * 2;
         let again = self.last_crash.is_some_and(|last| now.saturating_sub(last) < quiet);
         self.backoff = match again {
@@ -154,7 +158,7 @@ impl Machine {
                 .clamp(self.config.crash_backoff, self.config.maximum_crash_backoff),
         };
         self.last_crash = Some(now);
-        self.wanted = Some(now + self.backoff);
+        self.replace_at = Some(now + self.backoff);
     }
 
     fn started(&mut self, now: Duration, random: u64, id: ProcessorId, outputs: &mut Vec<Output>) {
@@ -181,7 +185,7 @@ impl Machine {
         Duration::from_nanos(age - spread + random % (2 * spread + 1))
     }
 
-    fn pass_time(&mut self, now: Duration, outputs: &mut Vec<Output>) {
+    fn handle_deadlines(&mut self, now: Duration, outputs: &mut Vec<Output>) {
         let terminate_limit = self.config.terminate_limit;
         self.draining.retain_mut(|draining| {
             if now < draining.limit {
@@ -196,12 +200,12 @@ impl Machine {
             draining.limit = now + terminate_limit;
             true
         });
-        let due = self.wanted.is_some_and(|wanted| now >= wanted)
+        let due = self.replace_at.is_some_and(|replace_at| now >= replace_at)
             || self.serving.is_some_and(|serving| now >= serving.expires);
-        if due && self.starting.is_none() && !self.is_crowded() {
+        if due && self.starting.is_none() && !self.too_many_draining() {
             let id = ProcessorId(self.next_id);
             self.next_id += 1;
-            self.wanted = None;
+            self.replace_at = None;
             self.starting = Some(id);
             outputs.push(Output::Start(id));
         }

@@ -48,7 +48,7 @@ fn scan_journal(
     limit: Timestamp,
 ) -> Result<JournalScan> {
     let consumed = position.positions[&journal];
-    let (mut read, mut head) = journals.mark_before(journal, consumed)?;
+    let (mut read, mut head) = journals.trim_point_before(journal, consumed)?;
     while head <= limit {
         let entries = journals.read(journal, read)?;
         if entries.is_empty() {

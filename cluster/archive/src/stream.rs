@@ -31,7 +31,11 @@ pub trait JournalReader: Send + Sync {
 
     /// A position that can be read from, at or before both `position` and the journal's end, and the timestamp of the last
     /// commit up to there. Fails with [`Error::Trimmed`].
-    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)>;
+    fn trim_point_before(
+        &self,
+        journal: JournalId,
+        position: Position,
+    ) -> Result<(Position, Timestamp)>;
 }
 
 impl JournalReader for journal::Node {
@@ -55,8 +59,12 @@ impl JournalReader for journal::Node {
             .ok_or(Error::Trimmed)
     }
 
-    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)> {
-        journal::Node::mark_before(self, journal, position).ok_or(Error::Trimmed)
+    fn trim_point_before(
+        &self,
+        journal: JournalId,
+        position: Position,
+    ) -> Result<(Position, Timestamp)> {
+        journal::Node::trim_point_before(self, journal, position).ok_or(Error::Trimmed)
     }
 }
 

@@ -201,7 +201,7 @@ impl Candidate<'_> {
                 self.network.set_address(u64::from(peer.node), peer.node_addr.clone());
             }
             let asking = async {
-                while !*self.network.dismissed().borrow() {
+                while !*self.network.decommissioned().borrow() {
                     match self.ask(&exit.message).await {
                         Ok(restart) => return Some(restart),
                         Err(reason) => refusal = reason,

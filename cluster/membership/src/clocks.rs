@@ -130,7 +130,7 @@ impl ClockSync {
     fn voters(&self) -> Vec<u32> {
         let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
         let members =
-            status.iter().flat_map(|status| &status.members).filter(|member| member.votes);
+            status.iter().flat_map(|status| &status.members).filter(|member| member.is_voter);
         let voters: Vec<u32> =
             members.filter_map(|member| u32::try_from(member.node).ok()).collect();
         if !voters.is_empty() {

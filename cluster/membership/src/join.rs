@@ -16,7 +16,7 @@ mod service;
 use std::sync::Arc;
 use std::time::Duration;
 
-use transport::{Network, Security, Sockets, TransportConfig, knock_over};
+use transport::{Network, Security, Sockets, TransportConfig, call_before_join_over};
 
 use self::messages::Reply;
 pub use self::messages::{JoinRequest, JoinResponse};
@@ -63,7 +63,8 @@ pub async fn request_admission(
             let rejected = |reason| {
                 NodeError::DataDirectory(format!("{address} rejected the join request: {reason}"))
             };
-            let reply = knock_over(&config, sockets, address, request.encode(), REQUEST_TIMEOUT);
+            let reply =
+                call_before_join_over(&config, sockets, address, request.encode(), REQUEST_TIMEOUT);
             let reason = match reply.await.map(|(member, body)| (member, Reply::decode(&body))) {
                 Ok((member, Ok(Reply::Accepted(response)))) => {
                     return Ok(Some(Admission::new(member, request, response)));
@@ -75,7 +76,7 @@ pub async fn request_admission(
                 Ok((_, Ok(Reply::Retry(reason)))) => reason,
                 Ok((_, Ok(Reply::Rejected(reason)))) => return Err(rejected(reason)),
                 Ok((_, Err(error))) => format!("invalid response: {error}"),
-                Err(error) if error.is_final => return Err(rejected(error.reason)),
+                Err(error) if error.is_permanent => return Err(rejected(error.reason)),
                 Err(error) => error.reason,
             };
             if *last_logged != reason {

@@ -117,7 +117,7 @@ impl Context {
 
     /// Whether every journal has a committed configuration in which the node does not vote, as far as this node knows.
     pub fn is_non_voter(&self, node: u32) -> bool {
-        let votes = |member: &journal::Member| member.node == u64::from(node) && member.votes;
+        let votes = |member: &journal::Member| member.node == u64::from(node) && member.is_voter;
         self.journal_ids().all(|journal| {
             self.journals.status(journal).is_ok_and(|status| {
                 !status.is_changing && !status.is_joint && !status.members.iter().any(votes)
@@ -303,7 +303,7 @@ impl Member {
 
     /// Resolves when the node must stop: a role has failed, or peers report that the node was removed.
     pub async fn failed(&self) -> NodeError {
-        let (mut log, mut removed) = (self.journals().failure(), self.network.dismissed());
+        let (mut log, mut removed) = (self.journals().failure(), self.network.decommissioned());
         tokio::select! {
             biased;
             _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
@@ -317,7 +317,7 @@ impl Member {
 
     /// Whether a peer has reported that this node was removed.
     pub fn is_removed(&self) -> bool {
-        *self.network.dismissed().borrow()
+        *self.network.decommissioned().borrow()
     }
 
     async fn transfer_leaderships(&self) {

@@ -79,7 +79,7 @@ impl Placement<'_> {
     }
 
     fn votes(&self, node: u32) -> bool {
-        self.member(node).is_some_and(|member| member.votes)
+        self.member(node).is_some_and(|member| member.is_voter)
     }
 
     fn is_own(&self, node: u32) -> bool {
@@ -99,7 +99,7 @@ impl Placement<'_> {
     /// Whether the node votes, or can vote immediately.
     fn is_eligible(&self, record: &NodeRecord) -> bool {
         let is_caught_up = || {
-            let lacks = self.member(record.node).and_then(|member| member.lacks);
+            let lacks = self.member(record.node).and_then(|member| member.lag);
             lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_VOTE) && self.answers(record.node)
         };
         let is_voter = self.is_own(record.node) || self.votes(record.node);
@@ -165,9 +165,9 @@ impl Placement<'_> {
 
     /// Whether the member is another voter that could lead at once.
     fn can_take_over(&self, member: &Member) -> bool {
-        let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        let is_caught_up = member.lag.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
         let is_well = |node| (self.is_reachable)(node) && (self.may_lead)(node);
-        let is_other_voter = member.votes && member.node != self.own;
+        let is_other_voter = member.is_voter && member.node != self.own;
         is_other_voter && is_caught_up && u32::try_from(member.node).is_ok_and(is_well)
     }
 
@@ -203,7 +203,7 @@ impl Placement<'_> {
         }
         let members = self.status.members.iter();
         let voting: BTreeSet<u64> =
-            members.filter(|member| member.votes).map(|member| member.node).collect();
+            members.filter(|member| member.is_voter).map(|member| member.node).collect();
         let voters = self.voters();
         if !voters.is_empty() && voters != voting {
             // A change that cannot commit stops the journal, and `cluster recover` refuses one that is half done.
@@ -211,7 +211,7 @@ impl Placement<'_> {
             return if can_commit { Step::SetVoters(voters) } else { Step::Wait };
         }
         let is_removed = |record: &&NodeRecord| {
-            let is_learner = self.member(record.node).is_some_and(|member| !member.votes);
+            let is_learner = self.member(record.node).is_some_and(|member| !member.is_voter);
             record.state == NodeState::Gone && is_learner
         };
         if let Some(gone) = self.nodes.iter().find(is_removed) {
@@ -239,7 +239,11 @@ mod tests {
     }
 
     fn status(members: &[(u64, bool, Option<u64>)]) -> GroupStatus {
-        let members = members.iter().map(|&(node, votes, lacks)| Member { node, votes, lacks });
+        let members = members.iter().map(|&(node, votes, lacks)| Member {
+            node,
+            is_voter: votes,
+            lag: lacks,
+        });
         let members = members.collect();
         GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false }
     }
@@ -341,7 +345,7 @@ mod tests {
         nodes[2].state = NodeState::Leaving;
         let mut early = all_caught_up(&nodes, &[1, 2, 3]);
         for lacks in [Some(MAX_LAG_TO_VOTE + 1), None] {
-            early.members[3].lacks = lacks;
+            early.members[3].lag = lacks;
             assert_eq!(step_without(&early, &nodes, &plain, 3), Step::Done, "three go on voting");
         }
         nodes[2] = NodeRecord::gone(3);

@@ -75,7 +75,7 @@ fn has_quorum(journal: &GroupStatus, answers: impl Fn(u64) -> bool) -> bool {
 }
 
 fn has_majority(journal: &GroupStatus, answers: impl Fn(u64) -> bool) -> bool {
-    let voters = || journal.members.iter().filter(|member| member.votes);
+    let voters = || journal.members.iter().filter(|member| member.is_voter);
     let answering = voters().filter(|voter| answers(voter.node)).count();
     answering * 2 > voters().count()
 }
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_quorum_is_the_leader_and_most_voters_whatever_learners_do() {
         let has = |leader, answering: &[u64]| {
-            let member = |node| journal::Member { node, votes: node <= 4, lacks: None };
+            let member = |node| journal::Member { node, is_voter: node <= 4, lag: None };
             let members = (1..=7).map(member).collect();
             let status =
                 GroupStatus { leader, term: 1, members, is_changing: false, is_joint: false };

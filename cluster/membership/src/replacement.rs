@@ -93,7 +93,7 @@ impl ReleaseService {
             let status = status.filter(|status| !status.is_changing && !status.is_joint);
             let changing = || ChangeError::Unavailable("the voters are changing".to_owned());
             let members = status.ok_or_else(changing)?.members;
-            all.push(members.iter().filter(|one| one.votes).map(|one| one.node).collect());
+            all.push(members.iter().filter(|one| one.is_voter).map(|one| one.node).collect());
         }
         Ok(all)
     }

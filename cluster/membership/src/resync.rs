@@ -37,7 +37,7 @@ pub struct Resync {
 impl Resync {
     /// Retries until a snapshot is stored. Returns [`NodeError::Restart`] on success.
     pub async fn run(self) -> NodeError {
-        let mut removed = self.network.dismissed();
+        let mut removed = self.network.decommissioned();
         tokio::select! {
             fetched = self.fetch() => {
                 fetched.err().unwrap_or_else(|| NodeError::Restart("storage was copied".to_owned()))

@@ -171,7 +171,7 @@ impl Membership {
             let node = u64::from(record.node);
             if record.node != self.node_id {
                 match record.state {
-                    NodeState::Gone => self.network.dismiss(node),
+                    NodeState::Gone => self.network.mark_decommissioned(node),
                     _ => self.network.set_address(node, record.node_addr.clone()),
                 }
                 self.is_multi_node.store(true, Ordering::SeqCst);
@@ -247,7 +247,7 @@ impl Membership {
     pub fn connection_error(&self, node: u32) -> Option<String> {
         let node = u64::from(node);
         let classes = [Class::Control, Class::Journal];
-        classes.into_iter().find_map(|class| self.network.problem(node, class))
+        classes.into_iter().find_map(|class| self.network.connection_error(node, class))
     }
 
     /// False only if the last attempt to connect to the node failed.

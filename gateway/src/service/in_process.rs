@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 
-use super::{Gateway, Phase, Visit, connection};
-use crate::negotiation::Peer;
+use super::{ConnectionInfo, Gateway, Phase, handle_connection};
+use crate::negotiation::PendingConnection;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -24,22 +24,23 @@ impl Gateway {
         if *self.shared.phase.borrow() != Phase::Open {
             return Err(refused("the node is draining"));
         }
-        let candidate = self.shared.admission.enter(client.ip());
-        let candidate = candidate.ok_or_else(|| refused("too many connections are logging in"))?;
+        let login_slot = self.shared.admission.admit_connection(client.ip());
+        let login_slot =
+            login_slot.ok_or_else(|| refused("too many connections are logging in"))?;
         metrics::counter!("quorate_connections_total", "outcome" => "accepted").increment(1);
-        let visit = Visit {
+        let info = ConnectionInfo {
             address: client,
             local_address: Some(listener),
             reads_only: false,
             is_in_process: true,
         };
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-        let peer = Peer::in_process(Box::new(far));
-        self.shared.threads.spawn_task(connection(
+        let peer = PendingConnection::in_process(Box::new(far));
+        self.shared.threads.spawn_task(handle_connection(
             Arc::clone(&self.shared),
             peer,
-            visit,
-            candidate,
+            info,
+            login_slot,
         ));
         Ok(near)
     }

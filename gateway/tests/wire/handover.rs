@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::support::*;
 
-async fn session(server: &Server) -> Raw {
-    let mut raw = Raw::plain(server).await;
+async fn session(server: &Server) -> RawClient {
+    let mut raw = RawClient::plain(server).await;
     raw.send(&startup(0, &[("user", "ann")])).await;
     raw.ready().await;
     raw
@@ -42,7 +42,7 @@ async fn processor_panic_ends_one_session_and_is_reported() {
 async fn drain_closes_sessions_and_listener() {
     let server = insecure();
     let mut raw = session(&server).await;
-    let mut waiting = Raw::plain(&server).await;
+    let mut waiting = RawClient::plain(&server).await;
     while server.gateway.unauthenticated() == 0 {
         tokio::task::yield_now().await;
     }

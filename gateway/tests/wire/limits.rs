@@ -33,15 +33,15 @@ fn resident_bytes() -> usize {
 async fn w3_authentication_deadline_applies_in_every_phase() {
     let server = serve(|config| config.authentication_deadline = Duration::from_millis(600));
     let started = Instant::now();
-    let mut silent = Raw::plain(&server).await;
-    let mut in_tls = Raw::plain(&server).await;
+    let mut silent = RawClient::plain(&server).await;
+    let mut in_tls = RawClient::plain(&server).await;
     in_tls.send(&packet(SSL_REQUEST, &[])).await;
     assert_eq!(in_tls.stream.read_u8().await.expect("an answer"), b'S');
-    let mut in_sasl = Raw::tls(&server, false, None).await.expect("TLS");
+    let mut in_sasl = RawClient::tls(&server, false, None).await.expect("TLS");
     in_sasl.send(&startup(0, &[("user", "ann")])).await;
     in_sasl.frame().await.expect("mechanisms");
     // Sending one byte at a time does not extend the deadline.
-    let mut trickle = Raw::plain(&server).await;
+    let mut trickle = RawClient::plain(&server).await;
     for byte in startup(0, &[("user", "ann")]) {
         if tokio::io::AsyncWriteExt::write_all(&mut trickle.stream, &[byte]).await.is_err() {
             break;
@@ -61,14 +61,14 @@ async fn w3_stalled_clients_do_not_block_logins() {
     let server = serve(|_| {});
     let mut stalled = Vec::new();
     for number in 0..2_000u32 {
-        let mut raw = Raw::plain(&server).await;
+        let mut raw = RawClient::plain(&server).await;
         if number % 2 == 0 {
             raw.send(&packet(SSL_REQUEST, &[])).await;
         }
         stalled.push(raw);
     }
     for _ in 0..20 {
-        let mut raw = Raw::tls(&server, false, None).await.expect("TLS");
+        let mut raw = RawClient::tls(&server, false, None).await.expect("TLS");
         raw.send(&startup(0, &[("user", "ann")])).await;
         let binding = postgres_protocol::authentication::sasl::ChannelBinding::unsupported();
         raw.scram("SCRAM-SHA-256", binding, "pencil").await;
@@ -85,7 +85,7 @@ async fn w4_declared_length_allocates_no_memory() {
     let before = resident_bytes();
     let mut held = Vec::new();
     for number in 0..1_000u32 {
-        let mut raw = Raw::plain(&server).await;
+        let mut raw = RawClient::plain(&server).await;
         // Half declare 2 GiB and the others the largest valid length. None sends a body.
         let length = if number % 2 == 0 { 0x7fff_ffffu32 } else { 10_000 };
         raw.send(&length.to_be_bytes()).await;
@@ -106,7 +106,7 @@ async fn connection_limits_fail_with_53300() {
         config.reserved_connections = 0;
     });
     let open = async |user: &str| {
-        let mut raw = Raw::plain(&server).await;
+        let mut raw = RawClient::plain(&server).await;
         raw.send(&startup(0, &[("user", user)])).await;
         raw
     };
@@ -132,12 +132,12 @@ async fn unauthenticated_connections_and_their_rate_are_limited() {
     let server = serve(|config| config.maximum_unauthenticated = 5);
     let mut held = Vec::new();
     for _ in 0..5 {
-        held.push(Raw::plain(&server).await);
+        held.push(RawClient::plain(&server).await);
     }
     while server.gateway.unauthenticated() < 5 {
         tokio::task::yield_now().await;
     }
-    assert!(Raw::plain(&server).await.rest().await.is_empty(), "closed without a word");
+    assert!(RawClient::plain(&server).await.rest().await.is_empty(), "closed without a reply");
     drop(held);
 
     let server = serve(|config| {
@@ -146,7 +146,7 @@ async fn unauthenticated_connections_and_their_rate_are_limited() {
     });
     let mut states = Vec::new();
     for _ in 0..4 {
-        let mut raw = Raw::plain(&server).await;
+        let mut raw = RawClient::plain(&server).await;
         raw.send(&startup(0, &[("user", "ghost")])).await;
         states.push(raw.fatal().await.0);
     }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use gateway::Rules;
+use gateway::HbaRules;
 use postgres_protocol::authentication::sasl::ChannelBinding;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use crate::support::*;
 
 async fn attempt(server: &Server, user: &str, password: &str) -> (String, String) {
-    let mut raw = Raw::tls(server, false, None).await.expect("TLS");
+    let mut raw = RawClient::tls(server, false, None).await.expect("TLS");
     raw.send(&startup(0, &[("user", user), ("database", "shop")])).await;
     raw.scram("SCRAM-SHA-256", ChannelBinding::unsupported(), password).await;
     raw.fatal().await
@@ -27,7 +27,7 @@ async fn scram_succeeds_with_and_without_channel_binding() {
     let bound = || ChannelBinding::tls_server_end_point(end_point(&server));
     let cases = [("SCRAM-SHA-256", ChannelBinding::unsupported()), ("SCRAM-SHA-256-PLUS", bound())];
     for (mechanism, binding) in cases {
-        let mut raw = Raw::tls(&server, false, None).await.expect("TLS");
+        let mut raw = RawClient::tls(&server, false, None).await.expect("TLS");
         raw.send(&startup(2, &[("user", "ann"), ("database", "shop")])).await;
         raw.scram(mechanism, binding, "pencil").await;
         raw.ready().await;
@@ -72,7 +72,7 @@ async fn w7_channel_binding_cannot_be_stripped_or_forged() {
         ),
     ];
     for (mechanism, binding, state, text) in cases {
-        let mut raw = Raw::tls(&server, false, None).await.expect("TLS");
+        let mut raw = RawClient::tls(&server, false, None).await.expect("TLS");
         raw.send(&startup(0, &[("user", "ann")])).await;
         raw.scram(mechanism, binding, "pencil").await;
         let error = raw.fatal().await;
@@ -85,7 +85,7 @@ async fn w7_channel_binding_cannot_be_stripped_or_forged() {
 async fn login_checks_database_settings_and_protocol_version() {
     let server = insecure();
     let open = async |minor, parameters: &[(&str, &str)]| {
-        let mut raw = Raw::plain(&server).await;
+        let mut raw = RawClient::plain(&server).await;
         raw.send(&startup(minor, parameters)).await;
         raw
     };
@@ -205,7 +205,7 @@ async fn channel_binding_works_before_and_after_certificate_reload() {
         let error = wrong.password("wrong").connect_raw(stream, tls).await.err().expect("refused");
         assert_eq!(error.code().expect("an answer").code(), "28P01");
         let (identity, certificate) = identity();
-        server.gateway.reload(&identity, Rules::default());
+        server.gateway.reload(&identity, HbaRules::default());
         server.certificate = certificate;
     }
 }

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use gateway::{Entrance, Gateway, GatewayConfig, TlsIdentity};
+use gateway::{ClientListener, Gateway, GatewayConfig, TlsIdentity};
 use pgwire::api::auth::sasl::scram::{ScramSecret, gen_salted_password};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use protocol::journal::BoxFuture;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use session::{
-    ByteStream, CancelRegistry, ClientConnection, DatabaseTerms, Directory, Greet, QueryProcessor,
-    RoleCredentials, Route, ScramVerifier, Served, SessionHandle, SessionState, StopReason,
+    ByteStream, CancelRegistry, ClientConnection, DatabaseAccess, Directory, QueryProcessor,
+    RoleCredentials, Route, ScramVerifier, Served, SessionHandle, SessionStart, SessionState,
+    StopReason,
 };
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,21 +27,21 @@ pub const CANCEL_REQUEST: u32 = 80_877_102;
 pub const WAIT: Duration = Duration::from_secs(10);
 
 /// A fake query processor that answers each query with a command tag describing the session.
-pub struct Answers {
+pub struct FakeProcessor {
     pub name: &'static str,
 }
 
-impl QueryProcessor for Answers {
+impl QueryProcessor for FakeProcessor {
     fn serve(
         &self,
         mut connection: Box<ClientConnection>,
         state: Box<SessionState>,
         handle: SessionHandle,
-        greet: Greet,
+        session_start: SessionStart,
     ) -> BoxFuture<Served> {
         let name = self.name;
         Box::pin(async move {
-            if greet == Greet::NewSession {
+            if session_start == SessionStart::NewSession {
                 let mut body = BytesMut::new();
                 body.put_i32(handle.process_id);
                 body.put_slice(&handle.key().0);
@@ -97,13 +98,13 @@ fn message(output: &mut BytesMut, kind: u8, body: &[u8]) {
 }
 
 /// A route that alternates between its query processors.
-pub struct Turns {
-    pub processors: Vec<Arc<Answers>>,
+pub struct RoundRobin {
+    pub processors: Vec<Arc<FakeProcessor>>,
     pub next: std::sync::atomic::AtomicUsize,
     pub crashed: AtomicBool,
 }
 
-impl Route for Turns {
+impl Route for RoundRobin {
     fn current(&self) -> Arc<dyn QueryProcessor> {
         let turn = self.next.fetch_add(1, Ordering::SeqCst);
         Arc::clone(&self.processors[turn % self.processors.len()]) as Arc<dyn QueryProcessor>
@@ -156,8 +157,8 @@ impl Directory for Roles {
         &self,
         name: &str,
         role: types::Oid,
-    ) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
-        let terms = |oid| DatabaseTerms {
+    ) -> BoxFuture<Result<Option<DatabaseAccess>, SqlError>> {
+        let terms = |oid| DatabaseAccess {
             oid,
             accepts_connections: true,
             may_connect: true,
@@ -166,9 +167,9 @@ impl Directory for Roles {
         let terms = match name {
             "postgres" => Some(terms(1)),
             "shop" => Some(terms(2)),
-            "closed" => Some(DatabaseTerms { accepts_connections: false, ..terms(3) }),
-            "private" => Some(DatabaseTerms { may_connect: role != 1, ..terms(4) }),
-            "small" => Some(DatabaseTerms { connection_limit: Some(1), ..terms(5) }),
+            "closed" => Some(DatabaseAccess { accepts_connections: false, ..terms(3) }),
+            "private" => Some(DatabaseAccess { may_connect: role != 1, ..terms(4) }),
+            "small" => Some(DatabaseAccess { connection_limit: Some(1), ..terms(5) }),
             _ => None,
         };
         Box::pin(async move { Ok(terms) })
@@ -179,7 +180,7 @@ pub struct Server {
     pub gateway: Arc<Gateway>,
     pub address: SocketAddr,
     pub registry: Arc<CancelRegistry>,
-    pub route: Arc<Turns>,
+    pub route: Arc<RoundRobin>,
     pub certificate: CertificateDer<'static>,
 }
 
@@ -217,14 +218,14 @@ pub fn serve(change: impl FnOnce(&mut GatewayConfig)) -> Server {
     };
     change(&mut config);
     let registry = Arc::new(CancelRegistry::default());
-    let answers = |name| Arc::new(Answers { name });
-    let route = Arc::new(Turns {
+    let answers = |name| Arc::new(FakeProcessor { name });
+    let route = Arc::new(RoundRobin {
         processors: vec![answers("first"), answers("second")],
         next: 0.into(),
         crashed: false.into(),
     });
     let gateway = Gateway::start(
-        vec![Entrance { listener, reads_only: false }],
+        vec![ClientListener { listener, reads_only: false }],
         config,
         Arc::clone(&route) as Arc<dyn Route>,
         Arc::new(Roles),
@@ -259,17 +260,21 @@ pub fn startup(minor: u32, parameters: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// A client that sends and receives raw protocol messages.
-pub struct Raw {
+pub struct RawClient {
     pub stream: Box<dyn ByteStream>,
 }
 
-impl Raw {
-    pub async fn plain(server: &Server) -> Raw {
-        Raw { stream: Box::new(TcpStream::connect(server.address).await.expect("connected")) }
+impl RawClient {
+    pub async fn plain(server: &Server) -> RawClient {
+        RawClient { stream: Box::new(TcpStream::connect(server.address).await.expect("connected")) }
     }
 
     /// Connects with TLS, after an SSLRequest unless `direct`, and offers `alpn` if it is given.
-    pub async fn tls(server: &Server, direct: bool, alpn: Option<&str>) -> std::io::Result<Raw> {
+    pub async fn tls(
+        server: &Server,
+        direct: bool,
+        alpn: Option<&str>,
+    ) -> std::io::Result<RawClient> {
         let mut stream = TcpStream::connect(server.address).await?;
         if !direct {
             stream.write_all(&packet(SSL_REQUEST, &[])).await?;
@@ -278,7 +283,7 @@ impl Raw {
         let stream = connector(server, alpn)
             .connect(ServerName::try_from("localhost").expect("a name"), stream)
             .await?;
-        Ok(Raw { stream: Box::new(stream) })
+        Ok(RawClient { stream: Box::new(stream) })
     }
 
     pub async fn send(&mut self, bytes: &[u8]) {

@@ -35,7 +35,7 @@ use tokio::sync::watch;
 use super::network::Transport;
 use super::types::{LogId, Vote, entry_id};
 use crate::log::EntryId;
-use crate::node::Group;
+use crate::node::RaftGroup;
 
 /// The largest group in which two voters are a quorum.
 const VOTERS_MAX: usize = 3;
@@ -48,26 +48,26 @@ pub struct Synced {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct SyncState {
     leader: Option<Synced>,
     /// The last entry that this node has received from a leader and synced.
     own: Option<LogId>,
     /// The highest commit position that was passed to the local Raft group.
-    told: Option<EntryId>,
+    reported: Option<EntryId>,
 }
 
-impl Known {
+impl SyncState {
     /// Returns the common prefix if it has grown since the last call.
-    fn news(&mut self) -> Option<Synced> {
-        let shared = self.shared()?;
-        let last = Some(entry_id(&shared.last));
-        let is_known = self.told >= last;
-        self.told = self.told.max(last);
-        (!is_known).then_some(shared)
+    fn next_commit(&mut self) -> Option<Synced> {
+        let common_prefix = self.common_prefix()?;
+        let last = Some(entry_id(&common_prefix.last));
+        let is_reported = self.reported >= last;
+        self.reported = self.reported.max(last);
+        (!is_reported).then_some(common_prefix)
     }
 
     /// The last entry that both nodes have synced, if both logs end in the leader's term.
-    fn shared(&self) -> Option<Synced> {
+    fn common_prefix(&self) -> Option<Synced> {
         let leader = self.leader?;
         let (theirs, own) = (entry_id(&leader.last), entry_id(&self.own?));
         let is_own_term = theirs.term == leader.vote.leader_id.term && own.term == theirs.term;
@@ -78,39 +78,45 @@ impl Known {
 
 /// The sync state of each journal on this node. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Early {
-    known: Arc<Mutex<HashMap<JournalId, Known>>>,
+pub(crate) struct EarlyCommit {
+    state: Arc<Mutex<HashMap<JournalId, SyncState>>>,
 }
 
-impl Early {
+impl EarlyCommit {
     /// Records that this node has synced the entries up to `last`.
-    pub async fn synced_here(&self, journal: JournalId, raft: &Group, last: LogId) {
-        let news = {
-            let mut all = self.known.lock();
-            let known = all.entry(journal).or_default();
-            known.own = Some(last);
-            known.news()
+    pub async fn on_local_sync(&self, journal: JournalId, raft: &RaftGroup, last: LogId) {
+        let next_commit = {
+            let mut all = self.state.lock();
+            let state = all.entry(journal).or_default();
+            state.own = Some(last);
+            state.next_commit()
         };
-        decide(raft, news).await;
+        commit_locally(raft, next_commit).await;
     }
 
     /// Records a [`Synced`] notice from `node`, unless that node is not the leader that it names.
-    pub async fn synced_there(&self, journal: JournalId, raft: &Group, node: u64, synced: Synced) {
+    pub async fn on_leader_sync(
+        &self,
+        journal: JournalId,
+        raft: &RaftGroup,
+        node: u64,
+        synced: Synced,
+    ) {
         if synced.vote.leader_id.voted_for != node {
             return;
         }
-        let news = {
-            let mut all = self.known.lock();
-            let known = all.entry(journal).or_default();
-            known.leader = Some(synced);
-            known.news()
+        let next_commit = {
+            let mut all = self.state.lock();
+            let state = all.entry(journal).or_default();
+            state.leader = Some(synced);
+            state.next_commit()
         };
-        decide(raft, news).await;
+        commit_locally(raft, next_commit).await;
     }
 }
 
-async fn decide(raft: &Group, news: Option<Synced>) {
-    let Some(Synced { vote, last }) = news else { return };
+async fn commit_locally(raft: &RaftGroup, next_commit: Option<Synced>) {
+    let Some(Synced { vote, last }) = next_commit else { return };
     if !are_quorum(raft, vote.leader_id.voted_for) {
         return;
     }
@@ -126,7 +132,7 @@ async fn decide(raft: &Group, news: Option<Synced>) {
 }
 
 /// Whether this node and `leader` together are a quorum.
-fn are_quorum(raft: &Group, leader: u64) -> bool {
+fn are_quorum(raft: &RaftGroup, leader: u64) -> bool {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
@@ -140,14 +146,14 @@ fn are_quorum(raft: &Group, leader: u64) -> bool {
 
 /// While this node leads and `enabled` is true, sends a [`Synced`] notice to the other voters after
 /// each WAL sync.
-pub(crate) async fn tell(
-    raft: Group,
+pub(crate) async fn announce_syncs(
+    raft: RaftGroup,
     journal: JournalId,
     transport: Arc<dyn Transport>,
-    mut wanted: watch::Receiver<bool>,
+    mut enabled: watch::Receiver<bool>,
 ) {
     let mut progress = raft.watch_log_progress();
-    while wanted.wait_for(|wanted| *wanted).await.is_ok() {
+    while enabled.wait_for(|enabled| *enabled).await.is_ok() {
         let Ok(Some(flushed)) = progress.next().await else { return };
         let Some(last) = flushed.last_log_id else { continue };
         let metrics = raft.server_metrics();
@@ -160,7 +166,7 @@ pub(crate) async fn tell(
             voters.filter(|voter| *voter != metrics.id).collect()
         };
         for node in others {
-            transport.tell_synced(node, journal, Synced { vote: flushed.vote, last });
+            transport.notify_synced(node, journal, Synced { vote: flushed.vote, last });
         }
     }
 }
@@ -171,22 +177,26 @@ mod tests {
     use crate::group::types::vote;
     use crate::log::StoredVote;
 
-    fn known(term: u64, theirs: (u64, u64), own: (u64, u64)) -> Option<(u64, u64)> {
+    fn early_commit_point(term: u64, theirs: (u64, u64), own: (u64, u64)) -> Option<(u64, u64)> {
         let id = |(term, index)| LogId::new_term_index(term, index);
         let vote = vote(StoredVote { term, node: 1, committed: true });
         let leader = Some(Synced { vote, last: id(theirs) });
-        let mut known = Known { leader, own: Some(id(own)), told: None };
-        let shared = known.news()?;
-        assert!(known.news().is_none(), "it is told once");
-        Some((entry_id(&shared.last).term, entry_id(&shared.last).index))
+        let mut state = SyncState { leader, own: Some(id(own)), reported: None };
+        let common_prefix = state.next_commit()?;
+        assert!(state.next_commit().is_none(), "a commit point is reported once");
+        Some((entry_id(&common_prefix.last).term, entry_id(&common_prefix.last).index))
     }
 
     #[test]
     fn early_commit_covers_only_common_entries_of_leader_term() {
-        assert_eq!(known(3, (3, 9), (3, 7)), Some((3, 7)));
-        assert_eq!(known(3, (3, 7), (3, 9)), Some((3, 7)));
-        assert_eq!(known(3, (2, 7), (2, 7)), None, "an entry of an earlier term");
-        assert_eq!(known(3, (3, 9), (2, 7)), None, "the leader's entries are not here yet");
-        assert_eq!(known(2, (2, 9), (3, 7)), None, "a deposed leader");
+        assert_eq!(early_commit_point(3, (3, 9), (3, 7)), Some((3, 7)));
+        assert_eq!(early_commit_point(3, (3, 7), (3, 9)), Some((3, 7)));
+        assert_eq!(early_commit_point(3, (2, 7), (2, 7)), None, "an entry of an earlier term");
+        assert_eq!(
+            early_commit_point(3, (3, 9), (2, 7)),
+            None,
+            "the leader's entries are not here yet"
+        );
+        assert_eq!(early_commit_point(2, (2, 9), (3, 7)), None, "a deposed leader");
     }
 }

@@ -19,7 +19,7 @@ use openraft::raft::TransferLeaderRequest;
 
 use super::network::Transport;
 use super::types::Vote;
-use crate::node::Group;
+use crate::node::RaftGroup;
 
 /// When a voter campaigns, relative to the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Candidacy {
 
 /// The current leader's vote, and the number of voters that campaign before this node. `None`
 /// unless this node is a voter that follows a leader.
-fn following(raft: &Group, candidacy: Candidacy) -> Option<(Vote, u32)> {
+fn following(raft: &RaftGroup, candidacy: Candidacy) -> Option<(Vote, u32)> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let leader = metrics.current_leader?;
@@ -45,7 +45,7 @@ fn following(raft: &Group, candidacy: Candidacy) -> Option<(Vote, u32)> {
 /// Monitors the connection to the leader until the group stops. Sleeps while this node follows no
 /// leader.
 pub(crate) async fn watch(
-    raft: Group,
+    raft: RaftGroup,
     transport: Arc<dyn Transport>,
     heartbeat: Duration,
     candidacy: Candidacy,

@@ -27,14 +27,14 @@ pub(super) struct Committed {
 
 /// The inclusive range of log indexes that are committed but not yet delivered.
 #[derive(Clone, Copy)]
-struct Held {
+struct Backlog {
     first: u64,
     last: u64,
 }
 
 struct State {
     delivered: Position,
-    held: Option<Held>,
+    backlog: Option<Backlog>,
 }
 
 pub(super) struct Feed {
@@ -53,7 +53,7 @@ impl Feed {
         sink: Arc<dyn JournalSink>,
         delivered: Position,
     ) -> Arc<Feed> {
-        Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, held: None }) })
+        Arc::new(Feed { journal, log, sink, state: Mutex::new(State { delivered, backlog: None }) })
     }
 
     /// Delivers the next entries, or adds them to the backlog.
@@ -61,10 +61,10 @@ impl Feed {
         let mut state = self.state.lock();
         entries.retain(|one| one.position > state.delivered);
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        if let Some(held) = &mut state.held {
-            held.last = last.index;
+        if let Some(backlog) = &mut state.backlog {
+            backlog.last = last.index;
         } else if self.sink.back_pressure(self.journal).is_some() {
-            state.held = Some(Held { first: first.index, last: last.index });
+            state.backlog = Some(Backlog { first: first.index, last: last.index });
             runtime::spawn(self.clone().catch_up());
         } else {
             state.delivered = last.position;
@@ -79,7 +79,7 @@ impl Feed {
         let mut state = self.state.lock();
         if position > state.delivered {
             self.sink.skipped(self.journal, state.delivered, position);
-            *state = State { delivered: position, held: None };
+            *state = State { delivered: position, backlog: None };
         }
     }
 
@@ -87,16 +87,16 @@ impl Feed {
         let mut log = self.log.clone();
         loop {
             match self.sink.back_pressure(self.journal) {
-                Some(room) => room.await,
+                Some(drained) => drained.await,
                 None => tokio::task::yield_now().await,
             }
-            let Some(held) = self.state.lock().held else { return };
-            let read = log.limited_get_log_entries(held.first, held.last + 1).await;
-            if let Err(error) = self.deliver_held(held.first, read) {
+            let Some(backlog) = self.state.lock().backlog else { return };
+            let read = log.limited_get_log_entries(backlog.first, backlog.last + 1).await;
+            if let Err(error) = self.deliver_backlog(backlog.first, read) {
                 let (journal, reason) = (self.journal.0, error.to_string());
                 return log.log.stop(LogFailure::Consensus { journal, reason });
             }
-            if self.state.lock().held.is_none() {
+            if self.state.lock().backlog.is_none() {
                 return;
             }
         }
@@ -104,15 +104,17 @@ impl Feed {
 
     /// Delivers the entries that were read from index `first`, unless a snapshot has replaced the
     /// backlog meanwhile.
-    fn deliver_held(&self, first: u64, read: io::Result<Vec<Entry>>) -> io::Result<()> {
+    fn deliver_backlog(&self, first: u64, read: io::Result<Vec<Entry>>) -> io::Result<()> {
         let mut state = self.state.lock();
-        let Some(held) = state.held.filter(|held| held.first == first) else { return Ok(()) };
+        let Some(backlog) = state.backlog.filter(|backlog| backlog.first == first) else {
+            return Ok(());
+        };
         let read = read?;
         if read.first().map(|entry| entry.log_id.index) != Some(first) {
             return Err(io::Error::other(format!("entry {first} was trimmed before its delivery")));
         }
         let next = first + read.len() as u64;
-        state.held = (next <= held.last).then_some(Held { first: next, ..held });
+        state.backlog = (next <= backlog.last).then_some(Backlog { first: next, ..backlog });
         let mut entries = Vec::with_capacity(read.len());
         for entry in read {
             if let EntryPayload::Normal(proposal) = entry.payload {

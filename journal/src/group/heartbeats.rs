@@ -19,33 +19,33 @@ use tokio::sync::Notify;
 use super::network::{GroupResponse, TransportError};
 
 /// A later response is ignored. This also bounds the number of heartbeats in flight.
-pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Answer = Result<GroupResponse, TransportError>;
+type RpcResult = Result<GroupResponse, TransportError>;
 
 /// The heartbeats to one follower during one term.
 #[derive(Default)]
 pub(crate) struct Heartbeats {
-    late_yes: Arc<Notify>,
+    late_ack: Arc<Notify>,
 }
 
 impl Heartbeats {
     /// Returns the response to `sent` or a late acknowledgement of an earlier heartbeat, whichever
     /// is available first.
-    pub async fn answer(&self, sent: BoxFuture<Answer>) -> Answer {
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let late_yes = self.late_yes.clone();
+    pub async fn response(&self, sent: BoxFuture<RpcResult>) -> RpcResult {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let late_ack = self.late_ack.clone();
         tokio::spawn(async move {
             if let Err(Ok(GroupResponse::Append(AppendEntriesResponse::Success))) =
-                tell.send(sent.await)
+                sender.send(sent.await)
             {
-                late_yes.notify_one();
+                late_ack.notify_one();
             }
         });
         tokio::select! {
             biased;
-            Ok(answer) = told => answer,
-            () = self.late_yes.notified() => Ok(GroupResponse::Append(AppendEntriesResponse::Success)),
+            Ok(response) = receiver => response,
+            () = self.late_ack.notified() => Ok(GroupResponse::Append(AppendEntriesResponse::Success)),
         }
     }
 }

@@ -31,9 +31,9 @@ use super::network::{GroupRequest, GroupResponse, TransportError, UNREACHABLE_PA
 
 /// The voters that an operator has declared lost; normally empty. Clones share the set.
 #[derive(Clone, Default)]
-pub(crate) struct Loss(Arc<RwLock<BTreeSet<u64>>>);
+pub(crate) struct LostVoters(Arc<RwLock<BTreeSet<u64>>>);
 
-impl Loss {
+impl LostVoters {
     pub fn declare(&self, voters: BTreeSet<u64>) {
         *self.0.write() = voters;
     }
@@ -44,20 +44,20 @@ impl Loss {
 
     /// Simulates the response of a lost voter. The stand-in, which has the lowest id, grants the
     /// request; the others are unreachable.
-    pub async fn answer(
+    pub async fn response(
         &self,
         node: u64,
         request: &GroupRequest,
     ) -> Result<GroupResponse, TransportError> {
-        let has_stand_in = self.0.read().first() == Some(&node);
+        let is_stand_in = self.0.read().first() == Some(&node);
         match request {
-            GroupRequest::Append(_) if has_stand_in => {
+            GroupRequest::Append(_) if is_stand_in => {
                 Ok(GroupResponse::Append(AppendEntriesResponse::Success))
             }
-            GroupRequest::Vote(asked) | GroupRequest::PreVote(asked) if has_stand_in => {
+            GroupRequest::Vote(asked) | GroupRequest::PreVote(asked) if is_stand_in => {
                 Ok(GroupResponse::Vote(VoteResponse::new(asked.vote, None, true)))
             }
-            GroupRequest::Snapshot { vote, .. } if has_stand_in => {
+            GroupRequest::Snapshot { vote, .. } if is_stand_in => {
                 Ok(GroupResponse::Snapshot(SnapshotResponse::new(*vote)))
             }
             _ => {

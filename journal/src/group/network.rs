@@ -27,13 +27,13 @@ use tokio::sync::watch;
 use transport::{StreamReceiver, StreamSender};
 
 use super::commit_updates::CoalescedAppends;
-use super::early_commit::{Early, Synced};
-use super::heartbeats::{ANSWER_LIMIT, Heartbeats};
-use super::lost_voters::Loss;
-use super::state_machine::Machine;
+use super::early_commit::{EarlyCommit, Synced};
+use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
+use super::lost_voters::LostVoters;
+use super::state_machine::StateMachine;
 use super::types::{JournalTypes, SnapshotMeta, Vote};
 use crate::log::Log;
-use crate::log::space::Room;
+use crate::log::space::Reservation;
 
 /// The delay before reporting a node as unreachable. openraft retries immediately, and would
 /// otherwise spin.
@@ -103,7 +103,7 @@ pub trait Transport: Send + Sync {
     }
 
     /// Sends a [`Synced`] notice to another voter. The notice may be lost.
-    fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
+    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let _ = (target, journal, synced);
     }
 }
@@ -119,8 +119,8 @@ pub struct AppendStream {
 #[derive(Clone)]
 pub struct Receiver {
     pub(crate) log: Log,
-    pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, Machine>>>>,
-    pub(crate) early: Early,
+    pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, StateMachine>>>>,
+    pub(crate) early_commit: EarlyCommit,
     /// The term and leader of the newest heartbeat received for each journal.
     pub(crate) announced: Arc<Mutex<HashMap<JournalId, (u64, u64)>>>,
 }
@@ -138,26 +138,26 @@ impl Receiver {
         match request {
             GroupRequest::Append(mut request) => {
                 self.note_leader(journal, &request.vote);
-                self.make_room(&mut request).await?;
-                let answer = raft.append_entries(request).await;
-                answer.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
+                self.reserve_wal_space(&mut request).await?;
+                let response = raft.append_entries(request).await;
+                response.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Vote(request) => {
-                let answer = raft.vote(request).await;
-                answer.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
+                let response = raft.vote(request).await;
+                response.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::PreVote(request) => {
-                let answer = raft.pre_vote(request).await;
-                answer.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
+                let response = raft.pre_vote(request).await;
+                response.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Snapshot { vote, meta, state } => {
                 let snapshot = Snapshot { meta, snapshot: state };
-                let answer = raft.install_full_snapshot(vote, snapshot).await;
-                answer.map(GroupResponse::Snapshot).map_err(|error| failed(error.to_string()))
+                let response = raft.install_full_snapshot(vote, snapshot).await;
+                response.map(GroupResponse::Snapshot).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Transfer(request) => {
-                let answer = raft.handle_transfer_leader(request).await;
-                answer.map(GroupResponse::Transfer).map_err(|error| failed(error.to_string()))
+                let response = raft.handle_transfer_leader(request).await;
+                response.map(GroupResponse::Transfer).map_err(|error| failed(error.to_string()))
             }
         }
     }
@@ -170,7 +170,7 @@ impl Receiver {
 
     /// Reserves WAL space for the entries before Raft sees them, because a failed log write would
     /// stop the group.
-    pub(crate) async fn make_room(
+    pub(crate) async fn reserve_wal_space(
         &self,
         request: &mut AppendEntriesRequest<JournalTypes>,
     ) -> Result<(), TransportError> {
@@ -180,22 +180,26 @@ impl Receiver {
         });
         let sizes: Vec<usize> = sizes.collect();
         if !sizes.is_empty() {
-            let room = self.log.reserve_together(sizes).await;
-            let room = room.map_err(|refused| TransportError { reason: format!("{refused:?}") })?;
-            hold_room(request, Arc::new(room));
+            let reservation = self.log.reserve_together(sizes).await;
+            let reservation =
+                reservation.map_err(|refused| TransportError { reason: format!("{refused:?}") })?;
+            attach_reservation(request, Arc::new(reservation));
         }
         Ok(())
     }
 }
 
 /// Attaches the reservation for the whole request to its first proposal.
-fn hold_room(request: &mut AppendEntriesRequest<JournalTypes>, room: Arc<Room>) {
+fn attach_reservation(
+    request: &mut AppendEntriesRequest<JournalTypes>,
+    reservation: Arc<Reservation>,
+) {
     let first = request.entries.iter_mut().find_map(|entry| match &mut entry.payload {
         EntryPayload::Normal(proposal) => Some(proposal),
         _ => None,
     });
     if let Some(first) = first {
-        first.room = Some(room);
+        first.reservation = Some(reservation);
     }
 }
 
@@ -228,9 +232,10 @@ impl Transport for InProcessTransport {
         Box::pin(async move {
             match receiver {
                 Some(receiver) => {
-                    let answer = tokio::time::timeout(timeout, receiver.receive(journal, request));
+                    let response =
+                        tokio::time::timeout(timeout, receiver.receive(journal, request));
                     let late = |_| TransportError { reason: "the request timed out".to_owned() };
-                    answer.await.map_err(late)?
+                    response.await.map_err(late)?
                 }
                 None => Err(TransportError { reason: format!("node {target} is not connected") }),
             }
@@ -239,7 +244,7 @@ impl Transport for InProcessTransport {
 }
 
 /// The responses to a stream of appends.
-pub(crate) type AppendAnswers<'s> = RaftFuture<
+pub(crate) type AppendResponses<'s> = RaftFuture<
     's,
     Result<
         BoxStream<'s, Result<StreamAppendResult<JournalTypes>, RPCError<JournalTypes>>>,
@@ -252,7 +257,7 @@ pub(crate) type AppendAnswers<'s> = RaftFuture<
 pub(crate) struct GroupNetwork {
     pub transport: Arc<dyn Transport>,
     pub journal: JournalId,
-    pub loss: Loss,
+    pub lost_voters: LostVoters,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
 }
 
@@ -282,17 +287,19 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<GroupResponse, Unreachable<JournalTypes>> {
-        let GroupNetwork { transport, journal, loss, .. } = &self.network;
-        let answer = match &self.heartbeats {
-            _ if loss.includes(self.target) => loss.answer(self.target, &request).await,
+        let GroupNetwork { transport, journal, lost_voters, .. } = &self.network;
+        let response = match &self.heartbeats {
+            _ if lost_voters.includes(self.target) => {
+                lost_voters.response(self.target, &request).await
+            }
             Some(heartbeats) => {
                 heartbeats
-                    .answer(transport.send(self.target, *journal, request, ANSWER_LIMIT))
+                    .response(transport.send(self.target, *journal, request, HEARTBEAT_TIMEOUT))
                     .await
             }
             None => transport.send(self.target, *journal, request, option.hard_ttl()).await,
         };
-        answer.map_err(|error| Unreachable::from_string(error.reason))
+        response.map_err(|error| Unreachable::from_string(error.reason))
     }
 
     async fn ask_vote(
@@ -301,7 +308,7 @@ impl GroupPeer {
         option: &RPCOption,
     ) -> Result<VoteResponse<JournalTypes>, RPCError<JournalTypes>> {
         match self.send(request, option).await? {
-            GroupResponse::Vote(answer) => Ok(answer),
+            GroupResponse::Vote(response) => Ok(response),
             _ => Err(unexpected().into()),
         }
     }
@@ -320,7 +327,7 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<JournalTypes>, RPCError<JournalTypes>> {
         match self.send(GroupRequest::Append(request), &option).await? {
-            GroupResponse::Append(answer) => Ok(answer),
+            GroupResponse::Append(response) => Ok(response),
             _ => Err(unexpected().into()),
         }
     }
@@ -355,12 +362,12 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     ) -> Result<SnapshotResponse<JournalTypes>, StreamingError<JournalTypes>> {
         let request =
             GroupRequest::Snapshot { vote, meta: snapshot.meta, state: snapshot.snapshot };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            answer = self.send(request, &option) => answer?,
+            response = self.send(request, &option) => response?,
         };
-        match answer {
-            GroupResponse::Snapshot(answer) => Ok(answer),
+        match response {
+            GroupResponse::Snapshot(response) => Ok(response),
             _ => Err(unexpected().into()),
         }
     }
@@ -371,17 +378,17 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<JournalTypes>, RPCError<JournalTypes>> {
         match self.send(GroupRequest::Transfer(request), &option).await? {
-            GroupResponse::Transfer(answer) => Ok(answer),
+            GroupResponse::Transfer(response) => Ok(response),
             _ => Err(unexpected().into()),
         }
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> AppendAnswers<'s>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> AppendResponses<'s>
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal, loss, reading_nodes } = &self.network;
-        if self.heartbeats.is_some() || loss.includes(self.target) {
+        let GroupNetwork { transport, journal, lost_voters, reading_nodes } = &self.network;
+        if self.heartbeats.is_some() || lost_voters.includes(self.target) {
             return stream_append_sequential(self, input, option);
         }
         let reading_nodes = reading_nodes.clone();

@@ -36,7 +36,7 @@ use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMem
 use crate::reader::PositionIndex;
 
 /// Above this number of trim points, every second one is dropped and the stride doubles.
-const MARKS_MAX: usize = 4096;
+const TRIM_POINTS_MAX: usize = 4096;
 /// At most this many entries are delivered at once.
 const DELIVERY_MAX: usize = 1024;
 /// A delivery ends with the entry that reaches this size.
@@ -76,8 +76,8 @@ impl MachineState {
 }
 
 /// The part of the state machine that the [`crate::Node`] and the journal's handle also use.
-pub(crate) struct MachineShared {
-    marks: Mutex<Marks>,
+pub(crate) struct StateMachineShared {
+    trim_points: Mutex<TrimPoints>,
     /// The last entry covered by the durable snapshot. Locked while a snapshot is written.
     saved: tokio::sync::Mutex<Option<LogId>>,
     /// The state at the beginning of the latest term whose first entry was applied.
@@ -85,7 +85,7 @@ pub(crate) struct MachineShared {
 }
 
 #[derive(Default)]
-struct Marks {
+struct TrimPoints {
     /// The states from which a snapshot may be built, in ascending order.
     states: VecDeque<MachineState>,
     /// The number of positions between two trim points.
@@ -101,7 +101,7 @@ struct Marks {
     positions: PositionIndex,
 }
 
-impl MachineShared {
+impl StateMachineShared {
     /// Makes a snapshot durable, unless a newer one already is. A snapshot builder runs
     /// concurrently with the state machine, which may have installed the leader's snapshot and
     /// purged the log up to it.
@@ -117,48 +117,51 @@ impl MachineShared {
     /// Allows trimming up to `position`. Returns the log index of the newest trim point that is
     /// allowed, if any.
     pub fn trim(&self, position: Position) -> Option<u64> {
-        let marks = &mut *self.marks.lock();
-        marks.requested = marks.requested.max(position);
-        let allowed = marks.limit.map_or(marks.requested, |limit| limit.min(marks.requested));
-        marks.trim = marks.trim.max(allowed);
-        let &MachineState { applied, position, .. } = marks.trimmable()?;
-        marks.positions.forget_before(position);
+        let trim_points = &mut *self.trim_points.lock();
+        trim_points.requested = trim_points.requested.max(position);
+        let allowed = trim_points
+            .limit
+            .map_or(trim_points.requested, |limit| limit.min(trim_points.requested));
+        trim_points.trim = trim_points.trim.max(allowed);
+        let &MachineState { applied, position, .. } = trim_points.trimmable()?;
+        trim_points.positions.forget_before(position);
         applied.map(|id| id.index)
     }
 
     /// Sets the position after which a reader still needs entries. Returns true if the limit
     /// changed while it was blocking a requested trim.
     pub fn limit_trimming(&self, limit: Option<Position>) -> bool {
-        let marks = &mut *self.marks.lock();
-        std::mem::replace(&mut marks.limit, limit) != limit && marks.requested > marks.trim
+        let trim_points = &mut *self.trim_points.lock();
+        std::mem::replace(&mut trim_points.limit, limit) != limit
+            && trim_points.requested > trim_points.trim
     }
 
     /// See [`PositionIndex::after`].
     pub fn indexes_after(&self, position: Position) -> Option<std::ops::Range<u64>> {
-        self.marks.lock().positions.after(position)
+        self.trim_points.lock().positions.after(position)
     }
 
     /// The position of the last applied entry.
     pub fn end(&self) -> Position {
-        self.marks.lock().positions.end()
+        self.trim_points.lock().positions.end()
     }
 
     /// The position and last commit timestamp of the newest trim point at or before `position`.
-    pub fn mark_before(&self, position: Position) -> Option<(Position, Timestamp)> {
-        let marks = self.marks.lock();
-        let mark = marks.states.iter().rfind(|state| state.position <= position)?;
-        Some((mark.position, mark.last_commit))
+    pub fn trim_point_before(&self, position: Position) -> Option<(Position, Timestamp)> {
+        let trim_points = self.trim_points.lock();
+        let point = trim_points.states.iter().rfind(|state| state.position <= position)?;
+        Some((point.position, point.last_commit))
     }
 
     /// The position of the newest trim point at or before a log index.
-    pub fn mark_at(&self, index: u64) -> Option<Position> {
-        let marks = self.marks.lock();
+    pub fn trim_point_at(&self, index: u64) -> Option<Position> {
+        let trim_points = self.trim_points.lock();
         let is_before = |state: &&MachineState| state.applied.is_some_and(|id| id.index <= index);
-        marks.states.iter().rfind(is_before).map(|state| state.position)
+        trim_points.states.iter().rfind(is_before).map(|state| state.position)
     }
 }
 
-impl Marks {
+impl TrimPoints {
     /// Returns the newest trim point at or before `self.trim`, and drops the older ones.
     fn trimmable(&mut self) -> Option<&MachineState> {
         while self.states.get(1).is_some_and(|next| next.position <= self.trim) {
@@ -179,15 +182,15 @@ impl Marks {
         match self.states.back_mut() {
             // Only Raft's own entries were applied since this trim point. They are never delivered,
             // so it can move past them.
-            Some(mark) if mark.position == state.position => {
-                mark.clone_from(state);
+            Some(point) if point.position == state.position => {
+                point.clone_from(state);
                 return;
             }
             Some(_) if !is_new_segment && state.position.0 < last + self.stride => return,
             _ => {}
         }
         self.states.push_back(state.clone());
-        if self.states.len() > MARKS_MAX {
+        if self.states.len() > TRIM_POINTS_MAX {
             self.stride *= 2;
             let mut keep = false;
             self.states.retain(|_| {
@@ -198,40 +201,40 @@ impl Marks {
     }
 }
 
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     log: GroupLog,
     feed: Arc<Feed>,
     /// A term whose first entry is applied but not yet published in `shared.leadership`.
-    begun: Option<Leadership>,
+    term_start: Option<Leadership>,
     state: MachineState,
-    pub shared: Arc<MachineShared>,
+    pub shared: Arc<StateMachineShared>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Starts from the durable snapshot. The sink already has the entries up to `persisted`.
     pub fn open(
         journal: JournalId,
         log: GroupLog,
         sink: Arc<dyn JournalSink>,
         persisted: Position,
-        mark_stride: u64,
-    ) -> Result<Machine, io::Error> {
+        trim_stride: u64,
+    ) -> Result<StateMachine, io::Error> {
         let state = match log.log.snapshot(log.group) {
             Some(bytes) => MachineState::decode(&bytes)?,
             None => MachineState::default(),
         };
-        let mut marks = Marks { stride: mark_stride.max(1), ..Marks::default() };
-        marks.trim = state.position;
+        let mut trim_points = TrimPoints { stride: trim_stride.max(1), ..TrimPoints::default() };
+        trim_points.trim = state.position;
         if state.applied.is_some() {
-            marks.add(&state, None);
+            trim_points.add(&state, None);
         }
-        let shared = MachineShared {
-            marks: Mutex::new(marks),
+        let shared = StateMachineShared {
+            trim_points: Mutex::new(trim_points),
             saved: tokio::sync::Mutex::new(state.applied),
             leadership: watch::Sender::new(None),
         };
         let feed = Feed::new(journal, log.clone(), sink, persisted);
-        Ok(Machine { log, feed, begun: None, state, shared: Arc::new(shared) })
+        Ok(StateMachine { log, feed, term_start: None, state, shared: Arc::new(shared) })
     }
 
     /// Applies the entries that were committed before a restart. openraft would do so too, but it
@@ -250,7 +253,7 @@ impl Machine {
 
     /// Applies one entry to the state. Returns it with its position, unless it is one of Raft's
     /// own.
-    fn fold(
+    fn apply_entry(
         &mut self,
         id: LogId,
         payload: &EntryPayload<super::types::Proposal, u64, ()>,
@@ -258,7 +261,7 @@ impl Machine {
         let term = id.leader_id.term;
         let previous = self.state.applied.replace(id);
         if previous.is_none_or(|previous| previous.leader_id.term < term) {
-            self.begun = Some(Leadership {
+            self.term_start = Some(Leadership {
                 term,
                 ceiling: self.state.ceiling,
                 last_commit: self.state.last_commit,
@@ -295,9 +298,9 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<JournalTypes> for Machine {
+impl RaftStateMachine<JournalTypes> for StateMachine {
     type SnapshotData = Vec<u8>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok((self.state.applied, self.state.membership.clone()))
@@ -311,7 +314,7 @@ impl RaftStateMachine<JournalTypes> for Machine {
         while let Some(first) = entries.next().await {
             // Batch the entries that are ready: deliver them in one call, then complete their
             // appends.
-            let (mut deliveries, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let (mut deliveries, mut responses, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut next = Some(first);
             let mut is_full = false;
             while let Some(ready) = next.take() {
@@ -319,10 +322,10 @@ impl RaftStateMachine<JournalTypes> for Machine {
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.encoded.len();
                 }
-                deliveries.extend(self.fold(entry.log_id, &entry.payload));
+                deliveries.extend(self.apply_entry(entry.log_id, &entry.payload));
                 let segment = self.log.log.segment_of(self.log.group, entry.log_id.index);
-                self.shared.marks.lock().add(&self.state, segment);
-                answers.extend(responder.map(|responder| (responder, self.state.position)));
+                self.shared.trim_points.lock().add(&self.state, segment);
+                responses.extend(responder.map(|responder| (responder, self.state.position)));
                 is_full = deliveries.len() >= DELIVERY_MAX || bytes >= DELIVERY_BYTES_MAX;
                 if !is_full {
                     next = entries.next().now_or_never().flatten();
@@ -331,10 +334,10 @@ impl RaftStateMachine<JournalTypes> for Machine {
             self.feed.push(deliveries);
             // Publish a new term only after the push: a caller of `lead` relies on the feed having
             // all entries of earlier terms.
-            if let Some(begun) = self.begun.take() {
-                self.shared.leadership.send_replace(Some(begun));
+            if let Some(term_start) = self.term_start.take() {
+                self.shared.leadership.send_replace(Some(term_start));
             }
-            for (responder, position) in answers {
+            for (responder, position) in responses {
                 responder.send(position);
             }
             if is_full {
@@ -344,16 +347,16 @@ impl RaftStateMachine<JournalTypes> for Machine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         // A snapshot ahead of storage would purge entries that must be delivered again after a
         // crash.
-        let possible = self.shared.marks.lock().trimmable().is_some();
+        let possible = self.shared.trim_points.lock().trimmable().is_some();
         if possible || force { Some(self.get_snapshot_builder().await) } else { None }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        let state = self.shared.marks.lock().trimmable().cloned();
-        Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let state = self.shared.trim_points.lock().trimmable().cloned();
+        SnapshotBuilder {
             log: self.log.clone(),
             shared: self.shared.clone(),
             state: state.unwrap_or_else(|| self.state.clone()),
@@ -371,11 +374,11 @@ impl RaftStateMachine<JournalTypes> for Machine {
         self.shared.save(&self.log, &state).await?;
         self.feed.skip_to(state.position);
         {
-            let marks = &mut *self.shared.marks.lock();
-            marks.states.clear();
-            marks.positions = PositionIndex::default();
-            marks.add(&state, None);
-            marks.trim = marks.trim.max(state.position);
+            let trim_points = &mut *self.shared.trim_points.lock();
+            trim_points.states.clear();
+            trim_points.positions = PositionIndex::default();
+            trim_points.add(&state, None);
+            trim_points.trim = trim_points.trim.max(state.position);
         }
         let term = state.applied.map_or(0, |id| id.leader_id.term);
         self.shared.leadership.send_replace(Some(Leadership {
@@ -399,13 +402,13 @@ impl RaftStateMachine<JournalTypes> for Machine {
 }
 
 /// Builds a snapshot from one trim point and makes it durable.
-pub(crate) struct Builder {
-    shared: Arc<MachineShared>,
+pub(crate) struct SnapshotBuilder {
+    shared: Arc<StateMachineShared>,
     log: GroupLog,
     state: MachineState,
 }
 
-impl RaftSnapshotBuilder<JournalTypes> for Builder {
+impl RaftSnapshotBuilder<JournalTypes> for SnapshotBuilder {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(

@@ -40,7 +40,7 @@ impl GroupLog {
 
     /// Writes the first entry of a new group, which lists its voters. All initial voters write the
     /// same entry.
-    pub async fn found(&self, voters: BTreeSet<u64>) -> Result<(), io::Error> {
+    pub async fn bootstrap(&self, voters: BTreeSet<u64>) -> Result<(), io::Error> {
         let membership = Membership::new_with_defaults(vec![voters], []);
         let entry = Entry {
             log_id: LogId::new_term_index(0, 0),

@@ -10,15 +10,15 @@ use protocol::JournalId;
 use protocol::journal::{JournalEntry, JournalSink, Position};
 use runtime::files::SimulatedFiles;
 
-use super::state_machine::Machine;
+use super::state_machine::StateMachine;
 use super::storage::GroupLog;
 use super::types::{Entry, JournalTypes, LogId};
 use crate::error::LogFailure;
 use crate::log::{Log, LogConfig};
 
-struct Nowhere;
+struct NullSink;
 
-impl JournalSink for Nowhere {
+impl JournalSink for NullSink {
     fn deliver(&self, _journal: JournalId, _entries: Vec<(Position, Arc<JournalEntry>)>) {}
 }
 
@@ -28,12 +28,12 @@ struct Builder {
     next: AtomicU32,
 }
 
-impl StoreBuilder<JournalTypes, GroupLog, Machine> for Builder {
-    async fn build(&self) -> Result<((), GroupLog, Machine), StorageError<JournalTypes>> {
+impl StoreBuilder<JournalTypes, GroupLog, StateMachine> for Builder {
+    async fn build(&self) -> Result<((), GroupLog, StateMachine), StorageError<JournalTypes>> {
         let group = self.next.fetch_add(1, Ordering::Relaxed);
         let log = GroupLog { log: self.log.clone(), group };
         let machine =
-            Machine::open(JournalId(group), log.clone(), Arc::new(Nowhere), Position(0), 1)
+            StateMachine::open(JournalId(group), log.clone(), Arc::new(NullSink), Position(0), 1)
                 .expect("a new group opens");
         Ok(((), log, machine))
     }

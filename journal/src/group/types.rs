@@ -11,7 +11,7 @@ use openraft::{EntryPayload, Membership};
 use protocol::journal::{JournalEntry, Position};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::log::space::Room;
+use crate::log::space::Reservation;
 use crate::log::{EntryId, LogEntry, StoredVote};
 
 /// The version of an entry's payload in the log and on the wire.
@@ -62,13 +62,13 @@ pub struct Proposal {
     /// The entry's bytes in the WAL and on the wire, encoded once by the leader.
     pub encoded: Bytes,
     /// The space reserved for the entry in this node's WAL.
-    pub room: Option<Arc<Room>>,
+    pub reservation: Option<Arc<Reservation>>,
 }
 
 impl Proposal {
     pub fn new(entry: Arc<JournalEntry>) -> Result<Proposal, postcard::Error> {
         let encoded = postcard::to_extend(&*entry, vec![PAYLOAD_VERSION, NORMAL])?;
-        Ok(Proposal { entry, encoded: encoded.into(), room: None })
+        Ok(Proposal { entry, encoded: encoded.into(), reservation: None })
     }
 
     fn decode(encoded: Bytes) -> Result<Proposal, String> {
@@ -77,7 +77,7 @@ impl Proposal {
             _ => return Err("unsupported entry version".into()),
         }
         let entry = postcard::from_bytes(&encoded[2..]).map_err(|error| error.to_string())?;
-        Ok(Proposal { entry: Arc::new(entry), encoded, room: None })
+        Ok(Proposal { entry: Arc::new(entry), encoded, reservation: None })
     }
 }
 
@@ -148,17 +148,17 @@ pub(crate) fn to_log_entry(entry: Entry) -> Result<LogEntry, postcard::Error> {
     Ok(match entry.payload {
         EntryPayload::Blank => {
             let payload = Bytes::from_static(&[PAYLOAD_VERSION, BLANK]);
-            LogEntry { id, payload, decoded: None, room: None }
+            LogEntry { id, payload, decoded: None, reservation: None }
         }
         EntryPayload::Normal(proposal) => LogEntry {
             id,
             payload: proposal.encoded,
             decoded: Some(proposal.entry),
-            room: proposal.room,
+            reservation: proposal.reservation,
         },
         EntryPayload::Membership(membership) => {
             let payload = postcard::to_extend(&membership, vec![PAYLOAD_VERSION, MEMBERSHIP])?;
-            LogEntry { id, payload: payload.into(), decoded: None, room: None }
+            LogEntry { id, payload: payload.into(), decoded: None, reservation: None }
         }
     })
 }
@@ -172,9 +172,11 @@ pub(crate) fn from_log_entry(entry: LogEntry) -> Result<Entry, String> {
                 postcard::from_bytes(&entry.payload[2..]).map_err(|error| error.to_string())?;
             EntryPayload::Membership(membership)
         }
-        (_, Some(decoded)) => {
-            EntryPayload::Normal(Proposal { entry: decoded, encoded: entry.payload, room: None })
-        }
+        (_, Some(decoded)) => EntryPayload::Normal(Proposal {
+            entry: decoded,
+            encoded: entry.payload,
+            reservation: None,
+        }),
         (_, None) => EntryPayload::Normal(Proposal::decode(entry.payload)?),
     };
     Ok(Entry { log_id, payload })

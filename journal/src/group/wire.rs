@@ -39,7 +39,7 @@ use super::types::JournalTypes;
 const WIRE_VERSION: u8 = 1;
 /// The maximum number of responses handled in one batch. The stream's window bounds the bytes of
 /// the appends in flight.
-const APPENDS_AHEAD: usize = 64;
+const RESPONSE_BATCH_MAX: usize = 64;
 
 fn failed(reason: impl ToString) -> TransportError {
     TransportError { reason: reason.to_string() }
@@ -103,8 +103,8 @@ impl Transport for WireTransport {
         };
         let asked = self.wire.request(route, body.into(), timeout);
         Box::pin(async move {
-            let answer = asked.await.map_err(failed)?;
-            postcard::from_bytes(&answer).map_err(failed)
+            let response = asked.await.map_err(failed)?;
+            postcard::from_bytes(&response).map_err(failed)
         })
     }
 
@@ -126,7 +126,7 @@ impl Transport for WireTransport {
         self.wire.is_down(node)
     }
 
-    fn tell_synced(&self, target: u64, journal: JournalId, synced: Synced) {
+    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
             // A lost notice is harmless: the leader's next append carries the commit index.
@@ -136,9 +136,9 @@ impl Transport for WireTransport {
 }
 
 /// Aborts the task that sends appends when their response stream is dropped.
-struct Sending(tokio::task::JoinHandle<()>);
+struct SendTask(tokio::task::JoinHandle<()>);
 
-impl Drop for Sending {
+impl Drop for SendTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -153,7 +153,7 @@ where
     S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
 {
     let AppendStream { mut sender, receiver } = appends;
-    let sending = Sending(tokio::spawn(async move {
+    let sending = SendTask(tokio::spawn(async move {
         while let Some(append) = input.next().await {
             let Ok(message) = encode(&append) else { return };
             if sender.send(message).await.is_err() {
@@ -163,13 +163,13 @@ where
         sender.finish();
     }));
     let unreachable = |reason: String| RPCError::from(Unreachable::from_string(reason));
-    let answers = futures::stream::unfold(Some((receiver, sending)), move |state| async move {
+    let responses = futures::stream::unfold(Some((receiver, sending)), move |state| async move {
         let (mut receiver, sending) = state?;
         match receiver.next().await {
             Ok(None) => None,
             Ok(Some(message)) => {
                 match postcard::from_bytes::<StreamAppendResult<JournalTypes>>(&message) {
-                    Ok(answer) => Some((Ok(answer), Some((receiver, sending)))),
+                    Ok(response) => Some((Ok(response), Some((receiver, sending)))),
                     Err(error) => Some((Err(unreachable(error.to_string())), None)),
                 }
             }
@@ -180,7 +180,7 @@ where
             }
         }
     });
-    Box::pin(answers)
+    Box::pin(responses)
 }
 
 /// The RPC service that receives Raft messages from other nodes.
@@ -204,8 +204,9 @@ impl Service for JournalService {
         Box::pin(async move {
             let journal = take_header(&mut body)?;
             let request = postcard::from_bytes(&body).map_err(|error| error.to_string())?;
-            let answer = receiver.receive(journal, request).await.map_err(|error| error.reason)?;
-            encode(&answer)
+            let response =
+                receiver.receive(journal, request).await.map_err(|error| error.reason)?;
+            encode(&response)
         })
     }
 
@@ -214,8 +215,10 @@ impl Service for JournalService {
         let Ok(synced) = postcard::from_bytes::<Synced>(&body) else { return };
         let raft = self.receiver.groups.lock().get(&journal).cloned();
         let Some(raft) = raft else { return };
-        let early = self.receiver.early.clone();
-        tokio::spawn(async move { early.synced_there(journal, &raft, caller.node, synced).await });
+        let early_commit = self.receiver.early_commit.clone();
+        tokio::spawn(async move {
+            early_commit.on_leader_sync(journal, &raft, caller.node, synced).await
+        });
     }
 
     fn stream(
@@ -227,7 +230,7 @@ impl Service for JournalService {
         let receiver = self.receiver.clone();
         Box::pin(async move {
             let ended = match take_header(&mut body) {
-                Ok(journal) => take_appends(receiver, journal, stream).await,
+                Ok(journal) => serve_appends(receiver, journal, stream).await,
                 Err(reason) => Err(reason),
             };
             if let Err(reason) = ended {
@@ -237,7 +240,7 @@ impl Service for JournalService {
     }
 }
 
-async fn take_appends(
+async fn serve_appends(
     receiver: Receiver,
     journal: JournalId,
     stream: WireStream,
@@ -245,28 +248,29 @@ async fn take_appends(
     let raft = receiver.groups.lock().get(&journal).cloned();
     let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
-    let early = receiver.early.clone();
+    let early_commit = receiver.early_commit.clone();
     // An append that cannot be decoded, or gets no WAL space, ends the stream. The leader opens a
     // new one.
     let appends = futures::stream::unfold((messages, receiver), |(mut messages, receiver)| async {
         let message = messages.next().await.ok()??;
         let mut append = postcard::from_bytes(&message).ok()?;
-        receiver.make_room(&mut append).await.ok()?;
+        receiver.reserve_wal_space(&mut append).await.ok()?;
         Some((append, (messages, receiver)))
     });
-    let mut answers = std::pin::pin!(raft.stream_append(appends).ready_chunks(APPENDS_AHEAD));
+    let mut responses =
+        std::pin::pin!(raft.stream_append(appends).ready_chunks(RESPONSE_BATCH_MAX));
     let mut acknowledged = None;
-    while let Some(ready) = answers.next().await {
-        for answer in ready {
-            let answer = answer.map_err(|error| error.to_string())?;
-            if let Ok(last) = answer
+    while let Some(ready) = responses.next().await {
+        for response in ready {
+            let response = response.map_err(|error| error.to_string())?;
+            if let Ok(last) = response
                 && acknowledged.replace(last) == Some(last)
             {
                 continue;
             }
-            sender.send(encode(&answer)?).await.map_err(|ended| ended.reason)?;
-            if let Ok(Some(last)) = answer {
-                early.synced_here(journal, &raft, last).await;
+            sender.send(encode(&response)?).await.map_err(|ended| ended.reason)?;
+            if let Ok(Some(last)) = response {
+                early_commit.on_local_sync(journal, &raft, last).await;
             }
         }
     }

@@ -129,7 +129,7 @@ fn work(log: &Log, start: &Model, term: u64, random: &mut StdRng) -> (Vec<(u32, 
                     id,
                     payload: payload(group, id, length),
                     decoded: None,
-                    room: None,
+                    reservation: None,
                 });
                 steps.push((group, Step::Entry { id, length }));
             }
@@ -194,7 +194,7 @@ fn rounds(seed: u64, fault: impl Fn(&SimulatedFiles, &mut StdRng)) -> usize {
             Err(error) => panic!("seed {seed} round {round}: {error}"),
         };
         let here = found(&log, seed);
-        assert_eq!(here, model, "seed {seed} round {round}: a second look shows the same");
+        assert_eq!(here, model, "seed {seed} round {round}: reopening changes nothing");
         fault(&files, &mut random);
         let (steps, acknowledged) = work(&log, &model, 1 + 1000 * round, &mut random);
         files.crash(random.random());

@@ -29,7 +29,7 @@ const MAGIC: [u8; 8] = *b"QUORATEJ";
 /// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum RecordKind {
     /// An entry of the group's log.
     Entry = 1,
     /// Removes the group's entries after `index`, or all of them if `index` is [`KEEP_NONE`].
@@ -46,23 +46,23 @@ pub enum Kind {
     Checkpoint = 7,
 }
 
-impl Kind {
-    fn from_byte(byte: u8) -> Option<Kind> {
+impl RecordKind {
+    fn from_byte(byte: u8) -> Option<RecordKind> {
         Some(match byte {
-            1 => Kind::Entry,
-            2 => Kind::Truncate,
-            3 => Kind::Vote,
-            4 => Kind::Purged,
-            5 => Kind::Committed,
-            6 => Kind::Snapshot,
-            7 => Kind::Checkpoint,
+            1 => RecordKind::Entry,
+            2 => RecordKind::Truncate,
+            3 => RecordKind::Vote,
+            4 => RecordKind::Purged,
+            5 => RecordKind::Committed,
+            6 => RecordKind::Snapshot,
+            7 => RecordKind::Checkpoint,
             _ => return None,
         })
     }
 }
 
 /// The index of a [`RecordKind::Truncate`] that removes all entries.
-pub const NOTHING: u64 = u64::MAX;
+pub const KEEP_NONE: u64 = u64::MAX;
 
 /// A record's header, without the header's own checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub struct RecordHeader {
     pub payload_crc: u32,
     pub batch_start: u32,
     pub group: u32,
-    pub kind: Kind,
+    pub kind: RecordKind,
     pub term: u64,
     pub index: u64,
 }
@@ -104,23 +104,23 @@ impl RecordHeader {
     /// `None` unless the bytes begin with a valid header.
     pub fn decode(sequence: u64, bytes: &[u8]) -> Option<RecordHeader> {
         let bytes: &[u8; RECORD_HEADER_BYTES] = bytes.first_chunk()?;
-        let payload_bytes = word(bytes, 4);
+        let payload_bytes = read_u32(bytes, 4);
         // Cheap checks first: recovery tries to decode a header at every eighth byte of a segment.
         if payload_bytes as usize > PAYLOAD_BYTES_MAX || bytes[21..24] != [0; 3] {
             return None;
         }
-        let kind = Kind::from_byte(bytes[20])?;
-        if word(bytes, 0) != checksum(sequence, &bytes[4..]) {
+        let kind = RecordKind::from_byte(bytes[20])?;
+        if read_u32(bytes, 0) != checksum(sequence, &bytes[4..]) {
             return None;
         }
         Some(RecordHeader {
             payload_bytes,
-            payload_crc: word(bytes, 8),
-            batch_start: word(bytes, 12),
-            group: word(bytes, 16),
+            payload_crc: read_u32(bytes, 8),
+            batch_start: read_u32(bytes, 12),
+            group: read_u32(bytes, 16),
             kind,
-            term: long(bytes, 24),
-            index: long(bytes, 32),
+            term: read_u64(bytes, 24),
+            index: read_u64(bytes, 32),
         })
     }
 }
@@ -137,7 +137,7 @@ pub struct SegmentHeader {
 
 /// Why a segment header is invalid.
 #[derive(Debug, PartialEq, Eq)]
-pub enum HeaderProblem {
+pub enum HeaderError {
     NotASegment,
     Newer { version: u32 },
     Damaged,
@@ -156,34 +156,34 @@ impl SegmentHeader {
         bytes
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, HeaderProblem> {
+    pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, HeaderError> {
         let Some(bytes) = bytes.first_chunk::<SEGMENT_HEADER_BYTES>() else {
-            return Err(HeaderProblem::NotASegment);
+            return Err(HeaderError::NotASegment);
         };
         if bytes[0..8] != MAGIC {
-            return Err(HeaderProblem::NotASegment);
+            return Err(HeaderError::NotASegment);
         }
-        let version = word(bytes, 8);
+        let version = read_u32(bytes, 8);
         if version > VERSION {
-            return Err(HeaderProblem::Newer { version });
+            return Err(HeaderError::Newer { version });
         }
-        let crc = word(bytes, SEGMENT_HEADER_BYTES - 4);
+        let crc = read_u32(bytes, SEGMENT_HEADER_BYTES - 4);
         if version == 0 || crc != crc32c::crc32c(&bytes[..SEGMENT_HEADER_BYTES - 4]) {
-            return Err(HeaderProblem::Damaged);
+            return Err(HeaderError::Damaged);
         }
         Ok(SegmentHeader {
-            identity: long(bytes, 16),
-            sequence: long(bytes, 24),
-            previous_end: long(bytes, 32),
+            identity: read_u64(bytes, 16),
+            sequence: read_u64(bytes, 24),
+            previous_end: read_u64(bytes, 32),
         })
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
-fn long(bytes: &[u8], at: usize) -> u64 {
+fn read_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
@@ -198,7 +198,7 @@ mod tests {
             payload_crc: 6,
             batch_start: 4096,
             group: 3,
-            kind: Kind::Entry,
+            kind: RecordKind::Entry,
             term: 9,
             index: 77,
         };
@@ -219,10 +219,10 @@ mod tests {
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header));
         let mut newer = bytes.clone();
         newer[8] = 9;
-        assert_eq!(SegmentHeader::decode(&newer), Err(HeaderProblem::Newer { version: 9 }));
+        assert_eq!(SegmentHeader::decode(&newer), Err(HeaderError::Newer { version: 9 }));
         let mut damaged = bytes.clone();
         damaged[33] ^= 1;
-        assert_eq!(SegmentHeader::decode(&damaged), Err(HeaderProblem::Damaged));
-        assert_eq!(SegmentHeader::decode(b"hello"), Err(HeaderProblem::NotASegment));
+        assert_eq!(SegmentHeader::decode(&damaged), Err(HeaderError::Damaged));
+        assert_eq!(SegmentHeader::decode(b"hello"), Err(HeaderError::NotASegment));
     }
 }

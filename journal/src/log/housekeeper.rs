@@ -39,7 +39,7 @@ pub(crate) fn run(shared: Arc<Shared>) {
 
 /// Runs all pending tasks on the caller's thread. For simulations, which have no housekeeper
 /// thread.
-pub(crate) fn work_off(shared: &Shared) {
+pub(crate) fn run_pending(shared: &Shared) {
     loop {
         let task = next_task(&mut shared.state.lock());
         if !task.is_some_and(|task| perform(shared, task)) {
@@ -74,7 +74,7 @@ fn next_task(state: &mut State) -> Option<Task> {
     if let Some((sequence, segment)) = state.obsolete.pop_front() {
         return Some(Task::Remove(sequence, segment));
     }
-    let bytes = state.space.wanted.take()?;
+    let bytes = state.space.requested_bytes.take()?;
     if state.space.spare.as_ref().is_some_and(|spare| spare.bytes >= bytes) {
         return None;
     }
@@ -83,7 +83,7 @@ fn next_task(state: &mut State) -> Option<Task> {
 }
 
 fn finish(shared: &Shared, result: io::Result<Spare>) {
-    let known = shared.state.lock().space.problem.as_ref().map(|error| error.kind());
+    let known = shared.state.lock().space.last_error.as_ref().map(|error| error.kind());
     // Log without holding the lock: the server's log file may be on the same disk. Every append
     // retries the allocation, so only changes are logged.
     match &result {
@@ -99,11 +99,11 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
     space.preparing = false;
     let replaced = match result {
         Ok(spare) => {
-            space.problem = None;
+            space.last_error = None;
             space.spare.replace(spare)
         }
         Err(error) => {
-            space.problem = Some(Arc::new(error));
+            space.last_error = Some(Arc::new(error));
             None
         }
     };
@@ -112,7 +112,7 @@ fn finish(shared: &Shared, result: io::Result<Spare>) {
         // The new spare replaces a smaller one. If this removal fails, recovery removes the file.
         let _ = shared.files.remove(&spare.path);
     }
-    shared.room.notify_waiters();
+    shared.space_changed.notify_waiters();
     shared.rotation.notify_all();
 }
 
@@ -144,7 +144,7 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
     })();
     match result {
         Ok(Some(spare)) => finish(shared, Ok(spare)),
-        Ok(None) => shared.room.notify_waiters(),
+        Ok(None) => shared.space_changed.notify_waiters(),
         Err(error) => {
             let error: io::Error = error;
             // Segments must be removed in order, so drop the rest of the queue too. They are found

@@ -29,7 +29,7 @@ impl Log {
     pub fn progress(&self) -> LogProgress {
         let (state, writer) = (self.shared.state.lock(), &self.shared.progress);
         let is_busy = !state.queue.is_empty() || writer.is_writing.load(Ordering::Relaxed);
-        let problem = state.space.problem.as_ref().map(|error| error.kind());
+        let problem = state.space.last_error.as_ref().map(|error| error.kind());
         LogProgress {
             pending_batch: is_busy.then(|| writer.batches.load(Ordering::Relaxed)),
             pending_segment: state.space.preparing.then_some(state.space.attempts),
@@ -42,20 +42,21 @@ impl Log {
     pub fn retry_allocation(&self) {
         {
             let space = &mut self.shared.state.lock().space;
-            if space.problem.is_none() || space.preparing {
+            if space.last_error.is_none() || space.preparing {
                 return;
             }
             if space.spare.is_some() {
                 // The failed allocation was an oversized segment for one entry, which has been
                 // rejected.
-                space.problem = None;
+                space.last_error = None;
                 return;
             }
-            space.wanted = space.wanted.or(Some(self.shared.config.segment_bytes));
+            space.requested_bytes =
+                space.requested_bytes.or(Some(self.shared.config.segment_bytes));
         }
         self.shared.housekeeping.notify_all();
-        if self.shared.in_task {
-            housekeeper::work_off(&self.shared);
+        if self.shared.runs_as_task {
+            housekeeper::run_pending(&self.shared);
         }
     }
 }

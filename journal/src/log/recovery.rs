@@ -20,8 +20,8 @@ use runtime::fault_injection::{Mark, reached};
 use runtime::files::{File, Files};
 
 use super::format::{
-    DATA_START, HeaderProblem, Kind, NOTHING, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
-    VERSION, checksum, record_bytes,
+    DATA_START, HeaderError, KEEP_NONE, RECORD_HEADER_BYTES, RecordHeader, RecordKind,
+    SegmentHeader, VERSION, checksum, record_bytes,
 };
 use super::segment::{is_spare_name, parse_segment_name, segment_path};
 use super::state::{EntryId, GroupMetadata, Slot, StoredVote};
@@ -119,11 +119,11 @@ fn read_header(
     let count = file.read_at(&mut bytes, 0).map_err(OpenError::files(path, "read"))?;
     let foreign = |found: String| OpenError::Foreign { file: path.to_owned(), found };
     let header = SegmentHeader::decode(&bytes[..count]).map_err(|problem| match problem {
-        HeaderProblem::NotASegment => foreign("it does not start like a log segment".into()),
-        HeaderProblem::Newer { version } => {
+        HeaderError::NotASegment => foreign("it does not start like a log segment".into()),
+        HeaderError::Newer { version } => {
             OpenError::Newer { file: path.to_owned(), version, supported: VERSION }
         }
-        HeaderProblem::Damaged => OpenError::Corrupt {
+        HeaderError::Damaged => OpenError::Corrupt {
             file: path.to_owned(),
             offset: 0,
             problem: "the segment's header is damaged".into(),
@@ -235,13 +235,13 @@ fn replay(
     payload: &[u8],
 ) -> Result<(), String> {
     let id = EntryId { term: header.term, index: header.index };
-    if header.kind == Kind::Checkpoint {
+    if header.kind == RecordKind::Checkpoint {
         segment.has_checkpoint = true;
         return Ok(());
     }
     let group = recovered.groups.entry(header.group).or_default();
     match header.kind {
-        Kind::Entry => {
+        RecordKind::Entry => {
             let next = group.first + group.slots.len() as u64;
             let purged_next = group.metadata.purged.map_or(0, |purged| purged.index + 1);
             // The first entry may have any index that is not purged: its predecessors may have been
@@ -259,7 +259,7 @@ fn replay(
             }
             group.slots.push_back(Slot {
                 term: id.term,
-                ticket: 0,
+                serial: 0,
                 segment: segment.sequence,
                 offset: offset as u32,
                 payload_bytes: header.payload_bytes,
@@ -268,25 +268,25 @@ fn replay(
             let highest = segment.highest.entry(header.group).or_insert(0);
             *highest = (*highest).max(id.index);
         }
-        Kind::Truncate => {
-            let keep = if id.index == NOTHING { 0 } else { id.index + 1 };
+        RecordKind::Truncate => {
+            let keep = if id.index == KEEP_NONE { 0 } else { id.index + 1 };
             let count = keep.saturating_sub(group.first).min(group.slots.len() as u64);
             group.slots.truncate(count as usize);
         }
-        Kind::Vote => {
+        RecordKind::Vote => {
             let vote = StoredVote::decode(id.term, payload);
             group.metadata.vote = Some(vote.ok_or("unreadable vote record")?);
         }
-        Kind::Purged => {
+        RecordKind::Purged => {
             while !group.slots.is_empty() && group.first <= id.index {
                 group.slots.pop_front();
                 group.first += 1;
             }
             group.metadata.purged = Some(id);
         }
-        Kind::Committed => group.metadata.committed = Some(id),
-        Kind::Snapshot => group.metadata.snapshot = Some(Bytes::copy_from_slice(payload)),
-        Kind::Checkpoint => {}
+        RecordKind::Committed => group.metadata.committed = Some(id),
+        RecordKind::Snapshot => group.metadata.snapshot = Some(Bytes::copy_from_slice(payload)),
+        RecordKind::Checkpoint => {}
     }
     Ok(())
 }

@@ -16,48 +16,48 @@ use super::{Log, Shared};
 use crate::error::LogFailure;
 
 /// The largest reservation.
-const ROOM_BYTES_MAX: u64 = 512 << 20;
+const RESERVATION_BYTES_MAX: u64 = 512 << 20;
 
 /// Reserved WAL space. It is released when the entry is written, or on drop.
-pub struct Room {
+pub struct Reservation {
     bytes: u64,
-    returned: AtomicBool,
+    is_released: AtomicBool,
     shared: Arc<Shared>,
 }
 
-impl std::fmt::Debug for Room {
+impl std::fmt::Debug for Reservation {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "Room({})", self.bytes)
+        write!(formatter, "Reservation({})", self.bytes)
     }
 }
 
 /// Why a reservation failed.
 #[derive(Debug)]
-pub enum NoRoom {
+pub enum ReserveError {
     /// No segment could be prepared.
     Full { reason: String },
     /// The WAL has stopped.
     Failed(LogFailure),
 }
 
-impl Room {
+impl Reservation {
     /// Makes the writer responsible for releasing the reservation. Returns its bytes, or zero on a
     /// second call.
-    pub(crate) fn take_back(&self) -> u64 {
-        if self.returned.swap(true, Ordering::AcqRel) { 0 } else { self.bytes }
+    pub(crate) fn hand_to_writer(&self) -> u64 {
+        if self.is_released.swap(true, Ordering::AcqRel) { 0 } else { self.bytes }
     }
 }
 
-impl Drop for Room {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        if !*self.returned.get_mut() {
+        if !*self.is_released.get_mut() {
             self.shared.state.lock().space.reserved -= self.bytes;
-            self.shared.room.notify_waiters();
+            self.shared.space_changed.notify_waiters();
         }
     }
 }
 
-enum Answer {
+enum Decision {
     Granted,
     /// Other reservations hold the space. Retry when their entries are written.
     Wait,
@@ -68,7 +68,7 @@ enum Answer {
 impl Log {
     /// Reserves space for an entry with a payload of this size. May wait for earlier entries to be
     /// written.
-    pub async fn reserve(&self, payload_bytes: usize) -> Result<Room, NoRoom> {
+    pub async fn reserve(&self, payload_bytes: usize) -> Result<Reservation, ReserveError> {
         self.reserve_together([payload_bytes]).await
     }
 
@@ -78,68 +78,72 @@ impl Log {
     pub async fn reserve_together(
         &self,
         payloads: impl IntoIterator<Item = usize>,
-    ) -> Result<Room, NoRoom> {
+    ) -> Result<Reservation, ReserveError> {
         let shared = &self.shared;
         let bytes: u64 = payloads.into_iter().map(record_bytes).sum();
-        let bytes = bytes.min(ROOM_BYTES_MAX);
-        let mut asked = None;
+        let bytes = bytes.min(RESERVATION_BYTES_MAX);
+        let mut awaited_attempt = None;
         loop {
-            let notified = shared.room.notified();
+            let notified = shared.space_changed.notified();
             tokio::pin!(notified);
             // Register before checking, so that no notification is missed.
             notified.as_mut().enable();
-            match shared.ask_for_room(bytes, asked)? {
-                Answer::Granted => {
+            match shared.try_reserve(bytes, awaited_attempt)? {
+                Decision::Granted => {
                     let shared = shared.clone();
-                    return Ok(Room { bytes, returned: AtomicBool::new(false), shared });
+                    return Ok(Reservation { bytes, is_released: AtomicBool::new(false), shared });
                 }
-                Answer::Wait => asked = None,
-                Answer::Prepare(attempt) => asked = Some(attempt),
+                Decision::Wait => awaited_attempt = None,
+                Decision::Prepare(attempt) => awaited_attempt = Some(attempt),
             }
             notified.await;
         }
     }
 }
 
-fn full(reason: String) -> NoRoom {
+fn full(reason: String) -> ReserveError {
     reached(Mark::LogFull);
-    NoRoom::Full { reason }
+    ReserveError::Full { reason }
 }
 
 impl Shared {
-    fn ask_for_room(&self, bytes: u64, asked: Option<u64>) -> Result<Answer, NoRoom> {
+    fn try_reserve(
+        &self,
+        bytes: u64,
+        awaited_attempt: Option<u64>,
+    ) -> Result<Decision, ReserveError> {
         let state = &mut *self.state.lock();
         if let Some(failure) = &state.failure {
-            return Err(NoRoom::Failed(failure.clone()));
+            return Err(ReserveError::Failed(failure.clone()));
         }
         if state.closing {
-            return Err(NoRoom::Failed(LogFailure::Closed));
+            return Err(ReserveError::Failed(LogFailure::Closed));
         }
-        if fires(Site::LogNoRoom) {
-            return Err(full("no room, on purpose".to_owned()));
+        if fires(Site::LogNoSpace) {
+            return Err(full("injected fault: no WAL space".to_owned()));
         }
         let space = &mut state.space;
         let reserve = self.config.reserve_bytes();
         let needed = space.reserved + bytes + reserve;
-        let spare_room = space.spare.as_ref().map(|spare| spare.bytes - DATA_START);
-        if needed <= space.current_left || spare_room.is_some_and(|room| needed <= room) {
+        let spare_bytes = space.spare.as_ref().map(|spare| spare.bytes - DATA_START);
+        if needed <= space.current_left || spare_bytes.is_some_and(|free| needed <= free) {
             space.reserved += bytes;
-            return Ok(Answer::Granted);
+            return Ok(Decision::Granted);
         }
-        if spare_room.is_some_and(|room| bytes + reserve <= room) {
-            return Ok(Answer::Wait);
+        if spare_bytes.is_some_and(|free| bytes + reserve <= free) {
+            return Ok(Decision::Wait);
         }
-        if let Some(attempt) = asked
+        if let Some(attempt) = awaited_attempt
             && space.attempts >= attempt
-            && let Some(reason) = &space.problem
+            && let Some(reason) = &space.last_error
         {
             return Err(full(reason.to_string()));
         }
-        let wanted = (bytes + 2 * reserve + DATA_START).max(self.config.segment_bytes);
-        space.wanted = Some(space.wanted.unwrap_or(0).max(wanted));
+        let requested_bytes = (bytes + 2 * reserve + DATA_START).max(self.config.segment_bytes);
+        space.requested_bytes = Some(space.requested_bytes.unwrap_or(0).max(requested_bytes));
         self.housekeeping.notify_all();
         // An attempt in progress may be for a smaller segment, so wait for one that starts later.
-        let attempt = asked.unwrap_or(space.attempts + 1 + u64::from(space.preparing));
-        Ok(Answer::Prepare(attempt))
+        let attempt = awaited_attempt.unwrap_or(space.attempts + 1 + u64::from(space.preparing));
+        Ok(Decision::Prepare(attempt))
     }
 }

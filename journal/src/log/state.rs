@@ -50,7 +50,7 @@ pub struct LogEntry {
     /// The decoded payload, cached so that recent entries need no decoding.
     pub decoded: Option<Arc<JournalEntry>>,
     /// The space reserved for the entry, released when it is written.
-    pub room: Option<Arc<super::space::Room>>,
+    pub reservation: Option<Arc<super::space::Reservation>>,
 }
 
 /// A group's persistent state other than its entries. Repeated at the start of each segment.
@@ -66,7 +66,7 @@ pub(crate) struct GroupMetadata {
 pub(crate) struct Slot {
     pub term: u64,
     /// Distinguishes an entry from a truncated one with the same index. Zero for recovered entries.
-    pub ticket: u64,
+    pub serial: u64,
     /// The segment's sequence number; zero until the entry is written.
     pub segment: u64,
     pub offset: u32,
@@ -129,14 +129,14 @@ pub(crate) struct Space {
     pub current_left: u64,
     pub spare: Option<Spare>,
     /// The minimum size of the spare that the housekeeper is asked to prepare.
-    pub wanted: Option<u64>,
+    pub requested_bytes: Option<u64>,
     /// Whether the housekeeper is preparing a spare.
     pub preparing: bool,
     /// The number of finished allocation attempts, by which a waiter recognizes the one that it
     /// asked for.
     pub attempts: u64,
     /// Why the last attempt failed, if it did.
-    pub problem: Option<Arc<std::io::Error>>,
+    pub last_error: Option<Arc<std::io::Error>>,
     /// The bytes reserved for entries that are not yet written.
     pub reserved: u64,
 }
@@ -155,7 +155,7 @@ pub(crate) struct State {
     pub closing: bool,
     pub writer_ended: bool,
     pub housekeeper_ended: bool,
-    pub next_ticket: u64,
+    pub next_serial: u64,
     pub cache: Cache,
 }
 
@@ -163,7 +163,7 @@ pub(crate) struct State {
 pub(crate) struct Placed {
     pub group: u32,
     pub index: u64,
-    pub ticket: u64,
+    pub serial: u64,
     pub offset: u32,
 }
 
@@ -173,7 +173,7 @@ pub(crate) struct Cache {
     pub bytes: u64,
     pub order: VecDeque<(u32, u64, u64)>,
     /// An upper bound on the elements of `order` whose entries were truncated or purged.
-    forgotten: usize,
+    stale: usize,
 }
 
 /// The memory charged for a cached entry in addition to its payload.
@@ -190,47 +190,47 @@ impl State {
             };
             for entry in run {
                 let Some(slot) = group.slot_mut(entry.index) else { continue };
-                if slot.ticket != entry.ticket {
+                if slot.serial != entry.serial {
                     continue;
                 }
                 (slot.segment, slot.offset) = (segment, entry.offset);
                 self.cache.bytes += u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
-                self.cache.order.push_back((entry.group, entry.index, entry.ticket));
+                self.cache.order.push_back((entry.group, entry.index, entry.serial));
             }
         }
         while self.cache.bytes > maximum {
-            let Some((group, index, ticket)) = self.cache.order.pop_front() else { break };
-            self.evict(group, index, ticket);
+            let Some((group, index, serial)) = self.cache.order.pop_front() else { break };
+            self.evict(group, index, serial);
         }
     }
 
-    fn evict(&mut self, group: u32, index: u64, ticket: u64) {
+    fn evict(&mut self, group: u32, index: u64, serial: u64) {
         let Some(slot) = self.groups.get_mut(&group).and_then(|group| group.slot_mut(index)) else {
             return;
         };
-        if slot.ticket == ticket && slot.cached.take().is_some() {
+        if slot.serial == serial && slot.cached.take().is_some() {
             self.cache.bytes -= u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
         }
     }
 
     /// Removes truncated or purged entries from the cache's accounting.
-    pub fn forget(&mut self, slots: impl IntoIterator<Item = Slot>) {
+    pub fn uncache(&mut self, slots: impl IntoIterator<Item = Slot>) {
         for slot in slots {
             if slot.segment != 0 && slot.cached.is_some() {
                 self.cache.bytes -= u64::from(slot.payload_bytes) + CACHED_ENTRY_BYTES;
-                self.cache.forgotten += 1;
+                self.cache.stale += 1;
             }
         }
         // Eviction skips stale elements of `order`. Compact the queue when most of it is stale.
-        if self.cache.order.len() > 4096 && self.cache.forgotten > self.cache.order.len() / 2 {
-            self.cache.forgotten = 0;
+        if self.cache.order.len() > 4096 && self.cache.stale > self.cache.order.len() / 2 {
+            self.cache.stale = 0;
             let groups = &self.groups;
-            let live = |(group, index, ticket): &(u32, u64, u64)| {
+            let live = |(group, index, serial): &(u32, u64, u64)| {
                 groups.get(group).is_some_and(|group| {
                     index
                         .checked_sub(group.first)
                         .and_then(|position| group.slots.get(position as usize))
-                        .is_some_and(|slot| slot.ticket == *ticket && slot.cached.is_some())
+                        .is_some_and(|slot| slot.serial == *serial && slot.cached.is_some())
                 })
             };
             self.cache.order.retain(live);

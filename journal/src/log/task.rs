@@ -17,24 +17,24 @@ use super::writer::Writer;
 /// Returns the simulated time that the disk takes for a batch. Requests that arrive during this
 /// time join the batch.
 #[derive(Clone)]
-pub struct Pace(pub Arc<dyn Fn() -> Duration + Send + Sync>);
+pub struct DiskLatency(pub Arc<dyn Fn() -> Duration + Send + Sync>);
 
-impl fmt::Debug for Pace {
+impl fmt::Debug for DiskLatency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Pace")
+        formatter.write_str("DiskLatency")
     }
 }
 
 /// Wakes the writer, whether it is a thread or a task.
 #[derive(Default)]
-pub(crate) struct Bell {
+pub(crate) struct WriterSignal {
     thread: Condvar,
     task: Notify,
 }
 
-impl Bell {
-    pub fn ring(&self, in_task: bool) {
-        match in_task {
+impl WriterSignal {
+    pub fn notify(&self, runs_as_task: bool) {
+        match runs_as_task {
             false => {
                 self.thread.notify_one();
             }
@@ -49,26 +49,26 @@ impl Bell {
 }
 
 /// Writes batches until the WAL is closed or poisoned.
-pub(crate) async fn write(mut writer: Writer, pace: Pace) {
+pub(crate) async fn write(mut writer: Writer, latency: DiskLatency) {
     let shared = writer.shared.clone();
     loop {
-        let (waits, ends) = {
+        let (has_requests, is_stopping) = {
             let state = shared.state.lock();
             (!state.queue.is_empty(), state.closing || state.failure.is_some())
         };
-        if !waits {
-            if ends {
+        if !has_requests {
+            if is_stopping {
                 break;
             }
             shared.wake.task.notified().await;
             continue;
         }
-        tokio::time::sleep((pace.0)()).await;
-        let Some((work, hints)) = writer.wait() else { break };
-        if !writer.write_or_stop(work, hints) {
+        tokio::time::sleep((latency.0)()).await;
+        let Some((work, commit_indexes)) = writer.take_requests() else { break };
+        if !writer.write_or_stop(work, commit_indexes) {
             break;
         }
-        housekeeper::work_off(&shared);
+        housekeeper::run_pending(&shared);
     }
     writer.end();
     shared.state.lock().housekeeper_ended = true;

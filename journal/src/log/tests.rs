@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use runtime::files::{Files, SimulatedFiles};
 
-use super::space::NoRoom;
+use super::space::ReserveError;
 use super::*;
 
 pub(super) const DIRECTORY: &str = "/log";
@@ -38,18 +38,22 @@ pub(super) fn payload(group: u32, id: EntryId, length: usize) -> Bytes {
 
 fn entry(group: u32, term: u64, index: u64, length: usize) -> LogEntry {
     let id = EntryId { term, index };
-    LogEntry { id, payload: payload(group, id, length), decoded: None, room: None }
+    LogEntry { id, payload: payload(group, id, length), decoded: None, reservation: None }
 }
 
 fn append(log: &Log, group: u32, entries: Vec<LogEntry>) -> Result<(), LogFailure> {
     let (sender, receiver) = mpsc::channel();
-    log.append(group, entries, Box::new(move |result| sender.send(result).expect("listened to")));
+    log.append(
+        group,
+        entries,
+        Box::new(move |result| sender.send(result).expect("the receiver is alive")),
+    );
     receiver.recv().expect("the completion is called")
 }
 
 fn wait(request: impl FnOnce(Completion)) -> Result<(), LogFailure> {
     let (sender, receiver) = mpsc::channel();
-    request(Box::new(move |result| sender.send(result).expect("listened to")));
+    request(Box::new(move |result| sender.send(result).expect("the receiver is alive")));
     receiver.recv().expect("the completion is called")
 }
 
@@ -154,7 +158,8 @@ fn group_commit_shares_one_fsync() {
     for index in 0..50 {
         for group in 0..4 {
             let sender = sender.clone();
-            let done: Completion = Box::new(move |result| sender.send(result).expect("heard"));
+            let done: Completion =
+                Box::new(move |result| sender.send(result).expect("the receiver is alive"));
             log.append(group, vec![entry(group, 1, index, 20)], done);
         }
     }
@@ -197,25 +202,26 @@ async fn reservation_fails_on_full_disk_until_space_is_freed() {
     let refused = loop {
         let next = entry(1, 1, index, 1000);
         match log.reserve(next.payload.len()).await {
-            Ok(room) => {
-                let next = LogEntry { room: Some(Arc::new(room)), ..next };
+            Ok(reservation) => {
+                let next = LogEntry { reservation: Some(Arc::new(reservation)), ..next };
                 append(&log, 1, vec![next]).expect("reserved room is there");
                 index += 1;
             }
             Err(refused) => break refused,
         }
     };
-    assert!(matches!(refused, NoRoom::Full { .. }), "{refused:?}");
+    assert!(matches!(refused, ReserveError::Full { .. }), "{refused:?}");
     assert!(index > 20, "most of the segment was used: {index}");
-    assert!(matches!(log.reserve(1000).await, Err(NoRoom::Full { .. })), "still full");
+    assert!(matches!(log.reserve(1000).await, Err(ReserveError::Full { .. })), "still full");
     let vote = StoredVote { term: 2, node: 1, committed: true };
-    wait(|done| log.save_vote(1, vote, done)).expect("the reserve is for this");
+    wait(|done| log.save_vote(1, vote, done)).expect("votes use the segment's reserve");
     assert_eq!(read_all(&log, 1).len() as u64, index, "reads go on");
     files.set_capacity(None);
     for _ in 0..100 {
         let next = entry(1, 1, index, 1000);
-        let room = log.reserve(next.payload.len()).await.expect("there is space again");
-        append(&log, 1, vec![LogEntry { room: Some(Arc::new(room)), ..next }]).expect("appended");
+        let reservation = log.reserve(next.payload.len()).await.expect("there is space again");
+        append(&log, 1, vec![LogEntry { reservation: Some(Arc::new(reservation)), ..next }])
+            .expect("appended");
         index += 1;
     }
     log.close();
@@ -234,7 +240,7 @@ async fn reservation_is_released_on_drop_and_on_write() {
     assert_eq!(log.shared.state.lock().space.reserved, 0);
     let large = log.reserve(1 << 20).await.expect("a larger segment is prepared");
     let mut next = entry(1, 1, 0, 1 << 20);
-    next.room = Some(Arc::new(large));
+    next.reservation = Some(Arc::new(large));
     append(&log, 1, vec![next]).expect("appended");
     assert_eq!(log.shared.state.lock().space.reserved, 0);
     log.close();
@@ -264,7 +270,7 @@ fn recovery_reports_file_and_offset_of_corruption() {
         files.flip_bit(&segments[position], offset, 3);
     }
     // Damage in the last segment is corruption too, if a later batch follows it.
-    let last = segments.last().expect("there is one");
+    let last = segments.last().expect("at least one exists");
     files.flip_bit(last, 4200, 1);
     assert!(matches!(open(&files), Err(OpenError::Corrupt { .. })));
     files.flip_bit(last, 4200, 1);

@@ -26,7 +26,7 @@ use runtime::files::File;
 
 use super::Shared;
 use super::format::{
-    DATA_START, Kind, NOTHING, RecordHeader, SegmentHeader, checksum, record_bytes,
+    DATA_START, KEEP_NONE, RecordHeader, RecordKind, SegmentHeader, checksum, record_bytes,
 };
 use super::segment::{Spare, activate};
 use super::state::{
@@ -70,10 +70,10 @@ pub(crate) struct Writer {
 /// A record to be written.
 struct Record {
     group: u32,
-    kind: Kind,
+    kind: RecordKind,
     id: EntryId,
     payload: Bytes,
-    ticket: u64,
+    serial: u64,
 }
 
 /// One request's records and its completion. The records may span batches and segments; the
@@ -95,10 +95,14 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<(Record, u64)> {
         match self {
             Records::Entries { group, entries } => {
-                let (entry, ticket) = entries.next()?;
-                let room = entry.room.map_or(0, |room| room.take_back());
+                let (entry, serial) = entries.next()?;
+                let reserved_bytes =
+                    entry.reservation.map_or(0, |reservation| reservation.hand_to_writer());
                 let (id, payload) = (entry.id, entry.payload);
-                Some((Record { group: *group, kind: Kind::Entry, id, payload, ticket }, room))
+                Some((
+                    Record { group: *group, kind: RecordKind::Entry, id, payload, serial },
+                    reserved_bytes,
+                ))
             }
             Records::One(record) => Some((record.take()?, 0)),
         }
@@ -158,11 +162,11 @@ impl Batch {
             self.arena.resize(start + padding, 0);
             self.piece(start, start + padding);
         }
-        if record.kind == Kind::Entry {
+        if record.kind == RecordKind::Entry {
             self.placed.push(Placed {
                 group: record.group,
                 index: record.id.index,
-                ticket: record.ticket,
+                serial: record.serial,
                 offset: offset as u32,
             });
         }
@@ -198,8 +202,8 @@ impl Batch {
 impl Writer {
     /// Writes batches until the WAL is closed or poisoned.
     pub fn run(mut self) {
-        while let Some((work, hints)) = self.wait() {
-            if !self.write_or_stop(work, hints) {
+        while let Some((work, commit_indexes)) = self.take_requests() {
+            if !self.write_or_stop(work, commit_indexes) {
                 break;
             }
         }
@@ -207,8 +211,12 @@ impl Writer {
     }
 
     /// Writes the requests. On an error, poisons the WAL, fails the requests and returns false.
-    pub fn write_or_stop(&mut self, work: VecDeque<Request>, hints: HashMap<u32, EntryId>) -> bool {
-        let written = self.write(work, hints);
+    pub fn write_or_stop(
+        &mut self,
+        work: VecDeque<Request>,
+        commit_indexes: HashMap<u32, EntryId>,
+    ) -> bool {
+        let written = self.write(work, commit_indexes);
         self.shared.progress.is_writing.store(false, Ordering::Relaxed);
         let Err((failure, waiting)) = written else { return true };
         // Poison first, so that a caller who sees the error and retries is rejected.
@@ -226,12 +234,12 @@ impl Writer {
         drop(state);
         self.shared.housekeeping.notify_all();
         self.shared.ended.notify_all();
-        self.shared.room.notify_waiters();
+        self.shared.space_changed.notify_waiters();
     }
 
     /// Blocks until requests are queued, and takes them all, with the changed commit indexes.
     /// Returns `None` when the WAL is closing or poisoned.
-    pub fn wait(&mut self) -> Option<(VecDeque<Request>, HashMap<u32, EntryId>)> {
+    pub fn take_requests(&mut self) -> Option<(VecDeque<Request>, HashMap<u32, EntryId>)> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
             if state.closing || state.failure.is_some() {
@@ -244,18 +252,18 @@ impl Writer {
         if work.len() > 1 && fires(Site::LogBatchOfOne) {
             state.queue = work.split_off(1);
         }
-        let hints = std::mem::take(&mut state.committed);
-        Some((work, hints))
+        let commit_indexes = std::mem::take(&mut state.committed);
+        Some((work, commit_indexes))
     }
 
     fn write(
         &mut self,
         work: VecDeque<Request>,
-        hints: HashMap<u32, EntryId>,
+        commit_indexes: HashMap<u32, EntryId>,
     ) -> Result<(), (LogFailure, Vec<Completion>)> {
         let mut batch = std::mem::take(&mut self.batch);
         let mut completions = Vec::with_capacity(work.len());
-        let mut room = 0;
+        let mut reserved_bytes = 0;
         let mut purged = false;
         let mut work = work.into_iter().map(Work::new);
         while let Some(mut item) = work.next() {
@@ -264,8 +272,11 @@ impl Writer {
                 let segment_full =
                     self.end + batch.bytes + size > self.bytes || fires(Site::LogSegmentCut);
                 if segment_full || batch.bytes >= BATCH_BYTES_MAX {
-                    let mut written =
-                        self.write_batch(&batch, std::mem::take(&mut room), &mut completions);
+                    let mut written = self.write_batch(
+                        &batch,
+                        std::mem::take(&mut reserved_bytes),
+                        &mut completions,
+                    );
                     batch.clear();
                     if segment_full && written.is_ok() {
                         written = self.rotate(size);
@@ -276,23 +287,23 @@ impl Writer {
                         return Err((failure, completions));
                     }
                 }
-                room += reserved;
+                reserved_bytes += reserved;
                 let sequence = self.sequence();
                 batch.add(sequence, self.end, &record);
-                self.note(&record);
-                purged |= record.kind == Kind::Purged;
+                self.track_record(&record);
+                purged |= record.kind == RecordKind::Purged;
             }
             completions.extend(item.done);
         }
-        for (group, id) in hints {
+        for (group, id) in commit_indexes {
             let record =
-                Record { group, kind: Kind::Committed, id, payload: Bytes::new(), ticket: 0 };
+                Record { group, kind: RecordKind::Committed, id, payload: Bytes::new(), serial: 0 };
             if self.end + batch.bytes + record_bytes(0) <= self.bytes {
                 batch.add(self.sequence(), self.end, &record);
-                self.note(&record);
+                self.track_record(&record);
             }
         }
-        if let Err(failure) = self.write_batch(&batch, room, &mut completions) {
+        if let Err(failure) = self.write_batch(&batch, reserved_bytes, &mut completions) {
             return Err((failure, completions));
         }
         batch.clear();
@@ -310,8 +321,8 @@ impl Writer {
 
     /// Updates the segment's highest indexes or the group's metadata for a record that joins the
     /// batch.
-    fn note(&mut self, record: &Record) {
-        if record.kind == Kind::Entry {
+    fn track_record(&mut self, record: &Record) {
+        if record.kind == RecordKind::Entry {
             if let Some(segment) = self.segments.last_mut() {
                 let highest = segment.highest.entry(record.group).or_insert(0);
                 *highest = (*highest).max(record.id.index);
@@ -320,12 +331,12 @@ impl Writer {
         }
         let metadata = self.metadata.entry(record.group).or_default();
         match record.kind {
-            Kind::Entry => {}
-            Kind::Vote => metadata.vote = StoredVote::decode(record.id.term, &record.payload),
-            Kind::Purged => metadata.purged = Some(record.id),
-            Kind::Committed => metadata.committed = Some(record.id),
-            Kind::Snapshot => metadata.snapshot = Some(record.payload.clone()),
-            Kind::Truncate | Kind::Checkpoint => {}
+            RecordKind::Entry => {}
+            RecordKind::Vote => metadata.vote = StoredVote::decode(record.id.term, &record.payload),
+            RecordKind::Purged => metadata.purged = Some(record.id),
+            RecordKind::Committed => metadata.committed = Some(record.id),
+            RecordKind::Snapshot => metadata.snapshot = Some(record.payload.clone()),
+            RecordKind::Truncate | RecordKind::Checkpoint => {}
         }
     }
 
@@ -333,7 +344,7 @@ impl Writer {
     fn write_batch(
         &mut self,
         batch: &Batch,
-        room: u64,
+        reserved_bytes: u64,
         completions: &mut Vec<Completion>,
     ) -> Result<(), LogFailure> {
         if batch.bytes > 0 {
@@ -348,11 +359,11 @@ impl Writer {
         {
             let mut state = self.shared.state.lock();
             state.written(&batch.placed, sequence, self.shared.config.cache_bytes);
-            state.space.reserved -= room;
+            state.space.reserved -= reserved_bytes;
             state.space.current_left = self.bytes - self.end;
         }
-        if room > 0 {
-            self.shared.room.notify_waiters();
+        if reserved_bytes > 0 {
+            self.shared.space_changed.notify_waiters();
         }
         for done in completions.drain(..) {
             done(Ok(()));
@@ -369,7 +380,7 @@ impl Writer {
                 // batch was acknowledged, so it is safe to write the same bytes again.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     let mut state = self.shared.state.lock();
-                    if state.closing || self.shared.in_task {
+                    if state.closing || self.shared.runs_as_task {
                         return Err(self.failure("write", error));
                     }
                     self.shared.rotation.wait_for(&mut state, FULL_DISK_PAUSE);
@@ -440,28 +451,28 @@ impl Writer {
         let mut groups: Vec<_> = self.metadata.iter().collect();
         groups.sort_by_key(|(group, _)| **group);
         for (group, metadata) in groups {
-            let record = |kind, id, payload| Record { group: *group, kind, id, payload, ticket: 0 };
+            let record = |kind, id, payload| Record { group: *group, kind, id, payload, serial: 0 };
             if let Some(vote) = metadata.vote {
                 let id = EntryId { term: vote.term, index: 0 };
-                records.push(record(Kind::Vote, id, vote.encode()));
+                records.push(record(RecordKind::Vote, id, vote.encode()));
             }
             if let Some(snapshot) = &metadata.snapshot {
-                records.push(record(Kind::Snapshot, EntryId::default(), snapshot.clone()));
+                records.push(record(RecordKind::Snapshot, EntryId::default(), snapshot.clone()));
             }
             if let Some(purged) = metadata.purged {
-                records.push(record(Kind::Purged, purged, Bytes::new()));
+                records.push(record(RecordKind::Purged, purged, Bytes::new()));
             }
             if let Some(committed) = metadata.committed {
-                records.push(record(Kind::Committed, committed, Bytes::new()));
+                records.push(record(RecordKind::Committed, committed, Bytes::new()));
             }
         }
         let id = EntryId::default();
         records.push(Record {
             group: 0,
-            kind: Kind::Checkpoint,
+            kind: RecordKind::Checkpoint,
             id,
             payload: Bytes::new(),
-            ticket: 0,
+            serial: 0,
         });
         records
     }
@@ -472,24 +483,25 @@ impl Writer {
             if let Some(spare) = state.space.spare.take_if(|spare| spare.bytes >= needed) {
                 return Ok(spare);
             }
-            let wanted = needed.max(self.shared.config.segment_bytes);
-            state.space.wanted = Some(state.space.wanted.unwrap_or(0).max(wanted));
+            let requested_bytes = needed.max(self.shared.config.segment_bytes);
+            state.space.requested_bytes =
+                Some(state.space.requested_bytes.unwrap_or(0).max(requested_bytes));
             self.shared.housekeeping.notify_all();
             let attempts = state.space.attempts;
-            if self.shared.in_task {
+            if self.shared.runs_as_task {
                 parking_lot::MutexGuard::unlocked(&mut state, || {
-                    super::housekeeper::work_off(&self.shared);
+                    super::housekeeper::run_pending(&self.shared);
                 });
-            } else if state.space.problem.is_some() {
+            } else if state.space.last_error.is_some() {
                 self.shared.rotation.wait_for(&mut state, FULL_DISK_PAUSE);
             } else {
                 self.shared.rotation.wait(&mut state);
             }
             // Keep waiting on a full disk. Any other error is permanent.
             if state.space.attempts > attempts
-                && let Some(error) = &state.space.problem
+                && let Some(error) = &state.space.last_error
                 && (state.closing
-                    || self.shared.in_task
+                    || self.shared.runs_as_task
                     || error.kind() != io::ErrorKind::StorageFull)
             {
                 let (file, error) = (self.path.clone(), error.clone());
@@ -505,9 +517,10 @@ impl Writer {
         let space = &mut state.space;
         let half_used = self.end > self.bytes / 2;
         // After a failed allocation, only a request that needs the space retries.
-        let idle = space.wanted.is_none() && !space.preparing && space.problem.is_none();
+        let idle =
+            space.requested_bytes.is_none() && !space.preparing && space.last_error.is_none();
         if half_used && idle && space.spare.is_none() {
-            space.wanted = Some(self.shared.config.segment_bytes);
+            space.requested_bytes = Some(self.shared.config.segment_bytes);
             self.shared.housekeeping.notify_all();
         }
     }
@@ -544,7 +557,7 @@ impl Writer {
 impl Work {
     fn new(request: Request) -> Work {
         let single = |group, kind, id, payload, done| Work {
-            records: Records::One(Some(Record { group, kind, id, payload, ticket: 0 })),
+            records: Records::One(Some(Record { group, kind, id, payload, serial: 0 })),
             done,
         };
         match request {
@@ -553,18 +566,18 @@ impl Work {
                 Work { records: Records::Entries { group, entries }, done: Some(done) }
             }
             Request::Truncate { group, keep } => {
-                let id = keep.unwrap_or(EntryId { term: 0, index: NOTHING });
-                single(group, Kind::Truncate, id, Bytes::new(), None)
+                let id = keep.unwrap_or(EntryId { term: 0, index: KEEP_NONE });
+                single(group, RecordKind::Truncate, id, Bytes::new(), None)
             }
             Request::Vote { group, vote, done } => {
                 let id = EntryId { term: vote.term, index: 0 };
-                single(group, Kind::Vote, id, vote.encode(), Some(done))
+                single(group, RecordKind::Vote, id, vote.encode(), Some(done))
             }
             Request::Purge { group, upto, done } => {
-                single(group, Kind::Purged, upto, Bytes::new(), Some(done))
+                single(group, RecordKind::Purged, upto, Bytes::new(), Some(done))
             }
             Request::Snapshot { group, payload, done } => {
-                single(group, Kind::Snapshot, EntryId::default(), payload, Some(done))
+                single(group, RecordKind::Snapshot, EntryId::default(), payload, Some(done))
             }
         }
     }

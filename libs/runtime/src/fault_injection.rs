@@ -7,7 +7,7 @@
 //! injected, and the calls compile to nothing.
 
 /// Whether this build can inject faults.
-pub const POSSIBLE: bool = cfg!(debug_assertions);
+pub const ENABLED: bool = cfg!(debug_assertions);
 
 /// A place in the code at which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,15 +17,15 @@ pub enum Site {
     /// The WAL switches to the next segment although the current one has space.
     LogSegmentCut,
     /// A WAL reservation fails as if the disk were full.
-    LogNoRoom,
+    LogNoSpace,
     /// A connection between nodes breaks with unsent frames.
     LinkBreaks,
     /// An adjudicator rejects a request to close a timestamp, as if overloaded.
-    PromiseRefused,
+    CloseTimestampRejected,
     /// An adjudicator delays the outcome of a commit.
     OutcomeLate,
     /// An adjudicator discards the result of `Journal::lead` and calls it again.
-    LeadAgain,
+    LeadRetried,
     /// The crossbar postpones a delivery to storage.
     DeliveryLate,
     /// Storage applies a delivery in several batches.
@@ -36,11 +36,11 @@ impl Site {
     pub const ALL: [Site; 9] = [
         Site::LogBatchOfOne,
         Site::LogSegmentCut,
-        Site::LogNoRoom,
+        Site::LogNoSpace,
         Site::LinkBreaks,
-        Site::PromiseRefused,
+        Site::CloseTimestampRejected,
         Site::OutcomeLate,
-        Site::LeadAgain,
+        Site::LeadRetried,
         Site::DeliveryLate,
         Site::DeliverySplit,
     ];
@@ -50,11 +50,13 @@ impl Site {
         match self {
             Site::LogBatchOfOne => "buggify: log: a batch of one",
             Site::LogSegmentCut => "buggify: log: a segment ends early",
-            Site::LogNoRoom => "buggify: log: no room",
+            Site::LogNoSpace => "buggify: log: no space",
             Site::LinkBreaks => "buggify: transport: a connection breaks",
-            Site::PromiseRefused => "buggify: adjudicator: a promise is refused",
+            Site::CloseTimestampRejected => {
+                "buggify: adjudicator: a request to close a timestamp is rejected"
+            }
             Site::OutcomeLate => "buggify: adjudicator: an outcome is late",
-            Site::LeadAgain => "buggify: adjudicator: asks twice to lead",
+            Site::LeadRetried => "buggify: adjudicator: asks twice to lead",
             Site::DeliveryLate => "buggify: crossbar: a delivery is late",
             Site::DeliverySplit => "buggify: storage: a delivery is split",
         }
@@ -71,7 +73,7 @@ pub enum Mark {
     PeerSilent,
     LinkBroken,
     CommitWaits,
-    PromiseRefused,
+    CloseTimestampRejected,
     DeliveryInParts,
     VersionsCollected,
 }
@@ -85,7 +87,7 @@ impl Mark {
         Mark::PeerSilent,
         Mark::LinkBroken,
         Mark::CommitWaits,
-        Mark::PromiseRefused,
+        Mark::CloseTimestampRejected,
         Mark::DeliveryInParts,
         Mark::VersionsCollected,
     ];
@@ -93,13 +95,13 @@ impl Mark {
     pub fn name(self) -> &'static str {
         match self {
             Mark::LogSegmentStarted => "log: a segment was started",
-            Mark::LogSegmentRemoved => "log: a segment was given back",
-            Mark::LogTailCut => "log: an unfinished end was cut",
-            Mark::LogFull => "log: an entry found no room",
+            Mark::LogSegmentRemoved => "log: a segment was removed",
+            Mark::LogTailCut => "log: a torn tail was truncated",
+            Mark::LogFull => "log: a reservation failed",
             Mark::PeerSilent => "transport: a peer fell silent",
             Mark::LinkBroken => "transport: a connection broke",
-            Mark::CommitWaits => "adjudicator: a commit waited for its time",
-            Mark::PromiseRefused => "crossbar: a promise was refused",
+            Mark::CommitWaits => "adjudicator: a commit waited for the clock",
+            Mark::CloseTimestampRejected => "crossbar: a request to close a timestamp was rejected",
             Mark::DeliveryInParts => "storage: a delivery was taken in parts",
             Mark::VersionsCollected => "storage: versions were collected",
         }
@@ -108,28 +110,28 @@ impl Mark {
 
 /// Decides which faults fire, and records coverage. It is called often and from any thread, so it
 /// must be fast.
-pub trait Mischief: Send + Sync {
+pub trait FaultInjector: Send + Sync {
     fn fires(&self, site: Site) -> bool;
     fn reached(&self, mark: Mark);
 }
 
-static INSTALLED: std::sync::OnceLock<Box<dyn Mischief>> = std::sync::OnceLock::new();
+static INSTALLED: std::sync::OnceLock<Box<dyn FaultInjector>> = std::sync::OnceLock::new();
 
 /// Installs the injector for the rest of the process. Returns false if one is already installed.
-pub fn install(mischief: Box<dyn Mischief>) -> bool {
-    INSTALLED.set(mischief).is_ok()
+pub fn install(injector: Box<dyn FaultInjector>) -> bool {
+    INSTALLED.set(injector).is_ok()
 }
 
 /// Whether to inject the fault on this call.
 #[inline]
 pub fn fires(site: Site) -> bool {
-    POSSIBLE && INSTALLED.get().is_some_and(|mischief| mischief.fires(site))
+    ENABLED && INSTALLED.get().is_some_and(|injector| injector.fires(site))
 }
 
 /// Records that the code path was executed.
 #[inline]
 pub fn reached(mark: Mark) {
-    if POSSIBLE && let Some(mischief) = INSTALLED.get() {
-        mischief.reached(mark);
+    if ENABLED && let Some(injector) = INSTALLED.get() {
+        injector.reached(mark);
     }
 }

@@ -18,7 +18,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use simulated::{SimulatedFiles, SimulatedUse};
+pub use simulated::{IoCounters, SimulatedFiles};
 pub use system::SystemFiles;
 
 /// A file system.

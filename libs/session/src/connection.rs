@@ -97,7 +97,7 @@ fn message_bytes(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
 
 /// Whether a query processor can act on `bytes`: they start with a complete message or an invalid
 /// header.
-pub fn is_message(bytes: &[u8]) -> bool {
+pub fn has_complete_message(bytes: &[u8]) -> bool {
     match message_bytes(bytes) {
         Ok(size) => size.is_some_and(|size| bytes.len() > size),
         Err(_) => true,
@@ -166,7 +166,7 @@ impl ClientConnection {
 
     /// Returns the unused part of [`ClientConnection::take_input`] to the front of the input
     /// buffer.
-    pub fn put_back(&mut self, mut bytes: BytesMut) {
+    pub fn restore_input(&mut self, mut bytes: BytesMut) {
         if !bytes.is_empty() {
             bytes.extend_from_slice(&self.input);
             self.input = bytes;
@@ -268,7 +268,7 @@ impl ClientConnection {
 
     /// Discards the output after `position`. Returns false, and discards nothing, if part of it has
     /// been sent.
-    pub fn take_back(&mut self, position: u64) -> bool {
+    pub fn discard_output_since(&mut self, position: u64) -> bool {
         let Some(unsent) = self.unsent_since(position) else { return false };
         let kept = self.output.len() - unsent.len();
         self.output.truncate(kept);

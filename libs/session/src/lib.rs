@@ -13,7 +13,7 @@ pub mod verifier;
 
 pub use cancel::{CancelKey, CancelRegistry, SessionHandle, StopReason, process_ids};
 pub use connection::{ByteStream, ClientConnection};
-pub use route::{ManagedProcessor, ProcessorView, Route, Trouble};
+pub use route::{ManagedProcessor, ProcessorFault, ProcessorView, Route};
 pub use state::{
     HeldCursor, LastStatement, LiteralDateOrder, LiteralSettings, PreparedStatement, ResultColumn,
     SessionState, TemporaryState,
@@ -43,13 +43,13 @@ pub trait QueryProcessor: Send + Sync {
         connection: Box<ClientConnection>,
         state: Box<SessionState>,
         handle: SessionHandle,
-        greet: Greet,
+        session_start: SessionStart,
     ) -> BoxFuture<Served>;
 }
 
 /// Whether a session has just been authenticated or comes from another query processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Greet {
+pub enum SessionStart {
     NewSession,
     Resumed,
 }
@@ -71,7 +71,7 @@ pub struct RoleCredentials {
 
 /// The attributes of a database that decide whether a given role may connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DatabaseTerms {
+pub struct DatabaseAccess {
     pub oid: types::Oid,
     pub accepts_connections: bool,
     /// The role has the CONNECT privilege.
@@ -94,5 +94,5 @@ pub trait Directory: Send + Sync {
         &self,
         name: &str,
         role: types::Oid,
-    ) -> BoxFuture<Result<Option<DatabaseTerms>, types::SqlError>>;
+    ) -> BoxFuture<Result<Option<DatabaseAccess>, types::SqlError>>;
 }

@@ -19,11 +19,11 @@ pub trait Route: Send + Sync {
 
 /// Why a query processor must be replaced before it reaches its maximum age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum ProcessorFault {
     /// It has exceeded its memory limit, but is still serving.
-    Large,
+    OverMemoryLimit,
     /// Its process has exited.
-    Dead,
+    Exited,
 }
 
 /// Identifies a query processor to operators.
@@ -52,7 +52,7 @@ pub trait ManagedProcessor: QueryProcessor {
     fn retire(&self) {}
 
     /// Resolves with the next fault that has not been reported yet.
-    fn trouble(&self) -> BoxFuture<Trouble> {
+    fn next_fault(&self) -> BoxFuture<ProcessorFault> {
         Box::pin(std::future::pending())
     }
 

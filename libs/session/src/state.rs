@@ -51,12 +51,12 @@ pub struct SessionState {
     pub random: Option<u64>,
     pub last_statement: Option<LastStatement>,
     /// `None` in an internal session.
-    pub server: Option<ServerFacts>,
+    pub server: Option<ServerInfo>,
 }
 
 /// Properties of the gateway that admitted a session. Times are microseconds since 2000-01-01 UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServerFacts {
+pub struct ServerInfo {
     pub address: SocketAddr,
     pub started_at: i64,
     /// When certificates and access rules were last loaded.

@@ -69,7 +69,7 @@ pub(crate) struct Configs {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
     /// The client configuration for dialing an address whose node id is unknown.
-    pub stranger: Arc<ClientConfig>,
+    pub any_node_client: Arc<ClientConfig>,
 }
 
 /// Accepts any server certificate that the cluster's CA has signed, regardless of its name.
@@ -226,7 +226,7 @@ fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(of_chain)
     };
-    let mut stranger = client()?
+    let mut any_node_client = client()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(any_node))
         .with_client_auth_cert(chain.clone(), key.clone_key())
@@ -236,7 +236,8 @@ fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
         .with_client_auth_cert(chain, key)
         .map_err(of_chain)?;
     client.resumption = rustls::client::Resumption::disabled();
-    stranger.resumption = rustls::client::Resumption::disabled();
-    let (server, client, stranger) = (Arc::new(server), Arc::new(client), Arc::new(stranger));
-    Ok(Configs { roots, server, client, stranger })
+    any_node_client.resumption = rustls::client::Resumption::disabled();
+    let (server, client, any_node_client) =
+        (Arc::new(server), Arc::new(client), Arc::new(any_node_client));
+    Ok(Configs { roots, server, client, any_node_client })
 }

@@ -109,8 +109,8 @@ pub struct TransportConfig {
     pub backoff_first: Duration,
     pub backoff_max: Duration,
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
-    pub detours: HashMap<String, String>,
-    pub dismissals: Arc<Dismissals>,
+    pub address_overrides: HashMap<String, String>,
+    pub decommissioned: Arc<DecommissionedNodes>,
     /// Sent to peers while this node has no cluster and is about to create one.
     pub claim: Arc<crate::discovery::Claim>,
     /// Replaces TCP for connections to other clusters, in simulations.
@@ -119,16 +119,16 @@ pub struct TransportConfig {
 
 /// The nodes that were permanently removed from the cluster. Their handshakes are rejected, and the
 /// rejection tells a node that it has been decommissioned.
-pub struct Dismissals {
+pub struct DecommissionedNodes {
     nodes: RwLock<BTreeSet<u64>>,
-    /// Every node that has been given an address, including dismissed ones.
+    /// Every node that has been given an address, including decommissioned ones.
     known: RwLock<BTreeSet<u64>>,
     own: watch::Sender<bool>,
 }
 
-impl Default for Dismissals {
-    fn default() -> Dismissals {
-        Dismissals {
+impl Default for DecommissionedNodes {
+    fn default() -> DecommissionedNodes {
+        DecommissionedNodes {
             nodes: RwLock::default(),
             known: RwLock::default(),
             own: watch::Sender::new(false),
@@ -136,7 +136,7 @@ impl Default for Dismissals {
     }
 }
 
-impl Dismissals {
+impl DecommissionedNodes {
     /// Rejects the node's handshakes from now on, unless it connects as a non-member.
     pub fn add(&self, node: u64) {
         self.nodes.write().insert(node);
@@ -150,13 +150,13 @@ impl Dismissals {
         self.known.write().insert(node);
     }
 
-    /// Whether all known ids that share the node's certificate were dismissed. Otherwise a
-    /// decommissioned node could connect again by claiming a successor id.
+    /// Whether all known ids that share the node's certificate are decommissioned. Otherwise a
+    /// removed node could connect again by claiming a successor id.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
-        let (dismissed, known) = (self.nodes.read(), self.known.read());
-        dismissed.iter().any(shares_certificate)
-            && !known.difference(&dismissed).any(shares_certificate)
+        let (removed, known) = (self.nodes.read(), self.known.read());
+        removed.iter().any(shares_certificate)
+            && !known.difference(&removed).any(shares_certificate)
     }
 
     /// Records that a peer has rejected this node as decommissioned.
@@ -182,8 +182,8 @@ impl TransportConfig {
             write_timeout: Duration::from_secs(10),
             backoff_first: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),
-            detours: HashMap::new(),
-            dismissals: Arc::default(),
+            address_overrides: HashMap::new(),
+            decommissioned: Arc::default(),
             claim: Arc::default(),
             remote_sockets: None,
         }

@@ -14,8 +14,8 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 
 use crate::config::{Class, HANDSHAKES_MAX, Security, TransportConfig};
-use crate::handshake::{self, Accepted, Failure};
-use crate::hello::TurnedAway;
+use crate::handshake::{self, Accepted, DialError};
+use crate::hello::RejectCode;
 
 /// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -103,15 +103,16 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
             Security::Insecure => handshake::on_loopback(stream),
             Security::Tls(_) => Ok(stream),
         };
-        let greeted =
-            async { handshake::introduce(config, Box::new(stream?), 0, Class::Control).await };
-        match greeted.await {
-            Err(Failure::TurnedAway { code: TurnedAway::NoCluster, reason, .. }) => {
+        let handshaking = async {
+            handshake::handshake_as_dialer(config, Box::new(stream?), 0, Class::Control).await
+        };
+        match handshaking.await {
+            Err(DialError::Rejected { code: RejectCode::NoCluster, reason, .. }) => {
                 let claim =
                     reason.split_once(CLAIM_PREFIX).and_then(|(_, claim)| claim.parse().ok());
                 claim.map_or(Presence::Waiting, Presence::Creating)
             }
-            Ok(_) | Err(Failure::TurnedAway { .. }) => Presence::Member,
+            Ok(_) | Err(DialError::Rejected { .. }) => Presence::Member,
             Err(failure) => Presence::Unknown(failure.to_string()),
         }
     };

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::config::Class;
 use crate::frame::{FailureCode, Frame, FrameError};
-use crate::hello::{Answer, Hello, Identity, TurnedAway};
+use crate::hello::{Hello, HelloReply, Identity, RejectCode};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -105,12 +105,12 @@ fn hello_matches_golden_bytes_and_ignores_trailing_fields() {
     longer.extend_from_slice(b"from the future");
     assert_eq!(Hello::decode(&longer), Some(hello));
     assert_eq!(Hello::decode(&longer[..10]), None);
-    let welcome = Answer::Welcome { version: 2, node: 4 };
-    assert_eq!(hex(&welcome.encode()), "0f000000514e54500002000400000000000000");
-    let away = Answer::TurnedAway { code: TurnedAway::Cluster, reason: "no".into() };
-    assert_eq!(hex(&away.encode()), "08000000514e545001026e6f");
-    for answer in [welcome, away] {
-        assert_eq!(Answer::decode(&answer.encode()[4..]), Some(answer));
+    let accepted = HelloReply::Accepted { version: 2, node: 4 };
+    assert_eq!(hex(&accepted.encode()), "0f000000514e54500002000400000000000000");
+    let rejected = HelloReply::Rejected { code: RejectCode::Cluster, reason: "no".into() };
+    assert_eq!(hex(&rejected.encode()), "08000000514e545001026e6f");
+    for reply in [accepted, rejected] {
+        assert_eq!(HelloReply::decode(&reply.encode()[4..]), Some(reply));
     }
 }
 
@@ -126,15 +126,15 @@ fn handshake_negotiates_adjacent_versions_only() {
         to: 1,
     };
     let here = identity(1, 1, 2);
-    let turned_away = |hello: &Hello| match here.judge(hello) {
-        Answer::TurnedAway { code, .. } => Some(code),
-        Answer::Welcome { .. } => None,
+    let reject_code = |hello: &Hello| match here.reply_to(hello) {
+        HelloReply::Rejected { code, .. } => Some(code),
+        HelloReply::Accepted { .. } => None,
     };
-    assert_eq!(here.judge(&hello(2, 3)), Answer::Welcome { version: 2, node: 1 });
-    assert_eq!(here.judge(&hello(1, 1)), Answer::Welcome { version: 1, node: 1 });
-    assert_eq!(turned_away(&hello(3, 4)), Some(TurnedAway::Version));
-    assert_eq!(turned_away(&hello(0, 0)), Some(TurnedAway::Version));
-    assert_eq!(turned_away(&Hello { cluster: [2; 16], ..hello(1, 2) }), Some(TurnedAway::Cluster));
-    assert_eq!(turned_away(&Hello { to: 9, ..hello(1, 2) }), Some(TurnedAway::Node));
-    assert_eq!(turned_away(&Hello { from: 1, ..hello(1, 2) }), Some(TurnedAway::Node));
+    assert_eq!(here.reply_to(&hello(2, 3)), HelloReply::Accepted { version: 2, node: 1 });
+    assert_eq!(here.reply_to(&hello(1, 1)), HelloReply::Accepted { version: 1, node: 1 });
+    assert_eq!(reject_code(&hello(3, 4)), Some(RejectCode::Version));
+    assert_eq!(reject_code(&hello(0, 0)), Some(RejectCode::Version));
+    assert_eq!(reject_code(&Hello { cluster: [2; 16], ..hello(1, 2) }), Some(RejectCode::Cluster));
+    assert_eq!(reject_code(&Hello { to: 9, ..hello(1, 2) }), Some(RejectCode::Node));
+    assert_eq!(reject_code(&Hello { from: 1, ..hello(1, 2) }), Some(RejectCode::Node));
 }

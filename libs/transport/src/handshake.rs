@@ -16,18 +16,18 @@ use tokio::time::Instant;
 
 use crate::certificates::{is_of_node, server_name};
 use crate::config::{Class, Security, TransportConfig};
-use crate::hello::{Answer, HELLO_BYTES_MAX, Hello, OTHER_CLUSTER, TurnedAway};
+use crate::hello::{HELLO_BYTES_MAX, Hello, HelloReply, OTHER_CLUSTER, RejectCode};
 use crate::revocation::{is_revoked, until_revoked};
 use crate::sockets::{Io, Sockets};
 
 /// A connection that has completed the handshake.
-pub(crate) struct Introduced {
+pub(crate) struct Established {
     pub io: Box<dyn Io>,
     pub node: u64,
     pub class: Class,
     pub version: u16,
     /// The dialer is not a member of the acceptor's cluster.
-    pub is_stranger: bool,
+    pub is_non_member: bool,
     /// The dialer is a member of another cluster.
     pub is_remote: bool,
     /// The time from sending the hello to receiving the reply. Zero on the accepting side.
@@ -36,37 +36,37 @@ pub(crate) struct Introduced {
 
 /// Why dialing a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum DialError {
     Broken(String),
     /// One side does not trust the other's certificate.
     Certificate(String),
-    TurnedAway {
-        code: TurnedAway,
+    Rejected {
+        code: RejectCode,
         by: u64,
         reason: String,
     },
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for DialError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Broken(reason) => formatter.write_str(reason),
-            Failure::Certificate(reason) => write!(
+            DialError::Broken(reason) => formatter.write_str(reason),
+            DialError::Certificate(reason) => write!(
                 formatter,
                 "{reason}: one side does not trust the other's certificate; all nodes need \
                  certificates from the same CA (quorate cert create-node)"
             ),
             // The dialer did not know the id of the node at this address.
-            Failure::TurnedAway { by: 0, reason, .. } => write!(formatter, "rejected: {reason}"),
-            Failure::TurnedAway { by, reason, .. } => {
+            DialError::Rejected { by: 0, reason, .. } => write!(formatter, "rejected: {reason}"),
+            DialError::Rejected { by, reason, .. } => {
                 write!(formatter, "rejected by node {by}: {reason}")
             }
         }
     }
 }
 
-impl Failure {
-    fn of(node: u64, error: &io::Error) -> Failure {
+impl DialError {
+    fn of(node: u64, error: &io::Error) -> DialError {
         let reason = match node {
             0 => error.to_string(),
             node => format!("node {node}: {error}"),
@@ -74,27 +74,27 @@ impl Failure {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match tls {
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
-                Failure::Certificate(reason)
+                DialError::Certificate(reason)
             }
-            _ => Failure::Broken(reason),
+            _ => DialError::Broken(reason),
         }
     }
 
     /// Whether retrying is pointless until an operator intervenes.
-    pub fn is_final(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         match self {
-            Failure::Broken(_) => false,
-            Failure::Certificate(_) => true,
-            Failure::TurnedAway { code, .. } => {
-                !matches!(code, TurnedAway::Busy | TurnedAway::NoCluster)
+            DialError::Broken(_) => false,
+            DialError::Certificate(_) => true,
+            DialError::Rejected { code, .. } => {
+                !matches!(code, RejectCode::Busy | RejectCode::NoCluster)
             }
         }
     }
 }
 
-impl From<String> for Failure {
-    fn from(reason: String) -> Failure {
-        Failure::Broken(reason)
+impl From<String> for DialError {
+    fn from(reason: String) -> DialError {
+        DialError::Broken(reason)
     }
 }
 
@@ -121,12 +121,13 @@ pub(crate) async fn dial(
     address: &str,
     node: u64,
     class: Class,
-) -> Result<Introduced, Failure> {
-    let connecting =
-        async { introduce(config, connect(config, sockets, address).await?, node, class).await };
+) -> Result<Established, DialError> {
+    let connecting = async {
+        handshake_as_dialer(config, connect(config, sockets, address).await?, node, class).await
+    };
     match tokio::time::timeout(config.handshake_timeout, connecting).await {
-        Ok(introduced) => introduced,
-        Err(_) => Err(Failure::Broken(format!("{address} did not answer in time"))),
+        Ok(established) => established,
+        Err(_) => Err(DialError::Broken(format!("{address} did not answer in time"))),
     }
 }
 
@@ -149,20 +150,20 @@ pub(crate) async fn connect(
 }
 
 /// Runs the dialer's side of TLS and the hello, on a direct or relayed connection.
-pub(crate) async fn introduce(
+pub(crate) async fn handshake_as_dialer(
     config: &TransportConfig,
     stream: Box<dyn Io>,
     node: u64,
     class: Class,
-) -> Result<Introduced, Failure> {
-    let failed = |error: io::Error| Failure::of(node, &error);
+) -> Result<Established, DialError> {
+    let failed = |error: io::Error| DialError::of(node, &error);
     let mut certificate = None;
     let io: Box<dyn Io> = match &config.security {
         Security::Insecure => stream,
         Security::Tls(store) => {
             let configs = store.configs();
             // Node id 0 accepts whichever node is at the address.
-            let config = if node == 0 { &configs.stranger } else { &configs.client };
+            let config = if node == 0 { &configs.any_node_client } else { &configs.client };
             let connector = tokio_rustls::TlsConnector::from(config.clone());
             let stream = connector.connect(server_name(node), stream).await.map_err(failed)?;
             let chain = stream.get_ref().1.peer_certificates();
@@ -171,28 +172,28 @@ pub(crate) async fn introduce(
         }
     };
     if is_revoked(&config.security, certificate.as_ref()) {
-        return Err(Failure::Broken("the peer's certificate has been revoked".to_owned()));
+        return Err(DialError::Broken("the peer's certificate has been revoked".to_owned()));
     }
     let io = until_revoked(&config.security, certificate.clone(), io);
-    greet(config, io, certificate, node, class).await
+    send_hello(config, io, certificate, node, class).await
 }
 
 /// Whether this node dials as a non-member: it has no cluster yet, or belongs to another one.
-fn is_stranger(config: &TransportConfig, node: u64) -> bool {
+fn is_non_member(config: &TransportConfig, node: u64) -> bool {
     [[0; 16], OTHER_CLUSTER].contains(&config.identity.cluster) && node == 0
 }
 
 /// Sends the hello and validates the reply.
-async fn greet(
+async fn send_hello(
     config: &TransportConfig,
     mut io: Box<dyn Io>,
     certificate: Option<CertificateDer<'static>>,
     node: u64,
     class: Class,
-) -> Result<Introduced, Failure> {
-    let failed = |error: io::Error| Failure::of(node, &error);
+) -> Result<Established, DialError> {
+    let failed = |error: io::Error| DialError::of(node, &error);
     let identity = &config.identity;
-    let is_stranger = is_stranger(config, node);
+    let is_non_member = is_non_member(config, node);
     let hello = Hello {
         oldest: identity.oldest,
         newest: identity.newest,
@@ -204,36 +205,44 @@ async fn greet(
     let begun = Instant::now();
     io.write_all(&hello.encode()).await.map_err(failed)?;
     io.flush().await.map_err(failed)?;
-    let answer = read_message(&mut *io).await.map_err(failed)?;
+    let reply = read_message(&mut *io).await.map_err(failed)?;
     let round_trip = begun.elapsed();
-    match Answer::decode(&answer) {
+    match HelloReply::decode(&reply) {
         // A non-member learns the peer's id only from the reply, so the certificate's name is
         // checked here.
-        Some(Answer::Welcome { node: there, .. })
-            if is_stranger
+        Some(HelloReply::Accepted { node: there, .. })
+            if is_non_member
                 && matches!(config.security, Security::Tls(_))
                 && !certificate.is_some_and(|certificate| is_of_node(&certificate, there)) =>
         {
-            Err(Failure::Broken(format!("the certificate does not belong to node {there}")))
+            Err(DialError::Broken(format!("the certificate does not belong to node {there}")))
         }
-        Some(Answer::Welcome { version, node: there })
-            if (there == node || is_stranger)
+        Some(HelloReply::Accepted { version, node: there })
+            if (there == node || is_non_member)
                 && (identity.oldest..=identity.newest).contains(&version) =>
         {
             let is_remote = identity.cluster == OTHER_CLUSTER;
-            Ok(Introduced { io, node: there, class, version, is_stranger, is_remote, round_trip })
+            Ok(Established {
+                io,
+                node: there,
+                class,
+                version,
+                is_non_member,
+                is_remote,
+                round_trip,
+            })
         }
-        Some(Answer::Welcome { node: there, version }) => {
+        Some(HelloReply::Accepted { node: there, version }) => {
             let reason = format!("node {node}: node {there} answered with version {version}");
-            Err(Failure::Broken(reason))
+            Err(DialError::Broken(reason))
         }
-        Some(Answer::TurnedAway { code, reason }) => {
-            if code == TurnedAway::Dismissed {
-                config.dismissals.note_own();
+        Some(HelloReply::Rejected { code, reason }) => {
+            if code == RejectCode::Decommissioned {
+                config.decommissioned.note_own();
             }
-            Err(Failure::TurnedAway { code, by: node, reason })
+            Err(DialError::Rejected { code, by: node, reason })
         }
-        None => Err(Failure::Broken(format!("node {node}: invalid handshake response"))),
+        None => Err(DialError::Broken(format!("node {node}: invalid handshake response"))),
     }
 }
 
@@ -257,20 +266,20 @@ pub(crate) enum Accepted {
 pub(crate) async fn accept(
     config: &Arc<TransportConfig>,
     accepted: Accepted,
-) -> Result<Introduced, String> {
-    let welcoming = async {
+) -> Result<Established, String> {
+    let handshaking = async {
         match accepted {
-            Accepted::Tcp(stream) => welcome(config, stream).await,
-            Accepted::Other(io) => hear(config, io, None).await,
+            Accepted::Tcp(stream) => accept_tcp(config, stream).await,
+            Accepted::Other(io) => receive_hello(config, io, None).await,
         }
     };
-    match tokio::time::timeout(config.handshake_timeout, welcoming).await {
-        Ok(introduced) => introduced,
+    match tokio::time::timeout(config.handshake_timeout, handshaking).await {
+        Ok(established) => established,
         Err(_) => Err("the handshake timed out".to_owned()),
     }
 }
 
-async fn welcome(config: &TransportConfig, stream: TcpStream) -> Result<Introduced, String> {
+async fn accept_tcp(config: &TransportConfig, stream: TcpStream) -> Result<Established, String> {
     let failed = |error: io::Error| error.to_string();
     stream.set_nodelay(true).map_err(failed)?;
     let mut certificate = None;
@@ -284,63 +293,64 @@ async fn welcome(config: &TransportConfig, stream: TcpStream) -> Result<Introduc
             Box::new(stream)
         }
     };
-    hear(config, io, certificate).await
+    receive_hello(config, io, certificate).await
 }
 
 /// Reads the peer's hello, checks it against the peer's certificate, and sends the reply.
-async fn hear(
+async fn receive_hello(
     config: &TransportConfig,
     mut io: Box<dyn Io>,
     certificate: Option<CertificateDer<'static>>,
-) -> Result<Introduced, String> {
+) -> Result<Established, String> {
     let failed = |error: io::Error| error.to_string();
     let hello = read_message(&mut *io).await.map_err(failed)?;
     let hello = Hello::decode(&hello).ok_or("invalid handshake message")?;
-    let mut answer = config.identity.judge(&hello);
-    if let Answer::TurnedAway { code: TurnedAway::NoCluster, reason } = &mut answer {
+    let mut reply = config.identity.reply_to(&hello);
+    if let HelloReply::Rejected { code: RejectCode::NoCluster, reason } = &mut reply {
         config.claim.append_to(reason);
     }
     if matches!(config.security, Security::Tls(_))
         && !certificate.as_ref().is_some_and(|certificate| is_of_node(certificate, hello.from))
     {
         let reason = format!("the certificate does not belong to node {}", hello.from);
-        answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
+        reply = HelloReply::Rejected { code: RejectCode::Certificate, reason };
     }
     if is_revoked(&config.security, certificate.as_ref()) {
         let reason = format!("the certificate of node {} has been revoked", hello.from);
-        answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
+        reply = HelloReply::Rejected { code: RejectCode::Certificate, reason };
     }
-    if matches!(answer, Answer::Welcome { .. })
-        && !hello.is_strangers()
-        && config.dismissals.contains(hello.from)
+    if matches!(reply, HelloReply::Accepted { .. })
+        && !hello.is_from_non_member()
+        && config.decommissioned.contains(hello.from)
     {
         let reason = format!("node {} was taken out of the cluster", hello.from);
-        answer = Answer::TurnedAway { code: TurnedAway::Dismissed, reason };
+        reply = HelloReply::Rejected { code: RejectCode::Decommissioned, reason };
     }
-    // Not `Dismissed`, which ends the dialer: this node may be just about to learn of the successor.
-    if matches!(answer, Answer::Welcome { .. })
-        && !hello.is_strangers()
-        && config.dismissals.covers_certificate_of(hello.from)
+    // Not `Decommissioned`, which ends the dialer: this node may be just about to learn of the successor.
+    if matches!(reply, HelloReply::Accepted { .. })
+        && !hello.is_from_non_member()
+        && config.decommissioned.covers_certificate_of(hello.from)
     {
         let reason = format!("the certificate of node {} is that of a removed node", hello.from);
-        answer = Answer::TurnedAway { code: TurnedAway::Certificate, reason };
+        reply = HelloReply::Rejected { code: RejectCode::Certificate, reason };
     }
-    io.write_all(&answer.encode()).await.map_err(failed)?;
+    io.write_all(&reply.encode()).await.map_err(failed)?;
     io.flush().await.map_err(failed)?;
-    match answer {
-        Answer::Welcome { version, .. } => {
-            let (is_stranger, is_remote) = (hello.is_strangers(), hello.cluster == OTHER_CLUSTER);
+    match reply {
+        HelloReply::Accepted { version, .. } => {
+            let (is_non_member, is_remote) =
+                (hello.is_from_non_member(), hello.cluster == OTHER_CLUSTER);
             let Hello { from: node, class, .. } = hello;
-            Ok(Introduced {
+            Ok(Established {
                 io: until_revoked(&config.security, certificate, io),
                 node,
                 class,
                 version,
-                is_stranger,
+                is_non_member,
                 is_remote,
                 round_trip: Duration::ZERO,
             })
         }
-        Answer::TurnedAway { reason, .. } => Err(format!("node {}: {reason}", hello.from)),
+        HelloReply::Rejected { reason, .. } => Err(format!("node {}: {reason}", hello.from)),
     }
 }

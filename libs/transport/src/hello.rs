@@ -37,14 +37,14 @@ pub struct Hello {
 
 /// The acceptor's reply to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Welcome { version: u16, node: u64 },
-    TurnedAway { code: TurnedAway, reason: String },
+pub enum HelloReply {
+    Accepted { version: u16, node: u64 },
+    Rejected { code: RejectCode, reason: String },
 }
 
 /// Why a hello is rejected. Only `Busy` and `NoCluster` can clear without an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnedAway {
+pub enum RejectCode {
     /// The two nodes have no protocol version in common.
     Version,
     /// The dialer belongs to another cluster.
@@ -56,29 +56,29 @@ pub enum TurnedAway {
     /// The acceptor has too many connections.
     Busy,
     /// The dialer was permanently removed from the cluster.
-    Dismissed,
+    Decommissioned,
     /// The acceptor has not joined a cluster yet. Older binaries cannot decode this code, and
     /// retry.
     NoCluster,
 }
 
-impl TurnedAway {
-    const ALL: [TurnedAway; 7] = [
-        TurnedAway::Version,
-        TurnedAway::Cluster,
-        TurnedAway::Node,
-        TurnedAway::Certificate,
-        TurnedAway::Busy,
-        TurnedAway::Dismissed,
-        TurnedAway::NoCluster,
+impl RejectCode {
+    const ALL: [RejectCode; 7] = [
+        RejectCode::Version,
+        RejectCode::Cluster,
+        RejectCode::Node,
+        RejectCode::Certificate,
+        RejectCode::Busy,
+        RejectCode::Decommissioned,
+        RejectCode::NoCluster,
     ];
 
     fn to_byte(self) -> u8 {
         self as u8 + 1
     }
 
-    fn from_byte(byte: u8) -> Option<TurnedAway> {
-        TurnedAway::ALL.into_iter().find(|code| code.to_byte() == byte)
+    fn from_byte(byte: u8) -> Option<RejectCode> {
+        RejectCode::ALL.into_iter().find(|code| code.to_byte() == byte)
     }
 }
 
@@ -105,7 +105,7 @@ impl Hello {
     }
 
     /// Whether the dialer has no cluster yet or belongs to another one.
-    pub fn is_strangers(&self) -> bool {
+    pub fn is_from_non_member(&self) -> bool {
         [[0; 16], OTHER_CLUSTER].contains(&self.cluster) && self.to == 0
     }
 
@@ -130,15 +130,15 @@ impl Hello {
     }
 }
 
-impl Answer {
+impl HelloReply {
     pub fn encode(&self) -> Bytes {
         framed(|bytes| match self {
-            Answer::Welcome { version, node } => {
+            HelloReply::Accepted { version, node } => {
                 bytes.put_u8(0);
                 bytes.put_u16_le(*version);
                 bytes.put_u64_le(*node);
             }
-            Answer::TurnedAway { code, reason } => {
+            HelloReply::Rejected { code, reason } => {
                 bytes.put_u8(1);
                 bytes.put_u8(code.to_byte());
                 let reason: String = reason.chars().take(200).collect();
@@ -147,15 +147,15 @@ impl Answer {
         })
     }
 
-    pub fn decode(mut body: &[u8]) -> Option<Answer> {
+    pub fn decode(mut body: &[u8]) -> Option<HelloReply> {
         body = body.strip_prefix(MAGIC)?;
         match *body.first()? {
             0 if body.len() >= 11 => {
                 body.advance(1);
-                Some(Answer::Welcome { version: body.get_u16_le(), node: body.get_u64_le() })
+                Some(HelloReply::Accepted { version: body.get_u16_le(), node: body.get_u64_le() })
             }
-            1 if body.len() >= 2 => Some(Answer::TurnedAway {
-                code: TurnedAway::from_byte(body[1])?,
+            1 if body.len() >= 2 => Some(HelloReply::Rejected {
+                code: RejectCode::from_byte(body[1])?,
                 reason: String::from_utf8_lossy(&body[2..]).into_owned(),
             }),
             _ => None,
@@ -174,25 +174,25 @@ pub struct Identity {
 
 impl Identity {
     /// Accepts a hello with the negotiated version, or rejects it.
-    pub fn judge(&self, hello: &Hello) -> Answer {
-        let away = |code, reason: String| Answer::TurnedAway { code, reason };
+    pub fn reply_to(&self, hello: &Hello) -> HelloReply {
+        let reject = |code, reason: String| HelloReply::Rejected { code, reason };
         if self.cluster == [0; 16] {
-            return away(
-                TurnedAway::NoCluster,
+            return reject(
+                RejectCode::NoCluster,
                 "this node has not joined a cluster yet".to_owned(),
             );
         }
-        if !hello.is_strangers() && hello.cluster != self.cluster {
+        if !hello.is_from_non_member() && hello.cluster != self.cluster {
             let reason = "this node belongs to another cluster".to_owned();
-            return away(TurnedAway::Cluster, reason);
+            return reject(RejectCode::Cluster, reason);
         }
-        if !hello.is_strangers() && hello.to != self.node {
+        if !hello.is_from_non_member() && hello.to != self.node {
             let reason = format!("this is node {}, not node {}", self.node, hello.to);
-            return away(TurnedAway::Node, reason);
+            return reject(RejectCode::Node, reason);
         }
         if hello.from == self.node && hello.cluster != OTHER_CLUSTER {
             let reason = format!("node id {} is already in use", self.node);
-            return away(TurnedAway::Node, reason);
+            return reject(RejectCode::Node, reason);
         }
         let version = self.newest.min(hello.newest);
         if version < self.oldest || version < hello.oldest {
@@ -200,8 +200,8 @@ impl Identity {
                 "the peer supports protocol versions {} to {}, this node {} to {}",
                 hello.oldest, hello.newest, self.oldest, self.newest
             );
-            return away(TurnedAway::Version, reason);
+            return reject(RejectCode::Version, reason);
         }
-        Answer::Welcome { version, node: self.node }
+        HelloReply::Accepted { version, node: self.node }
     }
 }

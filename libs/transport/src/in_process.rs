@@ -17,7 +17,7 @@ use crate::stream::Stream;
 const STREAM_MESSAGES: usize = 64;
 
 #[derive(Default)]
-struct World {
+struct Registry {
     nodes: HashMap<u64, Services>,
     cut: HashSet<(u64, u64)>,
 }
@@ -25,7 +25,7 @@ struct World {
 /// A network of nodes within one process.
 #[derive(Clone, Default)]
 pub struct InProcess {
-    world: Arc<RwLock<World>>,
+    registry: Arc<RwLock<Registry>>,
 }
 
 /// One node's [`Transport`] in an [`InProcess`] network.
@@ -38,31 +38,31 @@ pub struct InProcessNode {
 impl InProcess {
     /// Adds a node with its services.
     pub fn join(&self, node: u64, services: Services) -> InProcessNode {
-        self.world.write().nodes.insert(node, services);
+        self.registry.write().nodes.insert(node, services);
         InProcessNode { process: self.clone(), caller: Caller { node, version: VERSION_NEWEST } }
     }
 
     pub fn leave(&self, node: u64) {
-        self.world.write().nodes.remove(&node);
+        self.registry.write().nodes.remove(&node);
     }
 
     /// Rejects all later calls from `from` to `to`, until [`InProcess::heal`].
     pub fn cut(&self, from: u64, to: u64) {
-        self.world.write().cut.insert((from, to));
+        self.registry.write().cut.insert((from, to));
     }
 
     pub fn heal(&self) {
-        self.world.write().cut.clear();
+        self.registry.write().cut.clear();
     }
 }
 
 impl InProcessNode {
     fn service(&self, route: Route) -> Result<Arc<dyn crate::Service>, Refusal> {
-        let world = self.process.world.read();
-        if world.cut.contains(&(self.caller.node, route.node)) {
+        let registry = self.process.registry.read();
+        if registry.cut.contains(&(self.caller.node, route.node)) {
             return Err(Refusal::NotConnected { reason: "cut".to_owned() });
         }
-        let services = world.nodes.get(&route.node);
+        let services = registry.nodes.get(&route.node);
         let services = services.ok_or(Refusal::UnknownPeer { node: route.node })?;
         services
             .get(route.service.number())

@@ -52,10 +52,10 @@ mod frame_tests;
 mod network_tests;
 
 pub use certificates::{CertificateFiles, CertificateStore, node_name};
-pub use config::{Class, Dismissals, Security, TransportConfig};
+pub use config::{Class, DecommissionedNodes, Security, TransportConfig};
 pub use error::{CallError, OpenError, Refusal};
 pub use in_process::{InProcess, InProcessNode};
-pub use network::{Network, Unheard, is_foreign, knock, knock_over};
+pub use network::{JoinCallError, Network, call_before_join, call_before_join_over, is_foreign};
 pub use remote::RemoteLink;
 pub use service::{Caller, Route, Service, Services, Transport};
 pub use sockets::{Io, Sockets};

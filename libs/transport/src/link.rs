@@ -22,7 +22,7 @@ use crate::config::{
 };
 use crate::error::{CallError, Refusal};
 use crate::frame::{FailureCode, Frame, HEADER_BYTES};
-use crate::outbox::{NotTaken, Outbox};
+use crate::outbox::{Outbox, PushError};
 use crate::service::{Caller, Services};
 use crate::stream::{Shared, Stream};
 
@@ -35,19 +35,19 @@ const SILENCES_MAX: u32 = 3;
 /// The upper bound on the timeout that a peer may request.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
-type Answer = Result<Bytes, CallError>;
+type CallResult = Result<Bytes, CallError>;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct Timeouts {
     keep_alive: Duration,
     probe_interval: Duration,
     write_timeout: Duration,
 }
 
-impl Pace {
-    pub fn of(config: &TransportConfig) -> Pace {
+impl Timeouts {
+    pub fn of(config: &TransportConfig) -> Timeouts {
         let TransportConfig { keep_alive, probe_interval, write_timeout, .. } = *config;
-        Pace { keep_alive, probe_interval, write_timeout }
+        Timeouts { keep_alive, probe_interval, write_timeout }
     }
 }
 
@@ -57,37 +57,37 @@ pub(crate) struct Link {
     is_dialer: bool,
     caller: Caller,
     services: Services,
-    pace: Pace,
+    timeouts: Timeouts,
     next_id: AtomicU64,
-    answers: AtomicU64,
-    pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
+    activity: AtomicU64,
+    pending: Mutex<HashMap<u64, oneshot::Sender<CallResult>>>,
     streams: Mutex<HashMap<u64, Arc<Shared>>>,
-    work: Arc<Work>,
+    work: Arc<InFlight>,
     closed: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
-struct Work {
+struct InFlight {
     requests: AtomicUsize,
     bytes: AtomicUsize,
 }
 
 /// Counts one request against the connection's limits until it is dropped.
-struct WorkShare {
-    work: Arc<Work>,
+struct RequestPermit {
+    work: Arc<InFlight>,
     bytes: usize,
 }
 
-impl WorkShare {
-    fn take(work: &Arc<Work>, bytes: usize) -> Option<WorkShare> {
-        let share = WorkShare { work: work.clone(), bytes };
+impl RequestPermit {
+    fn take(work: &Arc<InFlight>, bytes: usize) -> Option<RequestPermit> {
+        let permit = RequestPermit { work: work.clone(), bytes };
         let requests = work.requests.fetch_add(1, Ordering::AcqRel);
         let before = work.bytes.fetch_add(bytes, Ordering::AcqRel);
-        (requests < REQUESTS_MAX && before < WORK_BYTES_MAX).then_some(share)
+        (requests < REQUESTS_MAX && before < WORK_BYTES_MAX).then_some(permit)
     }
 }
 
-impl Drop for WorkShare {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         self.work.requests.fetch_sub(1, Ordering::AcqRel);
         self.work.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -95,14 +95,14 @@ impl Drop for WorkShare {
 }
 
 /// A request that awaits its response. After it is dropped, the response is ignored.
-pub(crate) struct Waiting {
+pub(crate) struct PendingRequest {
     link: Arc<Link>,
     id: u64,
-    answer: oneshot::Receiver<Answer>,
+    answer: oneshot::Receiver<CallResult>,
 }
 
-impl Waiting {
-    pub async fn answer(mut self) -> Answer {
+impl PendingRequest {
+    pub async fn answer(mut self) -> CallResult {
         let unknown = |reason: String| Err(CallError::Unknown { reason });
         match (&mut self.answer).await {
             Ok(answer) => answer,
@@ -111,7 +111,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         self.link.pending.lock().remove(&self.id);
     }
@@ -123,7 +123,7 @@ impl Link {
         is_dialer: bool,
         caller: Caller,
         services: Services,
-        pace: Pace,
+        timeouts: Timeouts,
     ) -> Arc<Link> {
         Arc::new(Link {
             outbox: Outbox::default(),
@@ -131,9 +131,9 @@ impl Link {
             is_dialer,
             caller,
             services,
-            pace,
+            timeouts,
             next_id: AtomicU64::new(1),
-            answers: AtomicU64::new(0),
+            activity: AtomicU64::new(0),
             pending: Mutex::default(),
             streams: Mutex::default(),
             work: Arc::default(),
@@ -185,8 +185,8 @@ impl Link {
 
     /// A counter that rises whenever data arrives. The peer's pings do not count, because it also
     /// sends them when it receives nothing from this node.
-    pub fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
+    pub fn activity(&self) -> u64 {
+        self.activity.load(Ordering::Relaxed)
     }
 
     /// Sends a ping, unless the outbox is full. The queued frames then serve as the probe.
@@ -197,7 +197,7 @@ impl Link {
     /// Queues a small control frame, and closes the connection if even the outbox's slack is used
     /// up.
     pub fn send_urgent(&self, frame: &Frame) {
-        if self.outbox.push_urgent(frame) == Err(NotTaken::Full) {
+        if self.outbox.push_urgent(frame) == Err(PushError::Full) {
             self.close("the peer has stopped reading");
         }
     }
@@ -213,12 +213,12 @@ impl Link {
 
     /// Queues a request without waiting. Fails with `Overloaded` if the outbox is full or too many
     /// requests are pending.
-    pub fn begin(
+    pub fn send_request(
         self: &Arc<Link>,
         service: u16,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Waiting, Refusal> {
+    ) -> Result<PendingRequest, Refusal> {
         self.check_size(&body)?;
         let (sender, answer) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
@@ -229,12 +229,12 @@ impl Link {
             }
             pending.insert(id, sender);
         }
-        let waiting = Waiting { link: self.clone(), id, answer };
+        let waiting = PendingRequest { link: self.clone(), id, answer };
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         match self.outbox.push(&Frame::Request { id, service, timeout_ms, body }) {
             Ok(()) => Ok(waiting),
-            Err(NotTaken::Full) => Err(Refusal::Overloaded),
-            Err(NotTaken::Closed) => Err(self.not_connected()),
+            Err(PushError::Full) => Err(Refusal::Overloaded),
+            Err(PushError::Closed) => Err(self.not_connected()),
         }
     }
 
@@ -242,8 +242,8 @@ impl Link {
         self.check_size(&body)?;
         match self.outbox.push(&Frame::Notice { service, body }) {
             Ok(()) => Ok(()),
-            Err(NotTaken::Full) => Err(Refusal::Overloaded),
-            Err(NotTaken::Closed) => Err(self.not_connected()),
+            Err(PushError::Full) => Err(Refusal::Overloaded),
+            Err(PushError::Closed) => Err(self.not_connected()),
         }
     }
 
@@ -253,8 +253,8 @@ impl Link {
         let stream = self.add_stream(id).ok_or(Refusal::Overloaded)?;
         match self.outbox.push(&Frame::Open { id, service, body }) {
             Ok(()) => Ok(stream),
-            Err(NotTaken::Full) => Err(Refusal::Overloaded),
-            Err(NotTaken::Closed) => Err(self.not_connected()),
+            Err(PushError::Full) => Err(Refusal::Overloaded),
+            Err(PushError::Closed) => Err(self.not_connected()),
         }
     }
 
@@ -306,11 +306,13 @@ impl Link {
         let mut spare = BytesMut::new();
         while let Some(mut waiting) = self.outbox.take(std::mem::take(&mut spare)).await {
             if fires(Site::LinkBreaks) {
-                return "broken on purpose".to_owned();
+                return "injected fault: connection broken".to_owned();
             }
             // The timeout applies to each chunk, so that a large write only needs to make progress.
             for piece in waiting.chunks(OUTBOX_BYTES_MAX / 8) {
-                match tokio::time::timeout(self.pace.write_timeout, writer.write_all(piece)).await {
+                match tokio::time::timeout(self.timeouts.write_timeout, writer.write_all(piece))
+                    .await
+                {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => return format!("writing failed: {error}"),
                     Err(_) => return "the peer has stopped reading".to_owned(),
@@ -337,7 +339,7 @@ impl Link {
             loop {
                 match Frame::decode(&mut buffer, max) {
                     Ok(Some(frame)) => {
-                        if let Err(problem) = self.take(frame) {
+                        if let Err(problem) = self.handle_frame(frame) {
                             return format!(
                                 "protocol violation by node {}: {problem}",
                                 self.caller.node
@@ -356,8 +358,8 @@ impl Link {
             if !buffer.is_empty() && silences == 0 {
                 // Part of a long frame has arrived. Pings and pongs are queued behind it, so count
                 // it as a pong and answer it like a ping.
-                self.answers.fetch_add(1, Ordering::Relaxed);
-                if progress_reported.elapsed() >= self.pace.probe_interval {
+                self.activity.fetch_add(1, Ordering::Relaxed);
+                if progress_reported.elapsed() >= self.timeouts.probe_interval {
                     progress_reported = Instant::now();
                     let _ = self.outbox.push(&Frame::Pong { id: 0 });
                 }
@@ -365,7 +367,7 @@ impl Link {
             // The buffer grows with the bytes received, not with the length that a frame declares.
             buffer.reserve(READ_BYTES);
             let read = reader.read_buf(&mut buffer);
-            match tokio::time::timeout(self.pace.keep_alive, read).await {
+            match tokio::time::timeout(self.timeouts.keep_alive, read).await {
                 Ok(Ok(0)) => return "the peer closed the connection".to_owned(),
                 Ok(Ok(_)) => silences = 0,
                 Ok(Err(error)) => {
@@ -384,9 +386,9 @@ impl Link {
         }
     }
 
-    fn take(self: &Arc<Link>, frame: Frame) -> Result<(), &'static str> {
+    fn handle_frame(self: &Arc<Link>, frame: Frame) -> Result<(), &'static str> {
         if !matches!(frame, Frame::Ping { .. }) {
-            self.answers.fetch_add(1, Ordering::Relaxed);
+            self.activity.fetch_add(1, Ordering::Relaxed);
         }
         match frame {
             Frame::Request { .. } | Frame::Notice { .. } | Frame::Open { .. } if self.is_dialer => {
@@ -395,7 +397,7 @@ impl Link {
             Frame::Request { id, service, timeout_ms, body } => {
                 self.serve(id, service, timeout_ms, body);
             }
-            Frame::Response { id, body } => self.answered(id, Ok(body)),
+            Frame::Response { id, body } => self.complete_request(id, Ok(body)),
             Frame::Failure { id, code, reason } => {
                 let error = match code {
                     FailureCode::Failed => CallError::Failed { reason },
@@ -405,7 +407,7 @@ impl Link {
                     }
                     FailureCode::Deadline => CallError::Unknown { reason },
                 };
-                self.answered(id, Err(error));
+                self.complete_request(id, Err(error));
             }
             Frame::Notice { service, body } => {
                 if let Some(service) = self.services.get(service) {
@@ -435,14 +437,14 @@ impl Link {
             }
             Frame::Window { id, bytes } => {
                 if let Some(stream) = self.streams.lock().get(&id) {
-                    stream.widen(bytes);
+                    stream.grant_credit(bytes);
                 }
             }
         }
         Ok(())
     }
 
-    fn answered(&self, id: u64, answer: Answer) {
+    fn complete_request(&self, id: u64, answer: CallResult) {
         if let Some(sender) = self.pending.lock().remove(&id) {
             // The caller may have stopped waiting.
             let _ = sender.send(answer);
@@ -454,7 +456,7 @@ impl Link {
         let Some(service) = self.services.get(number) else {
             return refuse(FailureCode::NoService, number.to_string());
         };
-        let Some(share) = WorkShare::take(&self.work, body.len()) else {
+        let Some(permit) = RequestPermit::take(&self.work, body.len()) else {
             return refuse(FailureCode::Overloaded, String::new());
         };
         let timeout = Duration::from_millis(timeout_ms.into()).min(REQUEST_TIMEOUT_MAX);
@@ -473,7 +475,7 @@ impl Link {
                 }
             };
             link.outbox.push_waiting(&answer).await;
-            drop(share);
+            drop(permit);
         });
     }
 

@@ -24,15 +24,15 @@ use crate::config::{
     CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX, Class, HANDSHAKES_MAX, Security, TransportConfig,
 };
 use crate::error::{CallError, OpenError, Refusal};
-use crate::handshake::{self, Accepted, Failure, Introduced};
-use crate::hello::TurnedAway;
-use crate::link::{Link, Pace};
+use crate::handshake::{self, Accepted, DialError, Established};
+use crate::hello::RejectCode;
+use crate::link::{Link, Timeouts};
 use crate::service::{Caller, Route, Services, Transport};
 use crate::sockets::Sockets;
 use crate::stream::Stream;
 
 /// The maximum lifetime of a joining node's connection, which carries one request.
-const STRANGER_LIMIT: Duration = Duration::from_secs(60);
+const JOIN_CONNECTION_LIMIT: Duration = Duration::from_secs(60);
 /// The delay before the next accept after one has failed, typically for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -71,44 +71,46 @@ struct Inner {
 
 /// Why a call from a node that is not a member of the target's cluster failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unheard {
+pub struct JoinCallError {
     pub reason: String,
     /// Retrying is pointless until an operator intervenes.
-    pub is_final: bool,
+    pub is_permanent: bool,
 }
 
 /// Sends one request to the join service at `address`, from a node that has no cluster id yet.
 /// Returns the id of the node that responded, and its response.
 ///
 /// The cluster id in `config` must be zero, and with TLS its node id must match the certificate.
-pub async fn knock(
+pub async fn call_before_join(
     config: &TransportConfig,
     address: &str,
     body: Bytes,
     timeout: Duration,
-) -> Result<(u64, Bytes), Unheard> {
-    knock_over(config, None, address, body, timeout).await
+) -> Result<(u64, Bytes), JoinCallError> {
+    call_before_join_over(config, None, address, body, timeout).await
 }
 
 /// Like [`call_before_join`], but over `sockets` instead of TCP if they are given.
-pub async fn knock_over(
+pub async fn call_before_join_over(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
     address: &str,
     body: Bytes,
     timeout: Duration,
-) -> Result<(u64, Bytes), Unheard> {
-    let introduced = handshake::dial(config, sockets, address, 0, Class::Control).await;
-    let introduced = introduced
-        .map_err(|failure| Unheard { reason: failure.to_string(), is_final: failure.is_final() })?;
-    let node = introduced.node;
-    let caller = Caller { node, version: introduced.version };
-    let pace = Pace::of(config);
-    let link = Link::new(introduced.class, true, caller, Services::default(), pace);
-    runtime::spawn(link.clone().run(introduced.io, BytesMut::new()));
+) -> Result<(u64, Bytes), JoinCallError> {
+    let established = handshake::dial(config, sockets, address, 0, Class::Control).await;
+    let established = established.map_err(|failure| JoinCallError {
+        reason: failure.to_string(),
+        is_permanent: failure.is_permanent(),
+    })?;
+    let node = established.node;
+    let caller = Caller { node, version: established.version };
+    let timeouts = Timeouts::of(config);
+    let link = Link::new(established.class, true, caller, Services::default(), timeouts);
+    runtime::spawn(link.clone().run(established.io, BytesMut::new()));
     let asked = async {
         let waiting =
-            link.begin(ServiceId::Join.number(), body, timeout).map_err(CallError::from)?;
+            link.send_request(ServiceId::Join.number(), body, timeout).map_err(CallError::from)?;
         waiting.answer().await
     };
     let answer = match tokio::time::timeout(timeout, asked).await {
@@ -116,7 +118,9 @@ pub async fn knock_over(
         Err(_) => Err(format!("{address} did not answer in time")),
     };
     link.close("the request has completed");
-    answer.map(|answer| (node, answer)).map_err(|reason| Unheard { reason, is_final: false })
+    answer
+        .map(|answer| (node, answer))
+        .map_err(|reason| JoinCallError { reason, is_permanent: false })
 }
 
 /// Whether the node at `address` belongs to a cluster other than the one in `config`; `None` if it
@@ -125,8 +129,8 @@ pub async fn is_foreign(config: &TransportConfig, address: &str) -> Option<bool>
     // No node has id 0, so any member rejects this hello. It checks the cluster id first, so the
     // code shows whether the clusters differ.
     match handshake::dial(config, None, address, 0, Class::Control).await {
-        Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. }) => None,
-        Err(Failure::TurnedAway { code, .. }) => Some(code == TurnedAway::Cluster),
+        Err(DialError::Rejected { code: RejectCode::NoCluster, .. }) => None,
+        Err(DialError::Rejected { code, .. }) => Some(code == RejectCode::Cluster),
         _ => None,
     }
 }
@@ -197,11 +201,11 @@ impl Network {
 
     /// Sets a node's address, as `HOST:PORT`. An open connection to its old address stays in use.
     pub fn set_address(&self, node: u64, address: impl Into<String>) {
-        self.inner.config.dismissals.note_known(node);
+        self.inner.config.decommissioned.note_known(node);
         let address = address.into();
-        let reached = self.inner.config.detours.get(&address).cloned().unwrap_or(address);
+        let reached = self.inner.config.address_overrides.get(&address).cloned().unwrap_or(address);
         self.inner.addresses.write().insert(node, reached);
-        self.inner.hurry(node);
+        self.inner.retry_now(node);
     }
 
     /// The shortest round-trip time to a node, as measured by the latest handshake of each class.
@@ -212,9 +216,9 @@ impl Network {
     }
 
     /// Why there is no connection to a node; `None` if there is one or no attempt has failed.
-    pub fn problem(&self, node: u64, class: Class) -> Option<String> {
+    pub fn connection_error(&self, node: u64, class: Class) -> Option<String> {
         let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
-        peer.problem()
+        peer.connection_error()
     }
 
     /// Bypasses cut links through other nodes while `allowed` returns true. Only the first call counts.
@@ -245,9 +249,9 @@ impl Network {
     }
 
     /// Rejects all connections with a node that was permanently removed from the cluster.
-    pub fn dismiss(&self, node: u64) {
-        if !self.inner.config.dismissals.contains(node) {
-            self.inner.config.dismissals.add(node);
+    pub fn mark_decommissioned(&self, node: u64) {
+        if !self.inner.config.decommissioned.contains(node) {
+            self.inner.config.decommissioned.add(node);
             self.forget_address(node);
             // If the node is still running, it reconnects and learns of its removal from the
             // rejection.
@@ -256,8 +260,8 @@ impl Network {
     }
 
     /// Becomes true when a peer reports that this node is decommissioned.
-    pub fn dismissed(&self) -> watch::Receiver<bool> {
-        self.inner.config.dismissals.own()
+    pub fn decommissioned(&self) -> watch::Receiver<bool> {
+        self.inner.config.decommissioned.own()
     }
 
     /// Removes a node's address, so that all later calls to it fail.
@@ -278,11 +282,11 @@ impl Network {
 }
 
 impl Inner {
-    fn pace(&self) -> Pace {
-        Pace::of(&self.config)
+    fn timeouts(&self) -> Timeouts {
+        Timeouts::of(&self.config)
     }
 
-    fn hurry(&self, node: u64) {
+    fn retry_now(&self, node: u64) {
         for peer in self.peers.lock().values().filter(|peer| peer.node() == node) {
             peer.retry_now();
         }
@@ -311,10 +315,10 @@ impl Inner {
             };
             let inner = self.clone();
             runtime::spawn(async move {
-                let introduced = handshake::accept(&inner.config, stream).await;
+                let established = handshake::accept(&inner.config, stream).await;
                 drop(handshake);
-                match introduced {
-                    Ok(introduced) => inner.serve(introduced).await,
+                match established {
+                    Ok(established) => inner.serve(established).await,
                     Err(reason) => tracing::info!(%from, reason, "rejected a node connection"),
                 }
                 drop(connection);
@@ -322,8 +326,8 @@ impl Inner {
         }
     }
 
-    async fn serve(&self, introduced: Introduced) {
-        let Introduced { io, node, class, version, is_stranger, is_remote, .. } = introduced;
+    async fn serve(&self, established: Established) {
+        let Established { io, node, class, version, is_non_member, is_remote, .. } = established;
         let caller = Caller { node, version };
         if is_remote {
             let link = Link::new(
@@ -331,7 +335,7 @@ impl Inner {
                 false,
                 caller,
                 self.services.only(ServiceId::OtherClusters),
-                self.pace(),
+                self.timeouts(),
             );
             let mut closing = self.closing.subscribe();
             tokio::select! {
@@ -340,14 +344,14 @@ impl Inner {
             }
             return;
         }
-        if is_stranger {
+        if is_non_member {
             let services = self.services.only(ServiceId::Join);
-            let link = Link::new(class, false, caller, services, self.pace());
-            let served = tokio::time::timeout(STRANGER_LIMIT, link.run(io, BytesMut::new()));
+            let link = Link::new(class, false, caller, services, self.timeouts());
+            let served = tokio::time::timeout(JOIN_CONNECTION_LIMIT, link.run(io, BytesMut::new()));
             let _ = served.await;
             return;
         }
-        let link = Link::new(class, false, caller, self.services.clone(), self.pace());
+        let link = Link::new(class, false, caller, self.services.clone(), self.timeouts());
         {
             let mut accepted = self.accepted.lock();
             let links = accepted.entry((node, class)).or_default();
@@ -362,7 +366,7 @@ impl Inner {
             return;
         }
         // The node is up, so skip the back-off of the connections to it.
-        self.hurry(node);
+        self.retry_now(node);
         link.clone().run(io, BytesMut::new()).await;
         let mut accepted = self.accepted.lock();
         if let Some(links) = accepted.get_mut(&(node, class)) {
@@ -397,7 +401,7 @@ impl Inner {
 
 impl Transport for Network {
     fn is_down(&self, node: u64) -> bool {
-        self.problem(node, Class::Control).is_some()
+        self.connection_error(node, Class::Control).is_some()
     }
 
     fn request(
@@ -411,8 +415,8 @@ impl Transport for Network {
         }
         let peer = self.inner.peer(route.node, route.class);
         // If connected, send before returning the future, so that requests are sent in call order.
-        let begun =
-            peer.try_send(|link, _| link.begin(route.service.number(), body.clone(), timeout));
+        let begun = peer
+            .try_send(|link, _| link.send_request(route.service.number(), body.clone(), timeout));
         Box::pin(async move {
             let sent = std::sync::atomic::AtomicBool::new(false);
             let all = async {
@@ -420,7 +424,7 @@ impl Transport for Network {
                     Some(waiting) => waiting?,
                     None => {
                         peer.send(|link, _| {
-                            link.begin(route.service.number(), body.clone(), timeout)
+                            link.send_request(route.service.number(), body.clone(), timeout)
                         })
                         .await?
                     }

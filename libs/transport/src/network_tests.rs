@@ -53,7 +53,7 @@ impl Service for Echo {
     fn stream(&self, _caller: Caller, body: Bytes, mut stream: Stream) -> BoxFuture<'static, ()> {
         self.streamed.fetch_add(1, Ordering::SeqCst);
         Box::pin(async move {
-            if &body[..] == b"deaf" {
+            if &body[..] == b"unread" {
                 return std::future::pending().await;
             }
             while let Ok(Some(message)) = stream.receiver.next().await {
@@ -113,7 +113,7 @@ async fn start(config: TransportConfig) -> (Network, Arc<Echo>) {
     (Network::start(config, listener, services).expect("starts"), echo)
 }
 
-fn introduce(nodes: &[(u64, &Network)]) {
+fn set_addresses(nodes: &[(u64, &Network)]) {
     for (_, from) in nodes {
         for (number, to) in nodes {
             from.set_address(*number, to.address().to_string());
@@ -139,7 +139,9 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
+    tokio::time::timeout(LIMIT, wait)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 /// Checks the behaviour that every [`Transport`] must have.
@@ -200,14 +202,14 @@ async fn in_process_plaintext_and_tls_transports_meet_contract() {
 
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, echo) = start(config(2, Security::Insecure)).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     tokio::time::timeout(LIMIT, conforms(&one, &echo, 2)).await.expect("in time");
 
     let authority = authority();
     let ((store_one, _a), (store_two, _b)) = (authority.store(1), authority.store(2));
     let (one, _) = start(config(1, Security::Tls(store_one))).await;
     let (two, echo) = start(config(2, Security::Tls(store_two))).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     tokio::time::timeout(LIMIT, conforms(&one, &echo, 2)).await.expect("in time");
     assert!(one.round_trip(2).is_some());
 }
@@ -216,7 +218,7 @@ async fn in_process_plaintext_and_tls_transports_meet_contract() {
 async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     let control = to(2, Class::Control);
     ask(&one, control, b"x").await.expect("answered");
     let hanging = one.request(control, Bytes::from_static(b"hang"), LIMIT);
@@ -225,7 +227,7 @@ async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
     ask(&one, control, b"x").await.expect("connected again");
     let address = two.address();
     two.close();
-    until("it is noticed", || one.problem(2, Class::Control).is_some()).await;
+    until("it is noticed", || one.connection_error(2, Class::Control).is_some()).await;
     assert!(matches!(
         ask(&one, control, b"x").await,
         Err(CallError::Refused(Refusal::NotConnected { .. }))
@@ -234,7 +236,7 @@ async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
     let (back, _) = start(config(2, Security::Insecure)).await;
     assert_ne!(back.address(), address);
     one.set_address(2, back.address().to_string());
-    until("connected", || one.problem(2, Class::Control).is_none()).await;
+    until("connected", || one.connection_error(2, Class::Control).is_none()).await;
     ask(&one, control, b"x").await.expect("answered");
     one.close();
     assert_eq!(ask(&one, control, b"x").await, Err(CallError::Refused(Refusal::Closed)));
@@ -244,14 +246,14 @@ async fn broken_connection_reports_refused_or_unknown_and_reconnects() {
 async fn unread_stream_blocks_only_its_sender() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     let bulk = to(2, Class::Bulk);
-    let mut deaf = one.open(bulk, Bytes::from_static(b"deaf"), SECOND).await.expect("opens");
+    let mut unread = one.open(bulk, Bytes::from_static(b"unread"), SECOND).await.expect("opens");
     let message = Bytes::from(vec![0; 64 << 10]);
     let mut sent = 0;
     let full = async {
         loop {
-            deaf.sender.send(message.clone()).await.expect("open");
+            unread.sender.send(message.clone()).await.expect("open");
             sent += message.len();
         }
     };
@@ -264,7 +266,7 @@ async fn unread_stream_blocks_only_its_sender() {
 async fn protocol_violation_closes_only_offending_connection() {
     let (one, _) = start(config(1, Security::Insecure)).await;
     let (two, _) = start(config(2, Security::Insecure)).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     let control = to(2, Class::Control);
     ask(&one, control, b"x").await.expect("answered");
     let dial = || async { TcpStream::connect(two.address()).await.expect("connects") };
@@ -285,7 +287,7 @@ async fn protocol_violation_closes_only_offending_connection() {
     }
     // After a proper hello: an oversized frame, an unknown kind, data far beyond a window, half-open silence.
     let mut beyond = bytes::BytesMut::new();
-    Frame::Open { id: 1, service: ECHO.number(), body: Bytes::from_static(b"deaf") }
+    Frame::Open { id: 1, service: ECHO.number(), body: Bytes::from_static(b"unread") }
         .encode(&mut beyond);
     for _ in 0..40 {
         Frame::Data { id: 1, body: vec![0; 64 << 10].into() }.encode(&mut beyond);
@@ -305,7 +307,7 @@ async fn protocol_violation_closes_only_offending_connection() {
         slow.flush().await.expect("sent");
     }
     ask(&one, control, b"x").await.expect("undisturbed");
-    assert!(two.problem(1, Class::Control).is_none());
+    assert!(two.connection_error(1, Class::Control).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -356,7 +358,7 @@ async fn revoked_certificate_blocks_both_directions_until_replaced() {
     let ((store_one, _one_files), (store_two, two_files)) = (signer.store(1), signer.store(2));
     let (one, _) = start(config(1, Security::Tls(store_one.clone()))).await;
     let (two, _) = start(config(2, Security::Tls(store_two.clone()))).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     let directions = [(&one, 2), (&two, 1)];
     for (from, node) in directions {
         ask(from, to(node, Class::Control), b"x").await.expect("answered");
@@ -382,7 +384,7 @@ async fn ca_rotation_loses_no_request() {
     let ((store_one, one_files), (store_two, two_files)) = (old.store(1), old.store(2));
     let (one, _) = start(config(1, Security::Tls(store_one.clone()))).await;
     let (two, _) = start(config(2, Security::Tls(store_two.clone()))).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     let control = to(2, Class::Control);
     ask(&one, control, b"x").await.expect("answered");
     let (stop, asked) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -433,7 +435,7 @@ async fn repeated_certificate_reloads_lose_no_request() {
     let patient = |node, store| TransportConfig::new(CLUSTER, node, Security::Tls(store));
     let (one, _) = start(patient(1, store_one.clone())).await;
     let (two, _) = start(patient(2, store_two)).await;
-    introduce(&[(1, &one), (2, &two)]);
+    set_addresses(&[(1, &one), (2, &two)]);
     for request in 0..5_000 {
         if request % 20 == 0 {
             store_one.reload().expect("readable");
@@ -460,26 +462,27 @@ async fn joining_node_needs_valid_certificate_and_reaches_only_join_service() {
     let network = Network::start(config(4, Security::Tls(server)), listener, services.clone());
     let network = network.expect("starts");
     let address = network.address().to_string();
-    let stranger = |security| TransportConfig {
+    let joining = |security| TransportConfig {
         handshake_timeout: Duration::from_secs(2),
         ..TransportConfig::new([0; 16], 7, security)
     };
     let (store, _files) = ours.store(7);
-    let known = stranger(Security::Tls(store));
+    let known = joining(Security::Tls(store));
     let who = Bytes::from_static(b"who");
-    let nobody = crate::knock(&known, &address, who.clone(), SECOND).await;
-    assert!(nobody.expect_err("no service hears strangers").reason.contains("no service 0"));
+    let nobody = crate::call_before_join(&known, &address, who.clone(), SECOND).await;
+    assert!(nobody.expect_err("no join service is registered").reason.contains("no service 0"));
     services.register(ServiceId::Join, Arc::new(Echo::default()));
-    let heard = crate::knock(&known, &address, who.clone(), SECOND).await;
+    let heard = crate::call_before_join(&known, &address, who.clone(), SECOND).await;
     assert_eq!(heard, Ok((4, Bytes::from_static(b"7"))));
     // A certificate from another CA, and then one that names another node.
     let (store, _files) = authority().store(7);
-    let foreign = stranger(Security::Tls(store));
-    let distrusted = crate::knock(&foreign, &address, who.clone(), SECOND).await;
+    let foreign = joining(Security::Tls(store));
+    let distrusted = crate::call_before_join(&foreign, &address, who.clone(), SECOND).await;
     let distrusted = distrusted.expect_err("another authority");
-    assert!(distrusted.is_final && distrusted.reason.contains("the same CA"), "{distrusted:?}");
+    assert!(distrusted.is_permanent && distrusted.reason.contains("the same CA"), "{distrusted:?}");
     let (store, _files) = ours.store(8);
-    let posing = crate::knock(&stranger(Security::Tls(store)), &address, who, SECOND).await;
+    let posing =
+        crate::call_before_join(&joining(Security::Tls(store)), &address, who, SECOND).await;
     assert!(posing.expect_err("the name does not fit").reason.contains("certificate"));
     network.close();
 }
@@ -489,20 +492,20 @@ async fn decommissioned_node_is_rejected_and_notified() {
     let (first, _) = start(config(1, Security::Insecure)).await;
     let second_config = config(2, Security::Insecure);
     let (second, _) = start(second_config.clone()).await;
-    introduce(&[(1, &first), (2, &second)]);
+    set_addresses(&[(1, &first), (2, &second)]);
     ask(&second, to(1, Class::Control), b"x").await.expect("heard");
-    assert!(!*second.dismissed().borrow());
-    first.dismiss(2);
-    let mut told = second.dismissed();
+    assert!(!*second.decommissioned().borrow());
+    first.mark_decommissioned(2);
+    let mut told = second.decommissioned();
     let told = tokio::time::timeout(LIMIT, told.wait_for(|told| *told));
     told.await.expect("in time").expect("told");
     until("the reason is known", || {
-        let problem = second.problem(1, Class::Control);
+        let problem = second.connection_error(1, Class::Control);
         problem.is_some_and(|problem| problem.contains("taken out"))
     })
     .await;
     assert!(ask(&second, to(1, Class::Control), b"x").await.is_err());
-    assert!(ask(&first, to(2, Class::Control), b"x").await.is_err(), "nor is it spoken to");
+    assert!(ask(&first, to(2, Class::Control), b"x").await.is_err(), "calls to it fail too");
     // `is_foreign` distinguishes a node of another cluster from one of the same cluster.
     let address = first.address().to_string();
     let foreign = TransportConfig::new([6; 16], 2, Security::Insecure);
@@ -525,11 +528,11 @@ async fn successor_id_needs_the_certificate_of_a_node_that_is_not_removed() {
     assert!(is_accepted(1_000_002, &second).await);
     assert!(!is_accepted(1_000_002, &third).await, "another node's certificate");
     member.set_address(1_000_002, address.clone());
-    member.dismiss(2);
+    member.mark_decommissioned(2);
     assert!(!is_accepted(2, &second).await);
     assert!(is_accepted(1_000_002, &second).await);
     assert!(is_accepted(2_000_002, &second).await, "this member may lag behind");
-    member.dismiss(1_000_002);
+    member.mark_decommissioned(1_000_002);
     assert!(!is_accepted(2_000_002, &second).await, "no member has the certificate");
     member.close();
 }

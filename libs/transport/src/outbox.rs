@@ -16,7 +16,7 @@ struct State {
 
 /// Why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotTaken {
+pub enum PushError {
     Full,
     Closed,
 }
@@ -31,13 +31,13 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    fn push_below(&self, frame: &Frame, limit: usize) -> Result<(), NotTaken> {
+    fn push_below(&self, frame: &Frame, limit: usize) -> Result<(), PushError> {
         let mut state = self.state.lock();
         if state.closed {
-            return Err(NotTaken::Closed);
+            return Err(PushError::Closed);
         }
         if state.waiting.len() >= limit {
-            return Err(NotTaken::Full);
+            return Err(PushError::Full);
         }
         let was_empty = state.waiting.is_empty();
         frame.encode(&mut state.waiting);
@@ -49,12 +49,12 @@ impl Outbox {
     }
 
     /// Queues the frame, unless the outbox is full.
-    pub fn push(&self, frame: &Frame) -> Result<(), NotTaken> {
+    pub fn push(&self, frame: &Frame) -> Result<(), PushError> {
         self.push_below(frame, OUTBOX_BYTES_MAX)
     }
 
     /// Queues a small control frame, which may exceed the limit by `OUTBOX_SLACK_BYTES`.
-    pub fn push_urgent(&self, frame: &Frame) -> Result<(), NotTaken> {
+    pub fn push_urgent(&self, frame: &Frame) -> Result<(), PushError> {
         self.push_below(frame, OUTBOX_BYTES_MAX + OUTBOX_SLACK_BYTES)
     }
 
@@ -66,8 +66,8 @@ impl Outbox {
             emptied.as_mut().enable();
             match self.push(frame) {
                 Ok(()) => return true,
-                Err(NotTaken::Closed) => return false,
-                Err(NotTaken::Full) => emptied.await,
+                Err(PushError::Closed) => return false,
+                Err(PushError::Full) => emptied.await,
             }
         }
     }

@@ -8,10 +8,10 @@ use protocol::ServiceId;
 
 use crate::config::{Class, TransportConfig};
 use crate::error::CallError;
-use crate::handshake::{self, Failure};
-use crate::hello::{OTHER_CLUSTER, TurnedAway};
-use crate::link::{Link, Pace};
-use crate::network::Unheard;
+use crate::handshake::{self, DialError};
+use crate::hello::{OTHER_CLUSTER, RejectCode};
+use crate::link::{Link, Timeouts};
+use crate::network::JoinCallError;
 use crate::service::{Caller, Services};
 use crate::stream::Stream;
 
@@ -29,26 +29,29 @@ impl Drop for Open {
 
 impl RemoteLink {
     /// Connects to whichever node is at the address. Of the configuration's identity only the node id is used.
-    pub async fn connect(config: &TransportConfig, address: &str) -> Result<RemoteLink, Unheard> {
+    pub async fn connect(
+        config: &TransportConfig,
+        address: &str,
+    ) -> Result<RemoteLink, JoinCallError> {
         let mut config = config.clone();
         config.identity.cluster = OTHER_CLUSTER;
-        let address = config.detours.get(address).map_or(address, String::as_str);
+        let address = config.address_overrides.get(address).map_or(address, String::as_str);
         let sockets = config.remote_sockets.as_ref();
         let dialed = handshake::dial(&config, sockets, address, 0, Class::Bulk).await;
-        let introduced = dialed.map_err(|failure| {
+        let established = dialed.map_err(|failure| {
             let reason = match failure {
-                Failure::TurnedAway { code: TurnedAway::Cluster, .. } => {
+                DialError::Rejected { code: RejectCode::Cluster, .. } => {
                     "incompatible version: the node's binary does not support standby clusters"
                         .to_owned()
                 }
                 _ => failure.to_string(),
             };
-            Unheard { reason, is_final: failure.is_final() }
+            JoinCallError { reason, is_permanent: failure.is_permanent() }
         })?;
-        let caller = Caller { node: introduced.node, version: introduced.version };
+        let caller = Caller { node: established.node, version: established.version };
         let link =
-            Link::new(introduced.class, true, caller, Services::default(), Pace::of(&config));
-        runtime::spawn(link.clone().run(introduced.io, BytesMut::new()));
+            Link::new(established.class, true, caller, Services::default(), Timeouts::of(&config));
+        runtime::spawn(link.clone().run(established.io, BytesMut::new()));
         Ok(RemoteLink(Arc::new(Open(link))))
     }
 
@@ -57,7 +60,7 @@ impl RemoteLink {
     }
 
     pub async fn request(&self, body: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let waiting = self.0.0.begin(ServiceId::OtherClusters.number(), body, timeout)?;
+        let waiting = self.0.0.send_request(ServiceId::OtherClusters.number(), body, timeout)?;
         let timed_out = |_| CallError::Unknown { reason: "the request timed out".to_owned() };
         tokio::time::timeout(timeout, waiting.answer()).await.map_err(timed_out)?
     }

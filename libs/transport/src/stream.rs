@@ -75,7 +75,7 @@ impl Shared {
         self.changed.notify_waiters();
     }
 
-    pub fn widen(&self, bytes: u32) {
+    pub fn grant_credit(&self, bytes: u32) {
         let mut state = self.state.lock();
         state.credit = state.credit.saturating_add(i64::from(bytes)).min(WINDOW_BYTES as i64);
         drop(state);
@@ -89,14 +89,14 @@ pub struct Stream {
     pub receiver: StreamReceiver,
 }
 
-enum Way {
+enum Sink {
     Link { link: Arc<Link>, shared: Arc<Shared> },
-    Calls(Option<mpsc::Sender<Bytes>>),
+    InProcess(Option<mpsc::Sender<Bytes>>),
 }
 
 /// The sending half of a stream.
 pub struct StreamSender {
-    way: Way,
+    sink: Sink,
 }
 
 enum Source {
@@ -106,7 +106,7 @@ enum Source {
         events: mpsc::UnboundedReceiver<Event>,
         taken: usize,
     },
-    Calls(mpsc::Receiver<Bytes>),
+    InProcess(mpsc::Receiver<Bytes>),
 }
 
 /// The receiving half of a stream.
@@ -126,7 +126,8 @@ impl Stream {
             sender_done: AtomicBool::new(false),
             receiver_done: AtomicBool::new(false),
         });
-        let sender = StreamSender { way: Way::Link { link: link.clone(), shared: shared.clone() } };
+        let sender =
+            StreamSender { sink: Sink::Link { link: link.clone(), shared: shared.clone() } };
         let source =
             Source::Link { link: link.clone(), shared: shared.clone(), events: receiver, taken: 0 };
         let receiver = StreamReceiver { source, over: None };
@@ -139,8 +140,8 @@ impl Stream {
         let (to_there, at_there) = mpsc::channel(messages);
         let (to_here, at_here) = mpsc::channel(messages);
         let end = |sender, receiver| Stream {
-            sender: StreamSender { way: Way::Calls(Some(sender)) },
-            receiver: StreamReceiver { source: Source::Calls(receiver), over: None },
+            sender: StreamSender { sink: Sink::InProcess(Some(sender)) },
+            receiver: StreamReceiver { source: Source::InProcess(receiver), over: None },
         };
         (end(to_there, at_here), end(to_here, at_there))
     }
@@ -150,12 +151,12 @@ impl StreamSender {
     /// Sends a message. Waits while the window is exhausted.
     pub async fn send(&mut self, body: Bytes) -> Result<(), StreamEnded> {
         let ended = |reason: &str| StreamEnded { reason: reason.to_owned() };
-        let (link, shared) = match &mut self.way {
-            Way::Calls(Some(sender)) => {
+        let (link, shared) = match &mut self.sink {
+            Sink::InProcess(Some(sender)) => {
                 return sender.send(body).await.map_err(|_| ended("the receiver was closed"));
             }
-            Way::Calls(None) => return Err(ended("already finished")),
-            Way::Link { link, shared } => (link, shared),
+            Sink::InProcess(None) => return Err(ended("already finished")),
+            Sink::Link { link, shared } => (link, shared),
         };
         if body.len() > link.body_bytes_max() {
             return Err(ended("a message is too large"));
@@ -184,9 +185,9 @@ impl StreamSender {
     /// Half-closes the stream. The peer's receiver sees the end, and the other direction stays
     /// open.
     pub fn finish(mut self) {
-        match &mut self.way {
-            Way::Calls(sender) => *sender = None,
-            Way::Link { link, shared } => {
+        match &mut self.sink {
+            Sink::InProcess(sender) => *sender = None,
+            Sink::Link { link, shared } => {
                 if !shared.sender_done.swap(true, Ordering::AcqRel) {
                     link.send_urgent(&Frame::End { id: shared.id });
                     link.forget_if_done(shared);
@@ -198,7 +199,7 @@ impl StreamSender {
 
 impl Drop for StreamSender {
     fn drop(&mut self) {
-        if let Way::Link { link, shared } = &self.way
+        if let Sink::Link { link, shared } = &self.sink
             && !shared.sender_done.swap(true, Ordering::AcqRel)
         {
             link.reset_stream(shared, "the sender aborted");
@@ -213,7 +214,7 @@ impl StreamReceiver {
             return over.clone();
         }
         let event = match &mut self.source {
-            Source::Calls(receiver) => Ok(receiver.recv().await),
+            Source::InProcess(receiver) => Ok(receiver.recv().await),
             Source::Link { link, shared, events, taken } => {
                 let event = events.recv().await.unwrap_or_else(|| {
                     Err(StreamEnded { reason: "the connection was lost".to_owned() })

@@ -184,11 +184,11 @@ impl NodeStatus {
                 (status.term, status.leader) = (term, Some(leader));
             }
             let members = |votes: bool| {
-                let matching = status.members.iter().filter(move |member| member.votes == votes);
+                let matching = status.members.iter().filter(move |member| member.is_voter == votes);
                 matching.map(|member| member.node).collect()
             };
             let lag = status.members.iter().filter_map(|member| {
-                let lacks = member.lacks.filter(|lacks| *lacks > 0)?;
+                let lacks = member.lag.filter(|lacks| *lacks > 0)?;
                 Some((member.node, lacks))
             });
             Some(JournalEntry {

@@ -10,7 +10,7 @@ use certificates::credentials::{Credentials, POLL_INTERVAL};
 use certificates::own::server_config;
 use exit::{Code, Exit, from_io};
 use gateway::hba::{Addresses, Line, Name, Rule, parse};
-use gateway::{Gateway, Rules, TlsIdentity};
+use gateway::{Gateway, HbaRules, TlsIdentity};
 use parking_lot::Mutex;
 use tokio::signal::unix::Signal;
 use transport::Security;
@@ -48,7 +48,7 @@ struct Active {
 /// The TLS identity and rules for a new gateway.
 pub struct ClientAccess {
     pub tls: Option<TlsIdentity>,
-    pub rules: Rules,
+    pub rules: HbaRules,
 }
 
 fn read_limited(file: &Path) -> io::Result<String> {
@@ -95,9 +95,9 @@ impl Access {
         }
     }
 
-    fn rules(&self, text: Option<&str>) -> Result<Rules, Exit> {
-        let Some(text) = text else { return Ok(Rules::default()) };
-        Rules::new(parse(text)).map_err(|(line, error)| {
+    fn rules(&self, text: Option<&str>) -> Result<HbaRules, Exit> {
+        let Some(text) = text else { return Ok(HbaRules::default()) };
+        HbaRules::new(parse(text)).map_err(|(line, error)| {
             let file = self.rules_file.display();
             Exit::new(Code::Usage, format!("{file}, line {line}: {error}"))
         })
@@ -108,7 +108,7 @@ impl Access {
         let Some(credentials) = &self.credentials else { return Ok(()) };
         let rules = self.rules(text.as_deref())?;
         let clients = rules
-            .want_certificates()
+            .use_client_certificates()
             .then(|| (credentials.store.authorities(), credentials.revoked()));
         let presented = credentials.presented();
         let server = Arc::new(server_config(&presented, clients)?);
@@ -210,7 +210,7 @@ impl Access {
                 let rule = if self.credentials.is_none() {
                     "host all all all trust"
                 } else {
-                    Rules::DEFAULT
+                    HbaRules::DEFAULT
                 };
                 let Some(Ok(rule)) = parse(rule).pop().map(|line| line.rule) else {
                     return Vec::new();

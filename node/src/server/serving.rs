@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use exit::{Code, Exit};
-use gateway::{Entrance, Gateway};
+use gateway::{ClientListener, Gateway};
 use membership::Member;
 use membership::record::NodeState;
 use tokio::net::TcpListener;
@@ -107,21 +107,21 @@ pub struct SqlListener {
     pub open: OpenGateway,
 }
 
-pub type OpenGateway = Box<dyn Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit>>;
+pub type OpenGateway = Box<dyn Fn(Vec<ClientListener>) -> Result<Arc<Gateway>, Exit>>;
 
 impl SqlListener {
     async fn serve(&mut self) -> Result<Arc<Gateway>, Exit> {
         let mut bound = std::mem::take(&mut self.bound).into_iter();
-        let mut entrances = Vec::with_capacity(self.addresses.len());
+        let mut client_listeners = Vec::with_capacity(self.addresses.len());
         for endpoint in &self.addresses {
             let listener = match bound.next() {
                 Some(bound) => bound,
                 None => endpoint.bind().await?,
             };
             let listener = listener.into_std().map_err(|error| Exit::failure(error.to_string()))?;
-            entrances.push(Entrance { listener, reads_only: endpoint.reads_only });
+            client_listeners.push(ClientListener { listener, reads_only: endpoint.reads_only });
         }
-        (self.open)(entrances)
+        (self.open)(client_listeners)
     }
 }
 
@@ -195,7 +195,7 @@ pub async fn serve(
 /// Keeps accepting clients until the endpoints have noticed that the node is not ready.
 async fn until_rerouted(gateway: &Gateway) {
     if crate::http::replication::is_polled() {
-        let rerouted = gateway.until_no_arrivals(REROUTED_AFTER);
+        let rerouted = gateway.until_no_new_connections(REROUTED_AFTER);
         let _ = tokio::time::timeout(REROUTE_TIMEOUT, rerouted).await;
     }
 }

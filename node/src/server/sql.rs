@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exit::Exit;
-use gateway::{Entrance, Gateway, GatewayConfig};
+use gateway::{ClientListener, Gateway, GatewayConfig};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
 use replication::{Gate, Replication};
@@ -119,10 +119,10 @@ fn open_gateway(
     route: Arc<Fleet>,
     registry: Arc<CancelRegistry>,
     replication: Arc<Replication>,
-) -> impl Fn(Vec<Entrance>) -> Result<Arc<Gateway>, Exit> + use<> {
+) -> impl Fn(Vec<ClientListener>) -> Result<Arc<Gateway>, Exit> + use<> {
     let (insecure, maximum_connections) = (options.insecure, files.sessions);
     metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
-    move |entrances| {
+    move |client_listeners| {
         let client_access = access.client_access()?;
         let config = GatewayConfig {
             tls: client_access.tls,
@@ -138,8 +138,9 @@ fn open_gateway(
             ..GatewayConfig::default()
         };
         let directory = Arc::new(CatalogDirectory::new(services.clone()));
-        let gateway = Gateway::start(entrances, config, route.clone(), directory, registry.clone())
-            .map_err(|error| Exit::failure(error.to_string()))?;
+        let gateway =
+            Gateway::start(client_listeners, config, route.clone(), directory, registry.clone())
+                .map_err(|error| Exit::failure(error.to_string()))?;
         access.set_gateway(&gateway);
         Ok(gateway)
     }

@@ -77,7 +77,7 @@ pub async fn new_identity(
         )
     })?;
     let transport = TransportConfig {
-        detours: options.reach.iter().cloned().collect(),
+        address_overrides: options.reach.iter().cloned().collect(),
         ..TransportConfig::new([0; 16], node_id.into(), security)
     };
     let primary = find_primary(&options.standby.addresses(), &transport).await?;

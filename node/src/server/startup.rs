@@ -202,12 +202,16 @@ fn configure_security(
     let access = Arc::new(Access::open(options, &security)?);
     runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
-        detours: options.reach.iter().cloned().collect(),
+        address_overrides: options.reach.iter().cloned().collect(),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
     // Set before the first connection, so that a lost voter that returns is rejected before it can
     // become leader.
-    directory.identity.lost_nodes.iter().for_each(|lost| transport.dismissals.add((*lost).into()));
+    directory
+        .identity
+        .lost_nodes
+        .iter()
+        .for_each(|lost| transport.decommissioned.add((*lost).into()));
     Ok((transport, access))
 }
 

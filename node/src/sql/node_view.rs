@@ -133,7 +133,7 @@ impl View {
         let own = number(u64::from(shard.0));
         let Ok(status) = self.journals.status(JournalId(shard.0)) else { return vec![own] };
         let members = |votes: bool| {
-            let matching = status.members.iter().filter(move |member| member.votes == votes);
+            let matching = status.members.iter().filter(move |member| member.is_voter == votes);
             numbers(matching.map(|member| member.node))
         };
         let leader = status.leader.map_or(Datum::Null, number);

@@ -89,7 +89,7 @@ impl Processors {
 
     pub fn entries(&self) -> Vec<ProcessorEntry> {
         let views = self.fleet.views().into_iter();
-        let entry = |one: supervisor::service::Running| ProcessorEntry {
+        let entry = |one: supervisor::service::ProcessorStatus| ProcessorEntry {
             pid: one.view.pid,
             version: one.view.version,
             state: if one.is_serving { "serving" } else { "draining" }.to_owned(),

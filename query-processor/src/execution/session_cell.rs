@@ -9,7 +9,7 @@ use executor::spill::SpillQuota;
 use parking_lot::Mutex;
 use planner::optimize::cost;
 use session::SessionState;
-use session::state::ServerFacts;
+use session::state::ServerInfo;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::execution::current_of::CursorPosition;
@@ -109,7 +109,7 @@ pub struct SessionCell {
     mailbox: Arc<Mailbox>,
     /// The role that authenticated.
     login: Oid,
-    server: Option<ServerFacts>,
+    server: Option<ServerInfo>,
     spilled_bytes: Arc<AtomicU64>,
     inner: Mutex<Inner>,
     requester: Mutex<Option<Requester>>,
@@ -212,7 +212,7 @@ impl SessionCell {
         self.login
     }
 
-    pub fn server(&self) -> Option<ServerFacts> {
+    pub fn server(&self) -> Option<ServerInfo> {
         self.server
     }
 

@@ -14,7 +14,7 @@ use planner::bind::stored::{Context, Input};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
-use session::state::ServerFacts;
+use session::state::ServerInfo;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -133,7 +133,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn server(&self) -> Option<Server> {
-        let ServerFacts { address, started_at, configured_at, .. } = self.session.server()?;
+        let ServerInfo { address, started_at, configured_at, .. } = self.session.server()?;
         Some(Server { address, started_at, configured_at })
     }
 

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use session::{CancelKey, CancelRegistry, ClientConnection, Greet, SessionHandle, StopReason};
+use session::{
+    CancelKey, CancelRegistry, ClientConnection, SessionHandle, SessionStart, StopReason,
+};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::process::channel::Channel;
@@ -192,13 +194,15 @@ impl Process {
         let stream = tokio::net::UnixStream::from_std(stream)?;
         let (channel, opening, slot) = Channel::open(stream, Arc::clone(&self.rpc)).await?;
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
-        let greet = if opening.is_new { Greet::NewSession } else { Greet::Resumed };
+        let session_start =
+            if opening.is_new { SessionStart::NewSession } else { SessionStart::Resumed };
         // Never set here: the node drains a process by moving its sessions away.
         let draining = Arc::default();
         let services = Arc::clone(&self.services);
         let reporter = Some(StateReporter::new(slot));
         let state = opening.state;
-        processor::serve(services, connection, state, handle, greet, draining, reporter).await;
+        processor::serve(services, connection, state, handle, session_start, draining, reporter)
+            .await;
         Ok(())
     }
 }

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use protocol::TransactionId;
 use protocol::journal::BoxFuture;
 use session::{
-    ClientConnection, Greet, ManagedProcessor, ProcessorView, QueryProcessor, Served,
-    SessionHandle, SessionState, StopReason, Trouble,
+    ClientConnection, ManagedProcessor, ProcessorFault, ProcessorView, QueryProcessor, Served,
+    SessionHandle, SessionStart, SessionState, StopReason,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -196,12 +196,12 @@ impl QueryProcessor for IsolatedProcessor {
         connection: Box<ClientConnection>,
         state: Box<SessionState>,
         handle: SessionHandle,
-        greet: Greet,
+        session_start: SessionStart,
     ) -> BoxFuture<Served> {
         let child = Arc::clone(&self.child);
         // Registered before the future runs, so that a drain cannot miss the session.
         child.sessions.insert(handle.process_id, handle.clone());
-        Box::pin(relay::serve(child, connection, state, handle, greet))
+        Box::pin(relay::serve(child, connection, state, handle, session_start))
     }
 }
 
@@ -225,7 +225,7 @@ impl ManagedProcessor for IsolatedProcessor {
         self.child.kill();
     }
 
-    fn trouble(&self) -> BoxFuture<Trouble> {
+    fn next_fault(&self) -> BoxFuture<ProcessorFault> {
         let mut ended = self.child.ended.subscribe();
         let mut exceeds_limit = self.child.exceeds_limit.subscribe();
         let child = Arc::downgrade(&self.child);
@@ -237,11 +237,11 @@ impl ManagedProcessor for IsolatedProcessor {
                     if let Some(child) = child.upgrade() {
                         child.exceeds_limit.send_replace(false);
                     }
-                    return Trouble::Large;
+                    return ProcessorFault::OverMemoryLimit;
                 }
             }
             match child.upgrade() {
-                Some(child) if !child.is_retired.load(Ordering::SeqCst) => Trouble::Dead,
+                Some(child) if !child.is_retired.load(Ordering::SeqCst) => ProcessorFault::Exited,
                 _ => std::future::pending().await,
             }
         })

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use protocol::storage::SnapshotPin;
-use session::connection::{Exchanged, FLUSH_BYTES, is_message};
-use session::{ClientConnection, Greet, Served, SessionHandle, SessionState, StopReason};
+use session::connection::{Exchanged, FLUSH_BYTES, has_complete_message};
+use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -80,7 +80,7 @@ impl Unanswered {
     /// Whether the unanswered input is less than one message, so that the process cannot have acted
     /// on it.
     fn is_idle(&self) -> bool {
-        !self.is_truncated && !is_message(&self.kept)
+        !self.is_truncated && !has_complete_message(&self.kept)
     }
 }
 
@@ -132,11 +132,11 @@ pub async fn serve(
     connection: Box<ClientConnection>,
     state: Box<SessionState>,
     handle: SessionHandle,
-    greet: Greet,
+    session_start: SessionStart,
 ) -> Served {
     let process_id = handle.process_id;
     let _registration = Registration(Arc::clone(&child), process_id);
-    let is_new = greet == Greet::NewSession;
+    let is_new = session_start == SessionStart::NewSession;
     if is_new {
         // An earlier session with this process id may have ended without cleanup.
         child.services.session_ended(process_id);
@@ -389,7 +389,7 @@ impl Relay {
             End::Lost => self.snapshot_pin.is_none(),
         };
         if can_resume {
-            self.connection.put_back(self.unanswered.kept);
+            self.connection.restore_input(self.unanswered.kept);
             return match self.has_been_idle {
                 true => Served::Detached(self.connection, self.state),
                 // Nothing has been sent to the client yet.

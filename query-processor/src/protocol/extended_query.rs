@@ -317,8 +317,9 @@ impl Session {
             let may_retry = left > 0
                 && self.may_retry_stale_read(&error)
                 && self.portals.iter().next().is_none();
-            let Some(parameters) =
-                kept.clone().filter(|_| may_retry && self.connection.take_back(position))
+            let Some(parameters) = kept
+                .clone()
+                .filter(|_| may_retry && self.connection.discard_output_since(position))
             else {
                 return Err(error);
             };
@@ -471,7 +472,7 @@ impl Session {
                 behind.chunks(CLOSE_COMPLETE.len()).all(|message| message == CLOSE_COMPLETE)
             };
             let Some(behind) = behind.filter(only_closes) else { break };
-            if !self.connection.take_back(answered.begins) {
+            if !self.connection.discard_output_since(answered.begins) {
                 break;
             }
             if let Err(error) = self.run_again(&answered).await {

@@ -36,7 +36,7 @@ impl Session {
             };
             self.simple_query.end();
             let Err(error) = ended else { return };
-            if !self.may_retry_after(&error) || !self.connection.take_back(position) {
+            if !self.may_retry_after(&error) || !self.connection.discard_output_since(position) {
                 return self.send_error(&error, &text);
             }
             left = left.saturating_sub(self.retry_cost());

@@ -7,7 +7,7 @@ use catalog::privileges::has_database_privilege;
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use session::{DatabaseTerms, Directory, RoleCredentials};
+use session::{DatabaseAccess, Directory, RoleCredentials};
 use types::{Oid, SqlError};
 
 use crate::services::Services;
@@ -66,9 +66,9 @@ impl Directory for CatalogDirectory {
         &self,
         name: &str,
         role: Oid,
-    ) -> BoxFuture<Result<Option<DatabaseTerms>, SqlError>> {
+    ) -> BoxFuture<Result<Option<DatabaseAccess>, SqlError>> {
         let found = self.services.latest_shared_catalog().map(|catalog| {
-            catalog.database_by_name(name).map(|database| DatabaseTerms {
+            catalog.database_by_name(name).map(|database| DatabaseAccess {
                 oid: database.oid,
                 accepts_connections: !database.refuses_connections,
                 may_connect: has_database_privilege(&catalog, role, database, 'c', false),

@@ -102,7 +102,11 @@ impl JournalReader for Journals {
             .collect())
     }
 
-    fn mark_before(&self, journal: JournalId, position: Position) -> Result<(Position, Timestamp)> {
+    fn trim_point_before(
+        &self,
+        journal: JournalId,
+        position: Position,
+    ) -> Result<(Position, Timestamp)> {
         let journal = &self.0.lock()[journal.0 as usize];
         let mark = (Position(journal.trimmed), journal.last_trimmed_commit);
         (mark.0 <= position).then_some(mark).ok_or(Error::Trimmed)

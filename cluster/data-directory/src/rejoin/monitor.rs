@@ -185,5 +185,7 @@ async fn send_claim(config: &TransportConfig, claim: Claim) {
     let anonymous = TransportConfig::new([0; 16], config.identity.node, config.security.clone());
     let body = serde_json::to_vec(&claim).expect("plain data").into();
     // A failure is retried in the next round.
-    let _ = transport::knock_over(&anonymous, None, &claim.address, body, CHECK_INTERVAL).await;
+    let _ =
+        transport::call_before_join_over(&anonymous, None, &claim.address, body, CHECK_INTERVAL)
+            .await;
 }

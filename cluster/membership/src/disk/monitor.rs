@@ -49,9 +49,9 @@ struct Abstention {
 
 /// The voter to take over, if those for which `rank` is `Some` are a majority. A lower rank is better.
 fn successor<R: Ord>(status: &GroupStatus, rank: impl Fn(u64) -> Option<R>) -> Option<u64> {
-    let voters = || status.members.iter().filter(|member| member.votes);
+    let voters = || status.members.iter().filter(|member| member.is_voter);
     let ranked = voters().filter_map(|member| {
-        let is_behind = member.lacks.is_none_or(|lacks| lacks > MAX_LAG_TO_LEAD);
+        let is_behind = member.lag.is_none_or(|lacks| lacks > MAX_LAG_TO_LEAD);
         Some((is_behind, rank(member.node)?, member.node))
     });
     let ranked: Vec<_> = ranked.collect();
@@ -215,7 +215,7 @@ mod tests {
     fn next(voters: u64, better: &[u64], behind: u64) -> Option<u64> {
         let member = |node| {
             let lacks = Some(if node == behind { MAX_LAG_TO_LEAD + 1 } else { 0 });
-            Member { node, votes: node != 9, lacks }
+            Member { node, is_voter: node != 9, lag: lacks }
         };
         let members = (1..=voters).chain([9]).map(member).collect();
         let status =

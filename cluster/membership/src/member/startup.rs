@@ -195,7 +195,7 @@ impl Startup {
         let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
         let (files, directory) = platform.journal_files();
         let config = hooks.journal_config(JournalConfig {
-            far_readers: Some(self.has_remote_readers.subscribe()),
+            has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.reading_nodes.subscribe()),
             ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
         });

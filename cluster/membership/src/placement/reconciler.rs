@@ -106,7 +106,8 @@ impl Reconciler {
 
     fn silent_voters(&self, status: &GroupStatus) -> BTreeSet<u64> {
         let is_silent = |node| self.detector.liveness(node) == Liveness::Silent;
-        let voters = status.members.iter().filter(|member| member.votes).map(|member| member.node);
+        let voters =
+            status.members.iter().filter(|member| member.is_voter).map(|member| member.node);
         voters.filter(|node| u32::try_from(*node).is_ok_and(is_silent)).collect()
     }
 
@@ -120,7 +121,8 @@ impl Reconciler {
         let replaced = &self.silent_voters(&status) - &voters;
         if self.context.hooks.mutation() == Some(Mutation::RemoveVoterFirst) && !replaced.is_empty()
         {
-            voters.retain(|node| status.members.iter().any(|one| one.node == *node && one.votes));
+            voters
+                .retain(|node| status.members.iter().any(|one| one.node == *node && one.is_voter));
         }
         journals.change_voters(journal, voters.clone()).await?;
         if !replaced.is_empty() {

@@ -67,7 +67,7 @@ mod tests {
             NodeRecord { node, locality, ..NodeRecord::default() }
         };
         let nodes = [(1, "e"), (2, "e"), (3, "e"), (4, "w")].map(record);
-        let members = (1..=4).map(|node| Member { node, votes: node != 3, lacks: Some(0) });
+        let members = (1..=4).map(|node| Member { node, is_voter: node != 3, lag: Some(0) });
         let members = members.collect();
         let status =
             GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };

@@ -27,7 +27,7 @@ impl Journal {
             NodeRecord { node, locality, ..NodeRecord::default() }
         };
         let nodes: Vec<NodeRecord> = (1..).zip(zones.chars()).map(record).collect();
-        let member = |node| Member { node, votes: voters.contains(&node), lacks: Some(0) };
+        let member = |node| Member { node, is_voter: voters.contains(&node), lag: Some(0) };
         let members = (1..=nodes.len() as u64).map(member).collect();
         let status =
             GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
@@ -53,10 +53,13 @@ impl Journal {
     fn after(&mut self, nodes: &[u32], liveness: Liveness) -> Vec<u64> {
         self.liveness.extend(nodes.iter().map(|node| (*node, liveness)));
         if let Step::SetVoters(voters) = self.step() {
-            self.status.members.iter_mut().for_each(|one| one.votes = voters.contains(&one.node));
+            self.status
+                .members
+                .iter_mut()
+                .for_each(|one| one.is_voter = voters.contains(&one.node));
         }
         assert!(!matches!(self.step(), Step::SetVoters(_)), "{:?} does not settle", self.nodes);
-        self.status.members.iter().filter(|one| one.votes).map(|one| one.node).collect()
+        self.status.members.iter().filter(|one| one.is_voter).map(|one| one.node).collect()
     }
 }
 
@@ -77,10 +80,10 @@ fn a_replacement_must_answer_have_caught_up_and_be_allowed_to_vote() {
     journal.nodes[3].role = Role::Reader;
     journal.nodes[4].role = Role::Gateway;
     journal.nodes[5].state = NodeState::Joining;
-    journal.status.members[6].lacks = Some(MAX_LAG_TO_VOTE + 1);
+    journal.status.members[6].lag = Some(MAX_LAG_TO_VOTE + 1);
     journal.liveness.insert(8, Late);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 3]);
-    journal.status.members[6].lacks = Some(0);
+    journal.status.members[6].lag = Some(0);
     assert_eq!(journal.after(&[], Live), [1, 2, 7]);
 }
 
@@ -146,9 +149,9 @@ fn a_leaving_voter_is_replaced_before_a_silent_one_and_a_drained_node_replaces_e
     let mut journal = Journal::new("abcaa", 3, &[1, 2, 3]);
     journal.nodes[1].state = NodeState::Leaving;
     journal.nodes[3].state = NodeState::Drained;
-    journal.status.members[4].lacks = None;
+    journal.status.members[4].lag = None;
     assert_eq!(journal.after(&[3], Silent), [1, 3, 4]);
-    journal.status.members[4].lacks = Some(0);
+    journal.status.members[4].lag = Some(0);
     assert_eq!(journal.after(&[], Live), [1, 4, 5]);
 }
 

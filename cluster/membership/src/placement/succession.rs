@@ -23,8 +23,8 @@ pub fn successor_at_stop(
     let record = |node: u64| nodes.iter().find(|one| u64::from(one.node) == node);
     let region = record(own).map(|one| &one.locality.region);
     let candidates = status.members.iter().filter(|member| {
-        let is_caught_up = member.lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
-        member.node != own && member.votes && is_caught_up
+        let is_caught_up = member.lag.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        member.node != own && member.is_voter && is_caught_up
     });
     let best = candidates.filter_map(|member| record(member.node)).min_by_key(|one| {
         let would_stay = one.role.keeps_rows() && one.state == NodeState::Member;
@@ -58,7 +58,7 @@ mod tests {
     fn successor(change: impl Fn(&mut NodeRecord), silent: &[u32]) -> Option<u64> {
         let mut nodes = [1, 2, 3].map(|node| NodeRecord { node, ..NodeRecord::default() });
         change(&mut nodes[1]);
-        let members = (1..=3).map(|node| Member { node, votes: true, lacks: Some(0) }).collect();
+        let members = (1..=3).map(|node| Member { node, is_voter: true, lag: Some(0) }).collect();
         let status =
             GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false };
         successor_at_stop(1, &status, &nodes, |node| !silent.contains(&node))

@@ -98,7 +98,11 @@ impl JournalReader for Journal<'_> {
         Ok((after.0 + 1..).map(Position).zip(entries).collect())
     }
 
-    fn mark_before(&self, _: JournalId, _: Position) -> archive::Result<(Position, Timestamp)> {
+    fn trim_point_before(
+        &self,
+        _: JournalId,
+        _: Position,
+    ) -> archive::Result<(Position, Timestamp)> {
         Ok((Position(0), Timestamp::ZERO))
     }
 }

@@ -63,7 +63,7 @@ impl JournalReader for Directory {
         Ok((after.0 + 1..).map(Position).zip(entries.cloned()).collect())
     }
 
-    fn mark_before(
+    fn trim_point_before(
         &self,
         journal: JournalId,
         position: Position,

@@ -46,7 +46,7 @@ async fn connect(
     let attempts = in_turn.enumerate().map(|(turn, address)| {
         Box::pin(async move {
             tokio::time::sleep(STAGGER * turn as u32).await;
-            RemoteLink::connect(config, address).await.map_err(|error| match error.is_final {
+            RemoteLink::connect(config, address).await.map_err(|error| match error.is_permanent {
                 true => Error::Refused(format!("{address}: {}", error.reason)),
                 false => Error::Unavailable(error.reason),
             })

@@ -9,10 +9,15 @@ use std::time::Duration;
 /// since.
 pub fn kernel_clock_error() -> io::Result<Option<Duration>> {
     let (state, times) = read()?;
-    Ok(judge(state, times.status, times.maxerror, times.esterror))
+    Ok(error_bound(state, times.status, times.maxerror, times.esterror))
 }
 
-fn judge(state: i32, status: i32, max_error_micros: i64, estimate_micros: i64) -> Option<Duration> {
+fn error_bound(
+    state: i32,
+    status: i32,
+    max_error_micros: i64,
+    estimate_micros: i64,
+) -> Option<Duration> {
     // systemd-timesyncd writes zero to both errors, however far off the clock is.
     if state == libc::TIME_ERROR || status & libc::STA_UNSYNC != 0 || estimate_micros <= 0 {
         return None;
@@ -45,12 +50,12 @@ mod tests {
     #[test]
     fn error_bound_requires_synchronized_kernel_clock() {
         assert_eq!(
-            judge(libc::TIME_OK, libc::STA_PLL, 1_500, 9),
+            error_bound(libc::TIME_OK, libc::STA_PLL, 1_500, 9),
             Some(Duration::from_micros(1_500))
         );
-        assert_eq!(judge(libc::TIME_ERROR, libc::STA_PLL, 1_500, 9), None);
-        assert_eq!(judge(libc::TIME_OK, libc::STA_PLL | libc::STA_UNSYNC, 1_500, 9), None);
-        assert_eq!(judge(libc::TIME_OK, 0, -1, 9), None);
-        assert_eq!(judge(libc::TIME_OK, libc::STA_PLL, 1_500, 0), None);
+        assert_eq!(error_bound(libc::TIME_ERROR, libc::STA_PLL, 1_500, 9), None);
+        assert_eq!(error_bound(libc::TIME_OK, libc::STA_PLL | libc::STA_UNSYNC, 1_500, 9), None);
+        assert_eq!(error_bound(libc::TIME_OK, 0, -1, 9), None);
+        assert_eq!(error_bound(libc::TIME_OK, libc::STA_PLL, 1_500, 0), None);
     }
 }

@@ -24,7 +24,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// Counters of the I/O performed so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SimulatedUse {
+pub struct IoCounters {
     /// The number of calls that modify or sync something.
     pub operations: u64,
     pub writes: u64,
@@ -40,13 +40,13 @@ pub struct SimulatedFiles {
 
 #[derive(Default)]
 struct Shared {
-    world: Mutex<World>,
+    disk: Mutex<Disk>,
     /// Notified when stalled syncs may continue.
     unstalled: Condvar,
 }
 
 #[derive(Default)]
-struct World {
+struct Disk {
     /// Incremented by each crash, which invalidates older handles.
     generation: u64,
     inodes: Vec<Inode>,
@@ -56,7 +56,7 @@ struct World {
     durable_names: BTreeMap<PathBuf, usize>,
     pending_names: Vec<NameChange>,
     faults: Faults,
-    used: SimulatedUse,
+    used: IoCounters,
 }
 
 #[derive(Default)]
@@ -116,7 +116,7 @@ struct Inode {
     /// The changes since the last sync.
     pending: Vec<Change>,
     /// The changes that preceded a failed sync. No later sync makes them durable.
-    doubtful: Vec<Change>,
+    lost_by_failed_sync: Vec<Change>,
 }
 
 fn apply(contents: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
@@ -138,9 +138,9 @@ impl Inode {
     }
 
     fn crash(&mut self, random: &mut StdRng) {
-        let doubtful = std::mem::take(&mut self.doubtful);
+        let lost_by_failed_sync = std::mem::take(&mut self.lost_by_failed_sync);
         let pending = std::mem::take(&mut self.pending);
-        for change in doubtful.into_iter().chain(pending) {
+        for change in lost_by_failed_sync.into_iter().chain(pending) {
             match change {
                 Change::Length(length) => {
                     if random.random_bool(0.5) {
@@ -178,7 +178,7 @@ fn lost_power() -> io::Error {
     io::Error::other("simulated power loss")
 }
 
-impl World {
+impl Disk {
     /// Counts a modifying operation, or fails if power is off.
     fn operate(&mut self, generation: u64) -> io::Result<()> {
         if generation != self.generation {
@@ -227,62 +227,62 @@ impl SimulatedFiles {
     /// torn. All handles become invalid, and all faults except the capacity are cleared.
     pub fn crash(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
-        let world = &mut *self.shared.world.lock();
-        world.generation += 1;
-        for inode in &mut world.inodes {
+        let disk = &mut *self.shared.disk.lock();
+        disk.generation += 1;
+        for inode in &mut disk.inodes {
             inode.crash(&mut random);
         }
-        let mut names = std::mem::take(&mut world.durable_names);
-        for change in std::mem::take(&mut world.pending_names) {
+        let mut names = std::mem::take(&mut disk.durable_names);
+        for change in std::mem::take(&mut disk.pending_names) {
             if random.random_bool(0.5) {
                 change.apply(&mut names);
             }
         }
-        world.names = names.clone();
-        world.durable_names = names;
-        world.faults = Faults { capacity: world.faults.capacity, ..Faults::default() };
+        disk.names = names.clone();
+        disk.durable_names = names;
+        disk.faults = Faults { capacity: disk.faults.capacity, ..Faults::default() };
         self.shared.unstalled.notify_all();
     }
 
     /// Lets `operations` more modifying or syncing calls succeed. All later ones fail until
     /// [`Self::crash`].
     pub fn lose_power_after(&self, operations: u64) {
-        self.shared.world.lock().faults.power = Some(operations);
+        self.shared.disk.lock().faults.power = Some(operations);
     }
 
     /// Lets `skip` syncs of files succeed and the next `count` fail.
     pub fn fail_syncs(&self, skip: u64, count: u64) {
-        let faults = &mut self.shared.world.lock().faults;
+        let faults = &mut self.shared.disk.lock().faults;
         faults.syncs_before_failure = skip;
         faults.failing_syncs = count;
     }
 
     /// Blocks file syncs until this is called with `false` or a crash occurs.
     pub fn stall_syncs(&self, stalled: bool) {
-        self.shared.world.lock().faults.stalled = stalled;
+        self.shared.disk.lock().faults.stalled = stalled;
         self.shared.unstalled.notify_all();
     }
 
     /// Limits the total size of all files; `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.shared.world.lock().faults.capacity = bytes;
+        self.shared.disk.lock().faults.capacity = bytes;
     }
 
     /// The total size of all files.
     pub fn allocated_bytes(&self) -> u64 {
-        self.shared.world.lock().allocated()
+        self.shared.disk.lock().allocated()
     }
 
     pub fn set_read_only(&self, read_only: bool) {
-        self.shared.world.lock().faults.read_only = read_only;
+        self.shared.disk.lock().faults.read_only = read_only;
     }
 
     /// Flips one bit in both the cached and the durable contents of a file. Panics if the byte does
     /// not exist.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u8) {
-        let world = &mut *self.shared.world.lock();
-        let inode = *world.names.get(path).expect("the file exists");
-        let inode = &mut world.inodes[inode];
+        let disk = &mut *self.shared.disk.lock();
+        let inode = *disk.names.get(path).expect("the file exists");
+        let inode = &mut disk.inodes[inode];
         for contents in [&mut inode.current, &mut inode.durable] {
             let byte = contents.get_mut(offset as usize).expect("the byte exists");
             *byte ^= 1 << (bit % 8);
@@ -290,12 +290,12 @@ impl SimulatedFiles {
     }
 
     /// The I/O performed so far.
-    pub fn used(&self) -> SimulatedUse {
-        self.shared.world.lock().used
+    pub fn used(&self) -> IoCounters {
+        self.shared.disk.lock().used
     }
 
-    fn handle(&self, world: &World, inode: usize) -> Arc<dyn File> {
-        Arc::new(SimulatedFile { shared: self.shared.clone(), generation: world.generation, inode })
+    fn handle(&self, disk: &Disk, inode: usize) -> Arc<dyn File> {
+        Arc::new(SimulatedFile { shared: self.shared.clone(), generation: disk.generation, inode })
     }
 }
 
@@ -303,50 +303,50 @@ impl Files for SimulatedFiles {
     fn create_directory(&self, _path: &Path) -> io::Result<()> {
         // Directories are implicit in the paths of their files, so the loss of one is not
         // simulated.
-        let world = &mut *self.shared.world.lock();
-        world.change(world.generation)
+        let disk = &mut *self.shared.disk.lock();
+        disk.change(disk.generation)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let world = &mut *self.shared.world.lock();
-        world.change(world.generation)?;
-        if world.names.contains_key(path) {
+        let disk = &mut *self.shared.disk.lock();
+        disk.change(disk.generation)?;
+        if disk.names.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let inode = world.inodes.len();
-        world.inodes.push(Inode::default());
-        world.names.insert(path.to_owned(), inode);
-        world.pending_names.push(NameChange::Created { path: path.to_owned(), inode });
-        Ok(self.handle(world, inode))
+        let inode = disk.inodes.len();
+        disk.inodes.push(Inode::default());
+        disk.names.insert(path.to_owned(), inode);
+        disk.pending_names.push(NameChange::Created { path: path.to_owned(), inode });
+        Ok(self.handle(disk, inode))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let world = &*self.shared.world.lock();
-        let inode = *world.names.get(path).ok_or(io::ErrorKind::NotFound)?;
-        Ok(self.handle(world, inode))
+        let disk = &*self.shared.disk.lock();
+        let inode = *disk.names.get(path).ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.handle(disk, inode))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let world = &mut *self.shared.world.lock();
-        world.change(world.generation)?;
-        let inode = world.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        world.names.insert(to.to_owned(), inode);
+        let disk = &mut *self.shared.disk.lock();
+        disk.change(disk.generation)?;
+        let inode = disk.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        disk.names.insert(to.to_owned(), inode);
         let change = NameChange::Renamed { from: from.to_owned(), to: to.to_owned(), inode };
-        world.pending_names.push(change);
+        disk.pending_names.push(change);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let world = &mut *self.shared.world.lock();
-        world.change(world.generation)?;
-        world.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
-        world.pending_names.push(NameChange::Removed { path: path.to_owned() });
+        let disk = &mut *self.shared.disk.lock();
+        disk.change(disk.generation)?;
+        disk.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
+        disk.pending_names.push(NameChange::Removed { path: path.to_owned() });
         Ok(())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let world = &*self.shared.world.lock();
-        let inside = world.names.keys().filter(|path| path.parent() == Some(directory));
+        let disk = &*self.shared.disk.lock();
+        let inside = disk.names.keys().filter(|path| path.parent() == Some(directory));
         Ok(inside
             .filter_map(|path| path.file_name())
             .map(|name| name.to_string_lossy().into_owned())
@@ -354,22 +354,22 @@ impl Files for SimulatedFiles {
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        let world = &mut *self.shared.world.lock();
-        world.operate(world.generation)?;
-        for change in std::mem::take(&mut world.pending_names) {
+        let disk = &mut *self.shared.disk.lock();
+        disk.operate(disk.generation)?;
+        for change in std::mem::take(&mut disk.pending_names) {
             if change.is_in(directory) {
-                change.apply(&mut world.durable_names);
+                change.apply(&mut disk.durable_names);
             } else {
-                world.pending_names.push(change);
+                disk.pending_names.push(change);
             }
         }
         Ok(())
     }
 
     fn available_bytes(&self, _directory: &Path) -> io::Result<u64> {
-        let world = &*self.shared.world.lock();
-        Ok(match world.faults.capacity {
-            Some(capacity) => capacity.saturating_sub(world.allocated()),
+        let disk = &*self.shared.disk.lock();
+        Ok(match disk.faults.capacity {
+            Some(capacity) => capacity.saturating_sub(disk.allocated()),
             None => u64::MAX / 2,
         })
     }
@@ -384,32 +384,32 @@ struct SimulatedFile {
 impl File for SimulatedFile {
     fn write_vectored_at(&self, slices: &[io::IoSlice<'_>], offset: u64) -> io::Result<()> {
         let bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
-        let world = &mut *self.shared.world.lock();
+        let disk = &mut *self.shared.disk.lock();
         let offset = offset as usize;
-        if let Err(error) = world.change(self.generation) {
+        if let Err(error) = disk.change(self.generation) {
             // The write that is in progress when power fails may partly reach the disk.
-            if self.generation == world.generation && world.faults.power == Some(0) {
-                world.inodes[self.inode].pending.push(Change::Write { offset, bytes });
+            if self.generation == disk.generation && disk.faults.power == Some(0) {
+                disk.inodes[self.inode].pending.push(Change::Write { offset, bytes });
                 // Invalidate the handles, so that no later write reaches the disk.
-                world.generation += 1;
+                disk.generation += 1;
             }
             return Err(error);
         }
-        world.make_room(self.inode, offset + bytes.len())?;
-        world.used.writes += 1;
-        world.used.written_bytes += bytes.len() as u64;
-        let inode = &mut world.inodes[self.inode];
+        disk.make_room(self.inode, offset + bytes.len())?;
+        disk.used.writes += 1;
+        disk.used.written_bytes += bytes.len() as u64;
+        let inode = &mut disk.inodes[self.inode];
         apply(&mut inode.current, offset, &bytes);
         inode.pending.push(Change::Write { offset, bytes });
         Ok(())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let world = &*self.shared.world.lock();
-        if self.generation != world.generation || world.faults.power == Some(0) {
+        let disk = &*self.shared.disk.lock();
+        if self.generation != disk.generation || disk.faults.power == Some(0) {
             return Err(lost_power());
         }
-        let contents = &world.inodes[self.inode].current;
+        let contents = &disk.inodes[self.inode].current;
         let start = (offset as usize).min(contents.len());
         let count = buffer.len().min(contents.len() - start);
         buffer[..count].copy_from_slice(&contents[start..start + count]);
@@ -417,27 +417,27 @@ impl File for SimulatedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut world = self.shared.world.lock();
-        world.operate(self.generation)?;
-        world.used.syncs += 1;
-        while world.faults.stalled && world.generation == self.generation {
-            self.shared.unstalled.wait(&mut world);
+        let mut disk = self.shared.disk.lock();
+        disk.operate(self.generation)?;
+        disk.used.syncs += 1;
+        while disk.faults.stalled && disk.generation == self.generation {
+            self.shared.unstalled.wait(&mut disk);
         }
-        if world.generation != self.generation {
+        if disk.generation != self.generation {
             return Err(lost_power());
         }
-        let faults = &mut world.faults;
+        let faults = &mut disk.faults;
         if faults.failing_syncs > 0 {
             if faults.syncs_before_failure == 0 {
                 faults.failing_syncs -= 1;
-                let inode = &mut world.inodes[self.inode];
+                let inode = &mut disk.inodes[self.inode];
                 let pending = std::mem::take(&mut inode.pending);
-                inode.doubtful.extend(pending);
+                inode.lost_by_failed_sync.extend(pending);
                 return Err(io::Error::other("simulated fsync failure"));
             }
             faults.syncs_before_failure -= 1;
         }
-        world.inodes[self.inode].sync();
+        disk.inodes[self.inode].sync();
         Ok(())
     }
 
@@ -446,10 +446,10 @@ impl File for SimulatedFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        let world = &mut *self.shared.world.lock();
-        world.change(self.generation)?;
-        world.make_room(self.inode, bytes as usize)?;
-        let inode = &mut world.inodes[self.inode];
+        let disk = &mut *self.shared.disk.lock();
+        disk.change(self.generation)?;
+        disk.make_room(self.inode, bytes as usize)?;
+        let inode = &mut disk.inodes[self.inode];
         inode.current.resize(bytes as usize, 0);
         inode.pending.push(Change::Length(bytes as usize));
         Ok(())
@@ -463,8 +463,8 @@ impl File for SimulatedFile {
     }
 
     fn size(&self) -> io::Result<u64> {
-        let world = &*self.shared.world.lock();
-        Ok(world.inodes[self.inode].current.len() as u64)
+        let disk = &*self.shared.disk.lock();
+        Ok(disk.inodes[self.inode].current.len() as u64)
     }
 }
 

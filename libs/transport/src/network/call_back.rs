@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::Network;
 use crate::config::{Class, Security};
-use crate::handshake::{self, Failure};
-use crate::hello::TurnedAway;
+use crate::handshake::{self, DialError};
+use crate::hello::RejectCode;
 
 /// Why a joining node was not found at its address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ impl Network {
             // Simulated sockets accept no connections before their node has joined.
             return Ok(());
         }
-        let address = config.detours.get(address).map_or(address, String::as_str);
+        let address = config.address_overrides.get(address).map_or(address, String::as_str);
         let stream = match timeout(config.handshake_timeout, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
@@ -45,11 +45,12 @@ impl Network {
             }
             Security::Tls(_) => stream,
         };
-        let greeted = handshake::introduce(config, Box::new(stream), 0, Class::Control);
-        match timeout(config.handshake_timeout, greeted).await {
+        let handshaking =
+            handshake::handshake_as_dialer(config, Box::new(stream), 0, Class::Control);
+        match timeout(config.handshake_timeout, handshaking).await {
             // Version 0.1 listens while it waits to join, but does not answer.
-            Ok(Err(Failure::TurnedAway { code: TurnedAway::NoCluster, .. })) | Err(_) => Ok(()),
-            Ok(Ok(_) | Err(Failure::TurnedAway { .. })) => Err(CallBackError::OtherNode),
+            Ok(Err(DialError::Rejected { code: RejectCode::NoCluster, .. })) | Err(_) => Ok(()),
+            Ok(Ok(_) | Err(DialError::Rejected { .. })) => Err(CallBackError::OtherNode),
             Ok(Err(failure)) => Err(CallBackError::NoAnswer(failure.to_string())),
         }
     }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Inner, relay};
 use crate::config::{Class, Security};
 use crate::error::Refusal;
-use crate::handshake::{self, Introduced};
+use crate::handshake::{self, Established};
 use crate::link::Link;
 use crate::service::Caller;
 
@@ -90,7 +90,7 @@ impl Peer {
     }
 
     /// Why there is no connection, once an attempt has failed.
-    pub fn problem(&self) -> Option<String> {
+    pub fn connection_error(&self) -> Option<String> {
         match &*self.state.borrow() {
             State::Down(reason) => Some(reason.clone()),
             State::Connecting | State::Up(..) => None,
@@ -142,7 +142,7 @@ struct Dialer {
     peer: Arc<Peer>,
 }
 
-type Dialed = (Introduced, Path);
+type Dialed = (Established, Path);
 
 impl Dialer {
     async fn run(self) {
@@ -214,11 +214,11 @@ impl Dialer {
     }
 
     /// Makes a new connection the one that callers use.
-    fn publish(&self, (introduced, path): Dialed) -> Arc<Link> {
-        let Introduced { io, node, class, version, round_trip, .. } = introduced;
+    fn publish(&self, (established, path): Dialed) -> Arc<Link> {
+        let Established { io, node, class, version, round_trip, .. } = established;
         *self.peer.round_trip.lock() = Some(round_trip);
-        let (services, pace) = (self.network.services.clone(), self.network.pace());
-        let link = Link::new(class, true, Caller { node, version }, services, pace);
+        let (services, timeouts) = (self.network.services.clone(), self.network.timeouts());
+        let link = Link::new(class, true, Caller { node, version }, services, timeouts);
         runtime::spawn(link.clone().run(io, BytesMut::new()));
         self.peer.state.send_replace(State::Up(link.clone(), path));
         if let (Class::Control, Path::Relayed { through }) = (class, path) {
@@ -230,9 +230,9 @@ impl Dialer {
     /// Resolves when `link` does not answer although a new connection to the same node does.
     async fn replace_if_silent(&self, link: &Link) -> Dialed {
         loop {
-            let answers = self.until_silent(link).await;
+            let activity = self.until_silent(link).await;
             let recovered = async {
-                while link.answers() == answers {
+                while link.activity() == activity {
                     self.pause(1).await;
                 }
             };
@@ -245,7 +245,7 @@ impl Dialer {
             // A peer that resumes after a pause responds on both connections at about the same
             // time, so check once more.
             self.pause(1).await;
-            if link.answers() == answers {
+            if link.activity() == activity {
                 return next;
             }
         }
@@ -253,17 +253,17 @@ impl Dialer {
 
     /// Pings an idle link until it stops responding, and returns [`Link::activity`] as of then.
     async fn until_silent(&self, link: &Link) -> u64 {
-        let (mut answers, mut silent) = (link.answers(), 0);
+        let (mut activity, mut silent) = (link.activity(), 0);
         while silent < SILENT_PROBES {
             self.pause(1).await;
-            if link.answers() == answers && self.network.may_relay() {
+            if link.activity() == activity && self.network.may_relay() {
                 silent += 1;
                 link.ping();
             } else {
-                (answers, silent) = (link.answers(), 0);
+                (activity, silent) = (link.activity(), 0);
             }
         }
-        answers
+        activity
     }
 
     async fn prefer_direct(&self) -> Dialed {
@@ -280,7 +280,7 @@ impl Dialer {
         let mut failures = 0_u32;
         loop {
             match self.dial().await {
-                Ok(introduced) => return (introduced, Path::Direct),
+                Ok(established) => return (established, Path::Direct),
                 // The connection that is being replaced is still up, so the peer is not down.
                 Err(_) if self.peer.path().is_some() => {}
                 Err(reason) => drop(self.peer.state.send_replace(State::Down(reason))),
@@ -295,13 +295,13 @@ impl Dialer {
         self.pause(probes).await;
         loop {
             match relay::dial(&self.network, self.peer.node, self.peer.class).await {
-                Some((introduced, through)) => return (introduced, Path::Relayed { through }),
+                Some((established, through)) => return (established, Path::Relayed { through }),
                 None => self.pause(2).await,
             }
         }
     }
 
-    async fn dial(&self) -> Result<Introduced, String> {
+    async fn dial(&self) -> Result<Established, String> {
         let Inner { config, sockets, .. } = &*self.network;
         let Peer { node, class, .. } = *self.peer;
         let address = self.network.address_of(node).map_err(|refusal| refusal.to_string())?;

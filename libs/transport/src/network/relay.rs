@@ -22,7 +22,7 @@ use super::Inner;
 use super::peer::Path;
 use crate::config::Class;
 use crate::error::Refusal;
-use crate::handshake::{self, Introduced};
+use crate::handshake::{self, Established};
 use crate::link::Link;
 use crate::service::{Caller, Service};
 use crate::sockets::Io;
@@ -38,7 +38,7 @@ pub(super) async fn dial(
     network: &Arc<Inner>,
     target: u64,
     class: Class,
-) -> Option<(Introduced, u64)> {
+) -> Option<(Established, u64)> {
     if !network.may_relay() || network.check(target).is_err() {
         return None;
     }
@@ -50,7 +50,7 @@ pub(super) async fn dial(
         let stream = stream.await.ok()?;
         let (near, far) = tokio::io::duplex(CHUNK_BYTES);
         runtime::spawn(splice(stream, Box::new(far)));
-        handshake::introduce(&network.config, Box::new(near), target, class).await.ok()
+        handshake::handshake_as_dialer(&network.config, Box::new(near), target, class).await.ok()
     };
     Some((timeout(network.config.handshake_timeout, connecting).await.ok()??, relay))
 }
@@ -74,7 +74,7 @@ async fn probe(network: &Arc<Inner>, node: u64, body: Bytes) -> Option<()> {
     let limit = network.config.probe_interval * SEARCH_PROBES;
     let peer = network.peer(node, Class::Control);
     let sent = peer.send(|link, path| {
-        direct(link, path)?.begin(ServiceId::Relay.number(), body.clone(), limit)
+        direct(link, path)?.send_request(ServiceId::Relay.number(), body.clone(), limit)
     });
     timeout(limit, async { sent.await.ok()?.answer().await.ok() }).await.ok()?.map(drop)
 }

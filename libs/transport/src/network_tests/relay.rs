@@ -63,7 +63,7 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
         network.relay_when(|| true);
         nodes.push((network, echo));
     }
-    introduce(&[(1, &nodes[0].0), (2, &nodes[1].0), (3, &nodes[2].0)]);
+    set_addresses(&[(1, &nodes[0].0), (2, &nodes[1].0), (3, &nodes[2].0)]);
     let fault = watch::Sender::new(Fault::None);
     nodes[0].0.set_address(2, proxy(&nodes[1].0, fault.subscribe()).await);
     (nodes, fault)
@@ -99,9 +99,9 @@ async fn broken_link_is_relayed_until_it_heals() {
 async fn decommissioned_node_is_rejected_through_relay() {
     let (nodes, fault) = three_nodes().await;
     fault.send_replace(Fault::Reset);
-    nodes[1].0.dismiss(1);
+    nodes[1].0.mark_decommissioned(1);
     let one = &nodes[0].0;
     assert!(ask(one, to(2, Class::Control), b"x").await.is_err());
-    until("it learns why", || *one.dismissed().borrow()).await;
+    until("it learns why", || *one.decommissioned().borrow()).await;
     assert!(ask(one, to(2, Class::Control), b"x").await.is_err());
 }

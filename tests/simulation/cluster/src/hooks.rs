@@ -23,7 +23,7 @@ impl Hooks for Setup {
             segment_bytes: self.plan.segment_bytes,
             cache_bytes: self.plan.cache_bytes,
             trim_stride: 4,
-            in_task: Some(self.pace.clone()),
+            simulated_latency: Some(self.pace.clone()),
             ..config
         }
     }

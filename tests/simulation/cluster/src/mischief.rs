@@ -3,7 +3,7 @@
 //! Each place is on in one run of four, and fires seldom where it is. After the storm none does.
 
 use parking_lot::Mutex;
-use runtime::fault_injection::{self, Mark, Mischief, Site};
+use runtime::fault_injection::{self, FaultInjector, Mark, Site};
 use simulation_core::random::Random;
 
 use crate::plan::Plan;
@@ -16,7 +16,7 @@ struct Naughty {
     trace: Trace,
 }
 
-impl Mischief for Naughty {
+impl FaultInjector for Naughty {
     fn fires(&self, site: Site) -> bool {
         let fires = self.on[site as usize]
             && self.trace.is_storm()
@@ -36,16 +36,16 @@ impl Mischief for Naughty {
 fn per_mille(site: Site) -> u64 {
     match site {
         Site::LogBatchOfOne | Site::DeliverySplit => 300,
-        Site::OutcomeLate | Site::PromiseRefused | Site::DeliveryLate => 50,
-        Site::LogSegmentCut | Site::LogNoRoom => 10,
-        Site::LeadAgain => 300,
+        Site::OutcomeLate | Site::CloseTimestampRejected | Site::DeliveryLate => 50,
+        Site::LogSegmentCut | Site::LogNoSpace => 10,
+        Site::LeadRetried => 300,
         Site::LinkBreaks => 1,
     }
 }
 
 /// For the rest of the process.
 pub fn install(plan: &Plan, trace: Trace) {
-    if !fault_injection::POSSIBLE {
+    if !fault_injection::ENABLED {
         panic!("fault injection needs debug assertions: build with `--profile simulation`");
     }
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use journal::Pace;
+use journal::DiskLatency;
 use membership::identity::{FORMAT, JoinProgress};
 use membership::join::{self, Admission, JoinRequest};
 use membership::member::{ClockSource, MemberConfig, Opened};
@@ -41,7 +41,7 @@ pub struct Setup {
     pub skew: Arc<Skew>,
     /// True time since the run began.
     pub begun: u64,
-    pub pace: Pace,
+    pub pace: DiskLatency,
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
     pub trace: Trace,

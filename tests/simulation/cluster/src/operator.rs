@@ -360,7 +360,7 @@ fn is_settled(world: &World) -> bool {
     let voter_count = voter_count(world);
     let is_placed = |status: &GroupStatus| {
         let voters: BTreeSet<u64> =
-            status.members.iter().filter(|one| one.votes).map(|one| one.node).collect();
+            status.members.iter().filter(|one| one.is_voter).map(|one| one.node).collect();
         !status.is_changing
             && !status.is_joint
             && status.leader.is_some_and(|leader| may_lead.contains(&leader))

@@ -10,7 +10,7 @@ use crate::operator::{statuses, voter_count};
 use crate::world::{Provision, World};
 
 fn voters(status: &GroupStatus) -> BTreeSet<u64> {
-    status.members.iter().filter(|member| member.votes).map(|member| member.node).collect()
+    status.members.iter().filter(|member| member.is_voter).map(|member| member.node).collect()
 }
 
 fn set_machine(world: &mut World, index: usize, provision: Provision) {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use journal::Pace;
+use journal::DiskLatency;
 use membership::identity::ClusterConfig;
 use membership::platform::Folder;
 use membership::{Identity, NodeError};
@@ -526,7 +526,7 @@ impl World {
         let sync = machine.sync.clone();
         let seed = self.random.word();
         let random = Mutex::new(Random::new(seed));
-        let pace = Pace(Arc::new(move || {
+        let pace = DiskLatency(Arc::new(move || {
             let longest = sync.load(Ordering::SeqCst);
             Duration::from_nanos(random.lock().between(100 * MICRO, longest.max(200 * MICRO)))
         }));
@@ -607,7 +607,7 @@ impl World {
             if status.leader != Some(node.id()) {
                 continue;
             }
-            status.members.retain(|member| member.votes);
+            status.members.retain(|member| member.is_voter);
             let to = status.members[self.random.index(status.members.len())].node;
             if to != node.id() {
                 self.trace

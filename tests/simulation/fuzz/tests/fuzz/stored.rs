@@ -13,7 +13,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use runtime::files::{Files, SimulatedFiles};
 use transport::frame::Frame;
-use transport::hello::{Answer, Hello};
+use transport::hello::{Hello, HelloReply};
 use types::builtin::TYPE_INFO;
 use types::formats::Formats;
 use types::io::InputContext;
@@ -152,7 +152,7 @@ fn frames() {
             assert!(again.len() <= bytes.len() * 3 + 64, "{frame:?}");
         }
         let _ = Hello::decode(&bytes);
-        let _ = Answer::decode(&bytes);
+        let _ = HelloReply::decode(&bytes);
     });
 }
 
@@ -188,7 +188,7 @@ fn logs() {
                     id: EntryId { term: 1, index },
                     payload: payload(index),
                     decoded: None,
-                    room: None,
+                    reservation: None,
                 };
                 log.append(
                     group,
