@@ -126,7 +126,7 @@ impl Campaign {
         all.filter(|mark| !self.marks.contains_key(*mark)).collect()
     }
 
-    /// How much of what should be reached was: marks, and places of mischief.
+    /// How much of what should be reached was: marks, and fault injection sites.
     pub fn coverage(&self) -> String {
         let missing = self.missing();
         let (mut sites, mut marks) = (0, 0);

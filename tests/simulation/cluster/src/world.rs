@@ -36,8 +36,8 @@ use crate::client::{self, Context, Record};
 use crate::clock::{START, Skew};
 use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
+use crate::fault_injection;
 use crate::faults::Action;
-use crate::mischief;
 use crate::net::Net;
 use crate::node::{self, Exit, Node, Setup};
 use crate::operator::Operator;
@@ -248,7 +248,7 @@ impl World {
         let plan = Arc::new(plan);
         let machines = plan.nodes().map(|node| machine(node, &plan, &mut random)).collect();
         let record = Arc::new(Mutex::new(Record::default()));
-        mischief::install(&plan, trace.clone());
+        fault_injection::install(&plan, trace.clone());
         let clients = Running::new(0);
         World {
             random,

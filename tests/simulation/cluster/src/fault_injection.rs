@@ -9,14 +9,14 @@ use simulation_core::random::Random;
 use crate::plan::Plan;
 use crate::trace::Trace;
 
-struct Naughty {
+struct SeededInjector {
     random: Mutex<Random>,
     on: [bool; Site::ALL.len()],
 
     trace: Trace,
 }
 
-impl FaultInjector for Naughty {
+impl FaultInjector for SeededInjector {
     fn fires(&self, site: Site) -> bool {
         let fires = self.on[site as usize]
             && self.trace.is_storm()
@@ -51,7 +51,7 @@ pub fn install(plan: &Plan, trace: Trace) {
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
     let may = plan.mix != "calm";
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
-    let naughty = Naughty { random: Mutex::new(random), on, trace };
+    let injector = SeededInjector { random: Mutex::new(random), on, trace };
     // A second world in one process is a test's, which has no use for it.
-    let _ = fault_injection::install(Box::new(naughty));
+    let _ = fault_injection::install(Box::new(injector));
 }
