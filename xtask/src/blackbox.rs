@@ -1,4 +1,4 @@
-//! `cargo xtask blackbox` and `cargo xtask soak`: workloads against real nodes under faults, judged (`tests/consistency`).
+//! `cargo xtask blackbox` and `cargo xtask soak`: run the consistency tests of `tests/consistency`.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,11 @@ pub struct Options {
     /// The program under test; otherwise it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
     program: Option<PathBuf>,
-    /// Builds the program without optimizations.
+    /// Use a debug build of the program.
     #[arg(long)]
     debug: bool,
-    /// What else the runs are told: --layouts, --workloads, --nemeses, --seconds, --clients, --seed, --pause, --apart, --nodes,
-    /// --concurrency, --histories, --bad-days, --loopback.
+    /// Options of the consistency tests: --layouts, --workloads, --nemeses, --seconds, --clients,
+    /// --seed, --pause, --apart, --nodes, --concurrency, --histories, --bad-days, --loopback.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }
@@ -28,8 +28,8 @@ pub struct SoakOptions {
     program: Option<PathBuf>,
 }
 
-/// All workloads on three nodes, with a fault of another kind every minute. The report shows what clients felt and what nodes
-/// used, which is bounded.
+/// Runs all workloads on three nodes, with a different kind of fault every minute. The report shows
+/// client latencies and the nodes' resource use, which must stay bounded.
 pub fn soak(options: &SoakOptions) -> Result<(), String> {
     let seconds = (options.minutes * 60).to_string();
     let rest = ["--layouts", "three", "--nemeses", "mixed", "--pause", "60", "--seconds", &seconds];

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_of_either_parallel_step_is_reported() {
+    fn parallel_steps_report_every_failure() {
         let fail = |name: &str| Err(name.to_owned());
         assert_eq!(in_parallel(|| Ok(()), || Ok(())), Ok(()));
         assert_eq!(in_parallel(|| Ok(()), || fail("lints")), fail("lints"));

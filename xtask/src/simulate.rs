@@ -1,43 +1,44 @@
-//! `cargo xtask sim`: campaigns of simulators A and B, the replay of a seed, and the tables of mutants in
-//! `docs/internals/evidence.md`.
+//! `cargo xtask sim`: runs the simulators of `tests/simulation`, replays a seed, and writes the
+//! tables of mutants in `docs/internals/evidence.md`.
 
 use std::fs;
 use std::process::Stdio;
 
 use launch::workspace::{cargo, root};
 
-/// Between these lines of `docs/internals/evidence.md` the table stands.
-const LINES: (&str, &str) =
+/// The markers around the table of mutants in `docs/internals/evidence.md`.
+const MARKERS: (&str, &str) =
     ("<!-- mutants: written by `cargo xtask sim --mutants` -->", "<!-- mutants: end -->");
-/// The same for whole nodes.
-const CLUSTER_LINES: (&str, &str) = (
+/// The markers around the table of the cluster simulator.
+const CLUSTER_MARKERS: (&str, &str) = (
     "<!-- cluster mutants: written by `cargo xtask sim --cluster --mutants` -->",
     "<!-- cluster mutants: end -->",
 );
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// So many seeds.
+    /// The number of seeds.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Replays this seed alone and prints every event.
+    /// Replay this seed alone and print every event.
     #[arg(long)]
     seed: Option<u64>,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Whole nodes (tests/simulation/cluster) instead of the state machines alone.
+    /// Simulate whole nodes (tests/simulation/cluster) instead of the state machines alone.
     #[arg(long)]
     cluster: bool,
-    /// With --cluster: one mix of faults, by the name of a file in tests/simulation/plans without its ending, or any file.
+    /// With --cluster: the fault plan, as a name from tests/simulation/plans or as a path.
     #[arg(long, requires = "cluster")]
     plan: Option<String>,
-    /// With --cluster: runs each seed twice and compares the traces.
+    /// With --cluster: run each seed twice and compare the traces.
     #[arg(long, requires = "cluster")]
     twice: bool,
-    /// Breaks one part after the other and writes into docs/internals/evidence.md which checker noticed.
+    /// Enable each mutant in turn, and record in docs/internals/evidence.md which checker detects
+    /// it.
     #[arg(long)]
     mutants: bool,
 }
@@ -47,7 +48,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let package = if options.cluster { "simulation-cluster" } else { "simulation-core" };
     program.args(["run", "--quiet", "--package", package]);
     if options.cluster && options.seed.is_none() {
-        // A seed means the same in both profiles; one alone is not worth the wait for the optimized build.
+        // A seed gives the same run in both profiles, so a single replay skips the optimized build.
         program.args(["--profile", "simulation"]);
     }
     program.arg("--");
@@ -74,15 +75,15 @@ pub fn run(options: &Options) -> Result<(), String> {
         .output()
         .map_err(|error| format!("cargo does not start: {error}"))?;
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
-    let lines = if options.cluster { CLUSTER_LINES } else { LINES };
-    write_table(&table, lines)?;
+    let markers = if options.cluster { CLUSTER_MARKERS } else { MARKERS };
+    write_table(&table, markers)?;
     if output.status.success() { Ok(()) } else { Err("a mutant was not noticed".to_owned()) }
 }
 
-fn write_table(table: &str, lines: (&str, &str)) -> Result<(), String> {
+fn write_table(table: &str, markers: (&str, &str)) -> Result<(), String> {
     let path = root().join("docs/internals/evidence.md");
     let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let text = replace_table(&text, table, lines)
+    let text = replace_table(&text, table, markers)
         .ok_or_else(|| format!("{} has no place for the table", path.display()))?;
     fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
@@ -98,10 +99,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_replaced_and_nothing_else() {
-        let text = format!("a\n{}\nold\n{}\nb\n", LINES.0, LINES.1);
-        let expected = format!("a\n{}\n\nnew\n\n{}\nb\n", LINES.0, LINES.1);
-        assert_eq!(replace_table(&text, "new\n", LINES), Some(expected));
-        assert_eq!(replace_table("nothing", "new", LINES), None);
+    fn only_text_between_the_markers_is_replaced() {
+        let text = format!("a\n{}\nold\n{}\nb\n", MARKERS.0, MARKERS.1);
+        let expected = format!("a\n{}\n\nnew\n\n{}\nb\n", MARKERS.0, MARKERS.1);
+        assert_eq!(replace_table(&text, "new\n", MARKERS), Some(expected));
+        assert_eq!(replace_table("nothing", "new", MARKERS), None);
     }
 }

@@ -26,7 +26,7 @@ struct Case {
     failure: Option<String>,
 }
 
-/// cargo-nextest keeps it here, whatever the target directory.
+/// cargo-nextest writes the report here, regardless of the target directory.
 fn path() -> PathBuf {
     root().join("target/nextest/default/junit.xml")
 }

@@ -1,21 +1,21 @@
-//! The house rules as a test: what no compiler and no linter checks.
+//! `cargo xtask tidy`: the project rules that neither the compiler nor clippy checks.
 //!
 //! | rule | what it finds |
 //! | --- | --- |
-//! | [`headers`] | a Rust file that does not say in its first line what it is |
-//! | [`sizes`] | a Rust file above 1,000 lines that is not on the list of reasons |
+//! | [`headers`] | a Rust file without a `//!` header |
+//! | [`sizes`] | a Rust file above 1,000 lines that is not exempt |
 //! | [`structure`] | a function above 100 lines; a type with methods in too many files |
 //! | [`code_map`] | a crate that `ARCHITECTURE.md` does not list |
-//! | [`dependencies`] | a crate that imports one it must not know; a library without its line in the decision log |
+//! | [`dependencies`] | a dependency against the layering; an external crate without a recorded reason |
 //! | [`features`] | an unused dependency; a crate or feature that would make `cargo test -p CRATE` a second build |
 //! | [`tiers`] | a test that no tier runs |
 //! | [`layers`] | a module of the query processor that uses one above it |
-//! | [`words`] | words that promise, blur or say nothing; folders and files named after nothing |
+//! | [`words`] | banned words and identifiers; files and folders with meaningless names |
 //! | [`properties`] | a property that is upheld but not checked, checked but not upheld, or unknown |
-//! | [`links`] | a relative link in a document that leads nowhere |
-//! | [`commands`] | a command in a document whose tests do not exist |
-//! | [`seams`] | clocks, files and exits outside of the crates they belong to |
-//! | [`leaks`] | memory that product code leaks on purpose |
+//! | [`links`] | a broken relative link in a document |
+//! | [`commands`] | a documented test command that matches no test |
+//! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |
+//! | [`leaks`] | an explicit memory leak in product code |
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
 
@@ -42,7 +42,7 @@ pub use files::SourceFile;
 use launch::workspace;
 use serde_json::Value;
 
-/// Where a rule is broken, and how.
+/// One violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     /// Relative to the root.

@@ -1,4 +1,5 @@
-//! `cargo xtask bench backup`: measures lag, overhead, memory, restore and clone times against their targets.
+//! `cargo xtask bench backup`: measures lag, overhead, memory, and the time to restore and to
+//! clone.
 //!
 //! Two single nodes, one with a directory archive, get the same pgbench data and alternating TPC-B runs. The restore is
 //! compared with `pg_restore` of a dump of the same database, with one job per core.
@@ -43,6 +44,14 @@ pub struct Options {
     folder: Option<PathBuf>,
 }
 
+struct Figure {
+    name: &'static str,
+    value: String,
+    /// The run fails unless the figure is within this limit.
+    limit: &'static str,
+    is_within_limit: bool,
+}
+
 struct Bench<'a> {
     options: &'a Options,
     program: PathBuf,
@@ -77,7 +86,8 @@ impl Bench<'_> {
         output(&mut command, name)
     }
 
-    /// Runs pgbench. Returns its output and the highest backup lag meanwhile; both nodes are sampled, to cost the same.
+    /// Runs pgbench, and returns its output and the highest backup lag during the run. The node
+    /// without backup is sampled too, so that both bear the cost of sampling.
     fn pgbench(
         &self,
         name: &str,
@@ -149,8 +159,8 @@ impl Bench<'_> {
         self.compare(source.target(), postgres.target()).map(|()| seconds)
     }
 
-    /// Each figure's name, value and target, and whether it is met.
-    fn measure(&self) -> Result<Vec<(&'static str, String, &'static str, bool)>, String> {
+    /// Runs all measurements.
+    fn measure(&self) -> Result<Vec<Figure>, String> {
         let (scale, seconds) = (self.options.scale.to_string(), self.options.seconds.to_string());
         let plain = self.start("plain", &[])?;
         let source =
@@ -159,7 +169,7 @@ impl Bench<'_> {
         self.pgbench("plain", &plain, &load)?;
         let (_, load_lag) = self.pgbench("source", &source, &load)?;
         let (first_clone, _) = self.fork("clone", "loaded", &source)?;
-        // The clone's check has filled the source's caches.
+        // Checking the clone has filled the source's caches; this does the same for the other node.
         self.compare(source.target(), plain.target())?;
         let run = ["-n", "-M", "prepared", "--max-tries=100", "-c", "8", "-j", "2", "-T", &seconds];
         let (mut rates, mut lag) = ([Vec::new(), Vec::new()], 0.0f64);
@@ -177,7 +187,7 @@ impl Bench<'_> {
         let (clone, _) = self.fork("clone", "cloned", &source)?;
         let (restore, memory) = self.fork("restore", "restored", &source)?;
         let (postgres, ratio, extra) = (self.pg_restore(&source)?, with / without, peak - base);
-        Ok(vec![
+        let figures = [
             ("highest lag, bulk load", format!("{load_lag:.1} s"), "<= 5 s", load_lag <= 5.0),
             ("highest lag, TPC-B", format!("{lag:.1} s"), "<= 5 s", lag <= 5.0),
             (
@@ -189,7 +199,7 @@ impl Bench<'_> {
             (
                 "restore, start, query",
                 format!("{restore:.2} s (pg_restore {postgres:.2} s)"),
-                "faster",
+                "faster than pg_restore",
                 restore < postgres,
             ),
             ("clone after bulk load", format!("{first_clone:.2} s"), "<= 5 s", first_clone <= 5.0),
@@ -201,7 +211,10 @@ impl Bench<'_> {
                 extra <= 256.0,
             ),
             ("memory of restore", format!("{memory:.0} MiB"), "<= 256 MiB", memory <= 256.0),
-        ])
+        ];
+        let figure =
+            |(name, value, limit, is_within_limit)| Figure { name, value, limit, is_within_limit };
+        Ok(figures.map(figure).into())
     }
 }
 
@@ -224,15 +237,13 @@ pub fn run(options: &Options) -> Result<(), String> {
         (std::path::absolute(program).map_err(failed)?, Binaries::find(Some(&postgres))?);
     let figures = Bench { options, program, binaries, folder: folder.path() }.measure()?;
     println!("scale {}, {} rounds of {} s", options.scale, options.rounds, options.seconds);
-    for (name, value, target, is_met) in &figures {
-        println!(
-            "{name:<24}  {value:<32}  {target:<10}  {}",
-            if *is_met { "met" } else { "MISSED" }
-        );
+    println!("\n| measurement | figure |\n| --- | --- |");
+    for Figure { name, value, .. } in &figures {
+        println!("| {name} | {value} |");
     }
-    if figures.iter().all(|figure| figure.3) {
-        Ok(())
-    } else {
-        Err("a target was missed".to_owned())
-    }
+    let outside = figures.iter().filter(|figure| !figure.is_within_limit);
+    let outside: Vec<String> = outside
+        .map(|Figure { name, value, limit, .. }| format!("{name} is {value}, but must be {limit}"))
+        .collect();
+    if outside.is_empty() { Ok(()) } else { Err(outside.join("\n")) }
 }

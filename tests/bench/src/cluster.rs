@@ -6,17 +6,17 @@
 //! | [`cores`] | a queueing model of throughput on more cores |
 //! | [`nodes`] | clusters in zones and regions, and their leaders |
 //! | [`table`] | the benchmark table, and keys for a chosen shard |
-//! | [`floors`] | the cost of an fsync and a round trip without a database |
+//! | [`round_trip`] | the cost of a round trip without a database |
 //! | [`report`] | the figures, as a table or as JSON |
 //!
 //! A slow figure is a result. A lost write, or a cluster that does not recover, is an error.
 
 mod cores;
 mod failover;
-mod floors;
 mod latency;
 mod nodes;
 mod report;
+mod round_trip;
 mod shards;
 mod standby;
 mod table;
@@ -46,7 +46,7 @@ pub enum Measurement {
     Peers(peers::Options),
     /// One end of a round trip through the relay; `latency` starts it.
     #[command(hide = true)]
-    Ping(floors::Ping),
+    Ping(round_trip::Ping),
 }
 
 #[derive(Args)]

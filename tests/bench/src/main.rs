@@ -1,10 +1,12 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this program.
 //!
-//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method.
+//! [`versus_postgres`], [`backup`], [`cluster`] and [`peers`] each describe their method. Progress goes to
+//! stderr, so that stdout holds only the report.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
 mod cluster;
+mod disk;
 mod peers;
 mod replicas;
 mod servers;

@@ -1,9 +1,10 @@
 //! `cargo xtask bench cluster peers`: three copies each of Quorate, PostgreSQL and MariaDB Galera, on one machine and disk.
 //!
-//! One script of sysbench drives all three: prepared inserts of one row, each its own transaction, on one node. Each round
-//! runs every system, and another one begins. Afterwards the node that was written to is killed, some times, and the clock
-//! runs until a new client of a survivor has written; starting that client is part of the time on both sides. At the end
-//! the tables must have as many rows as were acknowledged.
+//! One sysbench script drives all three systems with prepared one-row inserts in autocommit mode,
+//! on one node. Each round runs every system, in rotating order. Then the node that receives the
+//! writes is killed, several times, and the clock runs until a new client has written to a
+//! survivor; this includes starting the client, for each system. At the end each table must have as
+//! many rows as were acknowledged.
 
 mod galera;
 mod report;
@@ -19,17 +20,19 @@ use launch::workspace::release_program;
 use galera::Galera;
 use report::{Figures, Report};
 use sysbench::Sysbench;
-use systems::{Electing, Postgres, Quorate, System};
+use systems::{AutomaticFailover, Postgres, Quorate, System};
 
+use crate::disk::{median_fsync_millis, temporary_folder};
 use crate::replicas::await_answer;
 use crate::servers::Binaries;
-use crate::versus_postgres::{median_fsync_millis, progress, temporary_folder};
 
-/// Before each run and kill: who ran last finishes its work, who came back catches up.
+/// The pause before each run and kill, in which the previous system finishes its background work
+/// and a restarted node catches up.
 const REST: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
-/// The write after a kill has so many rows, far apart, so that it needs the shards which the victim led.
+/// The write after a kill has this many random keys, so that it needs the shards that the victim
+/// led.
 const PROBE_ROWS: u64 = 32;
 
 #[derive(clap::Args)]
@@ -49,10 +52,10 @@ pub struct Options {
     /// Folder with PostgreSQL's programs; else the path, else /usr/lib/postgresql/*/bin.
     #[arg(long, env = "PG_BIN")]
     pg_bin: Option<PathBuf>,
-    /// The quorate program; else it is built with optimizations.
+    /// The quorate binary [default: a new release build].
     #[arg(long, env = "QUORATE_BIN")]
     quorate: Option<PathBuf>,
-    /// Where all keep their data; has to be on a real disk.
+    /// Directory for all data; must be on a real disk.
     #[arg(long)]
     folder: Option<PathBuf>,
     /// One JSON document instead of a table.
@@ -107,13 +110,13 @@ fn inserts(
         for index in (0..systems.len()).cycle().skip(round as usize).take(systems.len()) {
             sleep(REST);
             let run = sysbench.run(systems[index], round)?;
-            progress(&format!(
+            eprintln!(
                 "round {} of {rounds}: {:<10} {:>6.0}/s, {:>4.0} µs of processor time each",
                 round + 1,
                 figures[index].name,
                 run.per_second,
                 run.processor_micros
-            ));
+            );
             figures[index].runs.push(run);
         }
     }
@@ -123,25 +126,29 @@ fn inserts(
     Ok(figures)
 }
 
-fn fail_over(system: &mut impl Electing, figures: &mut Figures, kill: u32) -> Result<(), String> {
-    system.make_whole()?;
+fn fail_over(
+    system: &mut impl AutomaticFailover,
+    figures: &mut Figures,
+    kill: u32,
+) -> Result<(), String> {
+    system.restore_nodes()?;
     sleep(REST);
     system.query(&probe())?;
     let begun = Instant::now();
-    system.kill_and_move_on();
-    while let Err(complaint) = system.query(&probe()) {
+    system.kill_write_target();
+    while let Err(message) = system.query(&probe()) {
         if begun.elapsed() > FAILOVER_LIMIT {
-            return Err(format!("no write in {FAILOVER_LIMIT:?} after a kill: {complaint}"));
+            return Err(format!("no write in {FAILOVER_LIMIT:?} after a kill: {message}"));
         }
         sleep(RETRY);
     }
     let millis = begun.elapsed().as_secs_f64() * 1_000.0;
-    progress(&format!("kill {}: {:<10} writes after {millis:.0} ms", kill + 1, figures.name));
+    eprintln!("kill {}: {:<10} writes after {millis:.0} ms", kill + 1, figures.name);
     figures.failover_millis.push(millis);
     expect_rows(system, figures)
 }
 
-/// Other rows each time, as an attempt that failed may have committed.
+/// An INSERT with new random keys, because a failed attempt may have committed.
 fn probe() -> String {
     let row = |_| format!("({})", rand::random_range(0..i64::MAX));
     format!("insert into probes values {}", (0..PROBE_ROWS).map(row).collect::<Vec<_>>().join(","))
@@ -150,10 +157,10 @@ fn probe() -> String {
 fn expect_rows(system: &dyn System, figures: &Figures) -> Result<(), String> {
     let commits: u64 = figures.runs.iter().map(|run| run.commits).sum();
     await_answer(|sql| system.query(sql), "select count(*) from inserted", &commits.to_string())
-        .map_err(|complaint| format!("{}: {complaint}", figures.name))
+        .map_err(|message| format!("{}: {message}", figures.name))
 }
 
-/// Where a program is, or which package to install.
+/// Finds a program or library, or returns an error that names its package.
 fn installed(name: &str, package: &str) -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let beside = ["/usr/sbin", "/usr/lib/galera", "/usr/lib64/galera-4"].map(PathBuf::from);

@@ -1,4 +1,5 @@
-//! Two copies more on each side: PostgreSQL's synchronous standbys, Quorate's other nodes.
+//! Adds two replicas to a server: synchronous standbys for PostgreSQL, and further nodes for
+//! Quorate.
 
 use std::path::Path;
 use std::thread;
@@ -8,18 +9,17 @@ use launch::process::{Server, free_port, output};
 use rustix::process::Signal;
 
 use crate::servers::{Binaries, PostgresServer, QuorateServer};
-use crate::versus_postgres::progress;
 
-/// How long until both copies take part.
+/// How long the replicas may take to join.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Two standbys; from now on a commit waits for one of them.
+/// Starts two standbys. Each later commit waits for one of them.
 pub fn of_postgres(
     primary: &PostgresServer,
     binaries: &Binaries,
     folder: &Path,
 ) -> Result<Vec<Server>, String> {
-    progress("starting two standbys of PostgreSQL");
+    eprintln!("starting two standbys of PostgreSQL");
     let (target, base) = (primary.target(), folder.join("postgres"));
     let mut standbys = Vec::new();
     for name in ["one", "two"] {
@@ -42,14 +42,14 @@ pub fn of_postgres(
     Ok(standbys)
 }
 
-/// Two nodes that join; from now on a commit waits for two of the three.
+/// Joins two nodes. Each later commit waits for two of the three.
 pub fn of_quorate(
     founder: &QuorateServer,
     program: &Path,
     binaries: &Binaries,
     folder: &Path,
 ) -> Result<Vec<QuorateServer>, String> {
-    progress("starting two more nodes of Quorate");
+    eprintln!("starting two more nodes of Quorate");
     let address = format!("127.0.0.1:{}", founder.node_port);
     let mut nodes = Vec::new();
     for zone in ["b", "c"] {
@@ -62,7 +62,8 @@ pub fn of_quorate(
     Ok(nodes)
 }
 
-/// Asks until the answer is the wanted one. A server that starts may refuse meanwhile.
+/// Repeats a query until it returns `wanted`. Errors are retried, because the server may still be
+/// starting.
 pub fn await_answer(
     query: impl Fn(&str) -> Result<String, String>,
     sql: &str,
@@ -70,7 +71,7 @@ pub fn await_answer(
 ) -> Result<(), String> {
     let begun = Instant::now();
     loop {
-        let answer = query(sql).unwrap_or_else(|complaint| complaint);
+        let answer = query(sql).unwrap_or_else(|message| message);
         if answer == wanted {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! A PostgreSQL and a Quorate of our own, on private ports, stopped when dropped.
+//! PostgreSQL and Quorate servers as child processes on private ports, stopped when dropped.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -14,13 +14,14 @@ use rustix::process::Signal;
 /// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Linux tells processor times in hundredths of a second, on all machines.
+/// The unit of CPU times in `/proc`, which is the same on all Linux machines.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// Where PostgreSQL's programs are.
+/// The location of PostgreSQL's programs.
 pub struct Binaries {
     folder: PathBuf,
-    /// Whom PostgreSQL's server runs as, when we are root: it refuses to be root.
+    /// The user and group for the server if this process is root, because PostgreSQL refuses to run
+    /// as root.
     server_user: Option<(u32, u32)>,
 }
 
@@ -47,7 +48,7 @@ impl Binaries {
         Command::new(self.folder.join(name))
     }
 
-    /// A program that works on a server's files, run by whom they belong to.
+    /// A command that works on a server's files, and so runs as their owner.
     pub fn server_command(&self, name: &str) -> Command {
         let mut command = self.command(name);
         if let Some((user, group)) = self.server_user {
@@ -70,31 +71,32 @@ fn installed_versions() -> Vec<PathBuf> {
     versions.into_iter().map(|(_, folder)| folder).collect()
 }
 
-/// A database that answers.
+/// The connection details of a running server.
 pub struct Target {
     pub name: &'static str,
     pub port: u16,
     pub user: &'static str,
-    /// The server's process.
+    /// The server's process id.
     pub process: u32,
 }
 
-/// `(user and system time with that of children that have ended, the parent's number)`, from `/proc/PID/stat`.
+/// Parses `/proc/PID/stat` into the CPU ticks, including those of exited children, and the parent's
+/// process id.
 fn times(stat: &str) -> Option<(u64, u32)> {
-    // The program's name in parentheses may have blanks.
+    // The program's name in parentheses may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11..15)?.iter().map(|ticks| ticks.parse::<u64>().ok());
     Some((ticks.sum::<Option<u64>>()?, fields.get(1)?.parse().ok()?))
 }
 
-/// Processor time of these processes and their children so far, in the kernel too.
+/// The user and system CPU time of these processes and their children so far.
 pub fn processor_time(processes: &[u32]) -> Result<Duration, String> {
     let failed = |error: std::io::Error| format!("/proc: {error}");
     let mut ticks = 0;
     for entry in fs::read_dir("/proc").map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let number = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
-        // Processes end while they are listed.
+        // A process may exit during the listing.
         let stat = number.and_then(|_| fs::read_to_string(entry.path().join("stat")).ok());
         if let Some((own, parent)) = stat.as_deref().and_then(times)
             && processes.iter().any(|process| number == Some(*process) || parent == *process)
@@ -106,7 +108,7 @@ pub fn processor_time(processes: &[u32]) -> Result<Duration, String> {
 }
 
 impl Target {
-    /// A server that has been started on a port, once it answers.
+    /// Waits until the server on `port` answers a query.
     pub fn of(
         server: &mut Server,
         name: &'static str,
@@ -118,12 +120,12 @@ impl Target {
         Ok(target)
     }
 
-    /// Processor time of the server's process and its children so far, in the kernel too.
+    /// The user and system CPU time of the server and its children so far.
     pub fn processor_time(&self) -> Result<Duration, String> {
         processor_time(&[self.process])
     }
 
-    /// Tells a client program where to connect.
+    /// Sets the libpq variables that connect a client program to this server.
     pub fn address(&self, command: &mut Command) {
         command
             .env("PGHOST", "127.0.0.1")
@@ -135,7 +137,7 @@ impl Target {
             .stdin(Stdio::null());
     }
 
-    /// The answer as psql prints it, unaligned.
+    /// Runs `sql` with psql, and returns the unaligned output.
     pub fn query(&self, binaries: &Binaries, sql: &str) -> Result<String, String> {
         let mut command = binaries.command("psql");
         self.address(command.args(["-X", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]));
@@ -194,7 +196,7 @@ impl PostgresServer {
         &self.target
     }
 
-    /// The settings that decide what a commit costs.
+    /// The settings that determine the cost of a commit.
     pub fn settings(&self, binaries: &Binaries) -> Result<Vec<(String, String)>, String> {
         debug_assert!(self.server.id() != 0, "the server runs as long as this lives");
         let names = [
@@ -216,7 +218,7 @@ impl PostgresServer {
 
 pub struct QuorateServer {
     target: Target,
-    /// Where other nodes reach it.
+    /// The port for traffic between nodes.
     pub node_port: u16,
     command: Command,
     log: PathBuf,
@@ -224,7 +226,7 @@ pub struct QuorateServer {
 }
 
 impl QuorateServer {
-    /// A node with that data directory and more options, once it answers.
+    /// Starts a node with `more` options, and waits until it answers.
     pub fn start(
         program: &Path,
         binaries: &Binaries,
@@ -243,7 +245,7 @@ impl QuorateServer {
         self.server.kill();
     }
 
-    /// After a kill: the same node on the same ports, once it answers.
+    /// Restarts a killed node on the same ports, and waits until it answers.
     pub fn restart(&mut self, binaries: &Binaries) -> Result<(), String> {
         self.server = Server::spawn(&mut self.command, &self.log, Signal::TERM)?;
         self.target = Target::of(&mut self.server, self.target.name, self.target.port, binaries)?;
@@ -255,7 +257,7 @@ impl QuorateServer {
     }
 }
 
-/// Starts a node on ports of this machine.
+/// The command that starts a node on loopback.
 fn node_command(
     program: &Path,
     data: &Path,
@@ -276,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_times_are_those_of_the_process_and_its_ended_children() {
+    fn cpu_time_includes_exited_children() {
         let stat = "42 (a (b) c) S 7 42 42 0 -1 4194304 500 600 0 0 10 20 300 4000 20 0 1 0 1 2 3";
         assert_eq!(times(stat), Some((4_330, 7)));
         assert_eq!(times("42 (broken) S 7"), None);

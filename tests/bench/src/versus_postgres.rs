@@ -1,29 +1,29 @@
 //! `cargo xtask bench vs-postgres`: the same pgbench on PostgreSQL and on Quorate, in alternating runs.
 //!
-//! Machines are shared, disks have moods. A ratio of two numbers that were taken an hour apart says nothing, so each round
-//! runs every workload on both systems one after the other, and every second round in the other order; what is compared
-//! are medians over the rounds. PostgreSQL runs with the durability that initdb gives it (fsync, synchronous_commit and
-//! full_page_writes on), Quorate with its own only mode. Both keep their data below the same temporary folder, so on the
-//! same disk, which has to be a real one: point `--folder` elsewhere if the default is in memory.
+//! The speed of a shared machine and its disk varies over time, so figures taken far apart are not
+//! comparable. Each round therefore runs every workload on both systems back to back, in
+//! alternating order, and the medians over the rounds are compared. PostgreSQL has initdb's
+//! durability settings (fsync, synchronous_commit and full_page_writes on); Quorate is always
+//! durable. Both keep their data below one temporary folder, which must be on a real disk: use
+//! `--folder` if the default is in memory.
 
 pub mod exchange;
 mod pgbench;
 pub mod report;
 mod workloads;
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::path::PathBuf;
 
-use crate::replicas;
-use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 use clap::Args;
 use exchange::ExchangeServer;
 use launch::workspace;
 use pgbench::{Measurement, Pgbench};
 use report::{Comparison, Report};
 use workloads::{Kind, WORKLOADS, Workload};
+
+use crate::disk::{median_fsync_millis, temporary_folder};
+use crate::replicas;
+use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 
 #[derive(Args)]
 pub struct Options {
@@ -39,17 +39,17 @@ pub struct Options {
     /// Only these workloads, such as select,tpcb; an unknown name lists them all.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Three copies on each side: PostgreSQL with two standbys, one of which must have a commit before it is answered
-    /// (ANY 1), Quorate with three nodes. Processor time is that of the server which clients talk to.
+    /// Use three replicas: PostgreSQL with two synchronous standbys (ANY 1), Quorate with three
+    /// nodes. CPU time is that of the server that clients connect to.
     #[arg(long)]
     replicated: bool,
     /// Folder with initdb, postgres, psql and pgbench; else the path, else /usr/lib/postgresql/*/bin.
     #[arg(long, env = "PG_BIN")]
     pg_bin: Option<PathBuf>,
-    /// The quorate program; else it is built with optimizations.
+    /// The quorate binary [default: a new release build].
     #[arg(long, env = "QUORATE_BIN")]
     quorate: Option<PathBuf>,
-    /// Where both keep their data; has to be on a real disk.
+    /// Directory for all data; must be on a real disk.
     #[arg(long)]
     folder: Option<PathBuf>,
     /// One JSON document instead of a table.
@@ -89,7 +89,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let targets = [postgres.target(), quorate.target()];
     let pgbench = Pgbench::new(&binaries, folder.path(), options.scale);
     for target in targets {
-        progress(&format!("loading scale {} into {}", options.scale, target.name));
+        eprintln!("loading scale {} into {}", options.scale, target.name);
         pgbench.load(target)?;
     }
 
@@ -99,12 +99,13 @@ pub fn run(options: &Options) -> Result<(), String> {
     for round in 0..options.rounds {
         for comparison in &mut comparisons {
             let (workload, seconds) = (comparison.workload, options.seconds);
-            // Whoever comes second finds the disk busy with the first's leftovers: take turns.
+            // The second system finds the disk busy with the first one's background writes, so the
+            // order alternates.
             let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
             for index in order {
                 let target = targets[index];
                 let measured = measure(&pgbench, &binaries, target, workload, seconds)?;
-                progress(&format!(
+                eprintln!(
                     "round {} of {}: {:<13} {:<10} {:>9.1}/s, {:>6.1} µs of processor time each, {} failed, {} retried",
                     round + 1,
                     options.rounds,
@@ -114,7 +115,7 @@ pub fn run(options: &Options) -> Result<(), String> {
                     measured.processor_micros,
                     measured.failed,
                     measured.retried,
-                ));
+                );
                 comparison.add(index, measured);
             }
             if workload.only_selects() {
@@ -162,7 +163,7 @@ fn measure(
     Ok(measured)
 }
 
-/// Every update adds its delta to an account and to the history, in one transaction: the sums have to agree.
+/// Each transaction adds its delta to an account and to the history, so the two sums must agree.
 fn expect_balance(binaries: &Binaries, target: &Target) -> Result<(), String> {
     let answer = target.query(
         binaries,
@@ -173,45 +174,4 @@ fn expect_balance(binaries: &Binaries, target: &Target) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("{}: the accounts and the history do not agree", target.name))
-}
-
-/// A folder that other users may enter, because PostgreSQL does not run as root.
-pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
-    use std::os::unix::fs::PermissionsExt;
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("quorate-versus-").permissions(fs::Permissions::from_mode(0o755));
-    let folder = match parent {
-        Some(parent) => builder.tempdir_in(parent),
-        None => builder.tempdir(),
-    };
-    folder.map_err(|error| format!("temporary folder: {error}"))
-}
-
-/// What one small append and fdatasync cost on this disk: the floor under every durable commit.
-pub fn median_fsync_millis(folder: &Path) -> Result<f64, String> {
-    const TRIES: usize = 200;
-    let path = folder.join("fsync-probe");
-    let measure = || -> std::io::Result<Vec<f64>> {
-        let mut file = File::create(&path)?;
-        // Space that is there already: as in a prepared log segment, only data has to reach the disk.
-        file.write_all(&vec![0; TRIES * 512])?;
-        file.sync_all()?;
-        std::io::Seek::rewind(&mut file)?;
-        let mut millis = Vec::with_capacity(TRIES);
-        for _ in 0..TRIES {
-            let begun = Instant::now();
-            file.write_all(&[7; 512])?;
-            file.sync_data()?;
-            millis.push(begun.elapsed().as_secs_f64() * 1_000.0);
-        }
-        fs::remove_file(&path)?;
-        Ok(millis)
-    };
-    let millis = measure().map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(report::median(millis).expect("TRIES is not zero"))
-}
-
-/// Progress goes beside the report, so that `--json` stays one document.
-pub fn progress(line: &str) {
-    eprintln!("{line}");
 }

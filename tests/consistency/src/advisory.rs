@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use crate::session::{Outcome, Session, number};
 
 const LOCKS: u64 = 2;
-/// Each form must commit at least once for so many seconds without faults.
+/// Each form must commit at least once per this many fault-free seconds.
 const SECONDS_PER_COMMIT: u64 = 10;
 
 pub const SCHEMA: &str = "drop table if exists tickets;
@@ -46,9 +46,9 @@ const FORMS: [Form; 4] =
 /// The workload and its history.
 #[derive(Default)]
 pub struct Advisory {
-    /// By the id of the row that each tried to insert.
+    /// Indexed by the id of the row that the attempt tried to insert.
     attempts: RefCell<Vec<(Form, Outcome)>>,
-    /// Id, lock and ticket of the rows at the end.
+    /// The id, lock and ticket of each row after the run.
     stored: RefCell<Vec<[u64; 3]>>,
 }
 
@@ -74,13 +74,13 @@ impl Advisory {
         FORMS.map(|form| (form, count(form) as u64))
     }
 
-    /// A lock after a read may always be refused with 40001 under contention.
+    /// [`Form::AfterRead`] has no minimum, because under contention it may always fail with 40001.
     pub fn has_enough(&self, seconds: u64) -> bool {
         let floor = seconds / SECONDS_PER_COMMIT;
         self.commits().iter().all(|(form, count)| *form == Form::AfterRead || *count > floor)
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let summary = format!("commits under a lock: {:?}", self.commits());
         let mut findings = violations(&self.attempts.borrow(), &self.stored.borrow());
         findings.extend((!self.has_enough(seconds)).then(|| format!("too few {summary}")));
@@ -92,7 +92,7 @@ async fn take_ticket(session: &mut Session, form: Form, id: usize, key: u64) -> 
     let take = format!("select take_ticket({id}, {key})");
     match form {
         Form::InFunction => {
-            session.alone(&format!("select lock_and_take_ticket({id}, {key})")).await.0
+            session.autocommit(&format!("select lock_and_take_ticket({id}, {key})")).await.0
         }
         Form::FirstStatement | Form::AfterRead => {
             let body = async |client: &Client| {
@@ -105,12 +105,13 @@ async fn take_ticket(session: &mut Session, form: Form, id: usize, key: u64) -> 
             session.transact("begin isolation level read committed", body).await.0
         }
         Form::SessionLock => {
-            let outcome = match session.alone(&format!("select pg_advisory_lock({key})")).await.0 {
-                Outcome::Committed => session.alone(&take).await.0,
-                Outcome::Failed(_) | Outcome::Unknown => Outcome::Failed(None),
-            };
+            let outcome =
+                match session.autocommit(&format!("select pg_advisory_lock({key})")).await.0 {
+                    Outcome::Committed => session.autocommit(&take).await.0,
+                    Outcome::Failed(_) | Outcome::Unknown => Outcome::Failed(None),
+                };
             let unlock = "select pg_advisory_unlock_all()";
-            if session.is_connected() && session.alone(unlock).await.0 != Outcome::Committed {
+            if session.is_connected() && session.autocommit(unlock).await.0 != Outcome::Committed {
                 session.disconnect();
             }
             outcome
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn duplicate_lost_and_refused_tickets_are_found() {
+    fn checker_finds_duplicate_lost_and_aborted_tickets() {
         let outcomes = [Outcome::Committed, Outcome::Unknown, Outcome::Failed(None)];
         let attempts = outcomes.map(|outcome| (Form::InFunction, outcome));
         assert!(violations(&attempts, &[[0, 0, 1], [1, 0, 2]]).is_empty());

@@ -1,5 +1,6 @@
-//! The certificates of a cluster with TLS: made and renewed by `quorate cert`, as an operator would. Only those that last for
-//! seconds are signed here, since the program counts in days.
+//! The certificate authority of a cluster with TLS. Certificates are created and renewed by
+//! `quorate cert`, as an operator would do. Only those that expire within seconds are signed here,
+//! because the command takes lifetimes in days.
 
 use std::error::Error;
 use std::fs;
@@ -12,50 +13,50 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair}
 use tests::Options;
 use tests::server::program;
 
-/// The number of whoever founds a cluster.
+/// The id of the first node of a cluster.
 pub const FOUNDER: u64 = 1;
-/// Every node's certificate has this name, wherever the node is.
+/// The host name in every node's certificate, whatever the node's address.
 pub const HOST: &str = "localhost";
 const RULES_FILE: &str = "pg_hba.conf";
 
-/// Who signs for the nodes of one run.
+/// Issues the certificates of one run.
 pub struct Authority {
     folder: PathBuf,
     next_number: AtomicU64,
 }
 
 impl Authority {
-    /// Keeps its files below the folder.
+    /// Stores its files below `folder`.
     pub fn create(folder: &Path) -> Authority {
         let next_number = AtomicU64::new(FOUNDER + 1);
         let authority = Authority { folder: folder.join("certificates"), next_number };
         authority.run(&["create-ca"]);
         authority.create_node(FOUNDER);
         fs::write(authority.folder.join(RULES_FILE), "hostssl all all all trust\n")
-            .expect("a temporary folder takes files");
+            .expect("the temporary folder is writable");
         authority
     }
 
-    /// Makes a certificate with a number that nobody had.
+    /// Creates a certificate for an unused node id, and returns that id.
     pub fn new_number(&self) -> u64 {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.create_node(number);
         number
     }
 
-    /// A node that is started with these has that number, and asks clients for no password.
+    /// Adds the options that give a node the certificate for id `number` and trust authentication.
     pub fn with(&self, options: Options, number: u64) -> Options {
         Options { secure: true, ..options }
             .with(&["--certs-dir", &self.folder_of(number).to_string_lossy()])
             .with(&["--hba-file", &self.folder.join(RULES_FILE).to_string_lossy()])
     }
 
-    /// Signs all certificates anew, where the nodes read them.
+    /// Renews all certificates in place.
     pub fn rotate(&self) {
         self.run(&["rotate"]);
     }
 
-    /// Replaces the certificate of a node by one that is good until then.
+    /// Replaces a node's certificate by one that expires at `at`.
     pub fn expire(&self, number: u64, at: SystemTime) {
         self.sign(number, at).expect("the program's keys can sign");
     }

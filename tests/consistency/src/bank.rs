@@ -1,7 +1,7 @@
-//! Bank: money moves between accounts, and every transfer is in the ledger, in one transaction.
+//! The bank workload: each transaction moves money between two accounts and records it in a ledger.
 //!
-//! Every snapshot has the same sum and no debt. In the end the ledger has what was acknowledged, nothing that was refused,
-//! and explains every balance.
+//! Every snapshot must have the same total and no negative balance. At the end the ledger must hold
+//! every acknowledged transfer and no aborted one, and must add up to the balances.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,10 +24,10 @@ pub const SCHEMA: &str = "drop table if exists ledger; drop table if exists acco
                          amount bigint not null);
     insert into account select id, 100 from generate_series(0, 9) as id";
 
-/// The workload and what its clients were told.
+/// The workload, and the outcome of each transfer.
 #[derive(Default)]
 pub struct Bank {
-    told: RefCell<BTreeMap<u64, Reported>>,
+    outcomes: RefCell<BTreeMap<u64, Reported>>,
     findings: RefCell<Vec<String>>,
     reads: RefCell<u64>,
 }
@@ -36,22 +36,22 @@ impl Bank {
     pub async fn step(&self, session: &mut Session, random: &mut StdRng) {
         if random.random_bool(0.3) {
             let halves = random.random_bool(0.5);
-            return self.look(session, halves).await;
+            return self.read_balances(session, halves).await;
         }
         let source = random.random_range(0..ACCOUNTS);
         let target = (source + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
         let amount = random.random_range(1..=BALANCE / 4);
         let id = {
-            let mut told = self.told.borrow_mut();
-            let id = told.len() as u64;
-            told.insert(id, Reported::Unknown);
+            let mut outcomes = self.outcomes.borrow_mut();
+            let id = outcomes.len() as u64;
+            outcomes.insert(id, Reported::Unknown);
             id
         };
         let body = async |client: &Client| {
             let sql = format!("select balance from account where id = {source}");
             let found = rows(client, &sql).await?;
             if found.first().is_none_or(|row| number(row, 0) < amount) {
-                return Err(Failure::Given("too little money"));
+                return Err(Failure::Client("too little money"));
             }
             rows(
                 client,
@@ -68,17 +68,17 @@ impl Bank {
             Ok(())
         };
         let (outcome, _) = session.transact(Isolation::Snapshot.begin(), body).await;
-        let told = match outcome {
-            // The ledger has no times: all are the same one.
+        let reported = match outcome {
+            // The ledger stores no timestamps, so all commits use 0.
             Outcome::Committed => Reported::Committed { tau_commit: 0 },
             Outcome::Failed(_) => Reported::Refused,
             Outcome::Unknown => Reported::Unknown,
         };
-        self.told.borrow_mut().insert(id, told);
+        self.outcomes.borrow_mut().insert(id, reported);
     }
 
-    /// All balances as of one snapshot, by one statement or by two.
-    async fn look(&self, session: &mut Session, halves: bool) {
+    /// Checks the balances of one snapshot, read by one statement or, with `halves`, by two.
+    async fn read_balances(&self, session: &mut Session, halves: bool) {
         let body = async |client: &Client| {
             if !halves {
                 return rows(client, "select id, balance from account").await;
@@ -100,7 +100,7 @@ impl Bank {
     }
 
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
-        self.look(session, false).await;
+        self.read_balances(session, false).await;
         let body = async |client: &Client| {
             let ledger = rows(client, "select id, source, target, amount from ledger").await?;
             Ok((ledger, rows(client, "select id, balance from account").await?))
@@ -110,7 +110,7 @@ impl Bank {
             return Err("the ledger cannot be read in the end".to_owned());
         };
         let held: Vec<(u64, u64)> = ledger.iter().map(|row| (number(row, 0), 0)).collect();
-        let faults = durability::check(&self.told.borrow(), &held);
+        let faults = durability::check(&self.outcomes.borrow(), &held);
         self.findings.borrow_mut().extend(faults.iter().map(ToString::to_string));
         let mut balances = vec![BALANCE; ACCOUNTS as usize];
         for row in &ledger {
@@ -130,20 +130,20 @@ impl Bank {
     }
 
     fn committed(&self) -> u64 {
-        let told = self.told.borrow();
-        told.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
+        let outcomes = self.outcomes.borrow();
+        outcomes.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
     }
 
     pub fn has_enough(&self, seconds: u64) -> bool {
         *self.reads.borrow() >= seconds * 2 && self.committed() >= seconds * 5
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let (committed, reads) = (self.committed(), *self.reads.borrow());
         let mut findings = self.findings.take();
         if !self.has_enough(seconds) {
-            findings.push(format!("{committed} transfers and {reads} looks are too few"));
+            findings.push(format!("{committed} transfers and {reads} reads are too few"));
         }
-        (format!("{reads} looks at all accounts"), findings)
+        (format!("{reads} reads of all accounts"), findings)
     }
 }

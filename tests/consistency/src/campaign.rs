@@ -1,9 +1,8 @@
-//! All runs: every nemesis on every layout. Layouts have their turns at the same time, since a cluster under faults mostly
-//! waits; the runs of one layout follow each other.
+//! A campaign runs every nemesis on every layout. Layouts run concurrently, because a cluster under
+//! faults mostly waits; the runs of one layout are sequential.
 //!
-//! A run that is not valid, or that ends by a panic, is kept with its histories and the logs of its nodes, and the next one
-//! begins.
-#![expect(clippy::print_stdout, reason = "progress is for whoever waits")]
+//! If a run is invalid or panics, its histories and node logs are kept and the campaign continues.
+#![expect(clippy::print_stdout, reason = "progress is the program's output")]
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -11,7 +10,6 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::bad_days::Survival;
 use crate::cluster::Cluster;
 use crate::concurrency::Concurrency;
 use crate::layout::Layout;
@@ -20,52 +18,53 @@ use crate::network::Wiring;
 use crate::page;
 use crate::progress::Length;
 use crate::run::{Plan, run};
+use crate::scenarios::Availability;
 use crate::verdict::{Report, name};
 use crate::workload::Workload;
 
-/// Everything that is to be run.
+/// The settings of a campaign.
 #[derive(Clone, Debug)]
 pub struct Campaign {
-    /// Nodes of our own.
+    /// The clusters to start.
     pub layouts: Vec<Layout>,
-    /// Nodes of one cluster of somebody else; then there are no layouts.
+    /// The nodes of an existing cluster. If set, `layouts` is ignored.
     pub nodes: Vec<SocketAddr>,
     pub nemeses: Vec<Nemesis>,
-    /// The nemeses are bad days, on nodes that are wired so.
+    /// Runs the nemeses as failure scenarios, on this kind of network.
     pub bad_days: Option<Wiring>,
-    /// Each group runs at once.
+    /// The workloads of one group run concurrently.
     pub groups: Vec<Vec<Workload>>,
     pub concurrency: Concurrency,
     pub time: Duration,
     pub clients: usize,
-    /// Between two faults at least.
+    /// The minimum time between two faults.
     pub pause: Duration,
     /// A run of switchovers lasts until it has made this many.
     pub switchovers: u64,
     pub seed: u64,
-    /// Where the report goes, and what is kept of runs.
+    /// The directory for the report, histories and logs.
     pub folder: PathBuf,
     /// Keeps the histories of valid runs as well.
     pub histories: bool,
 }
 
-/// One line of the result.
+/// The result of one run.
 pub struct Entry {
     pub layout: Option<Layout>,
     pub nemesis: Nemesis,
     pub is_valid: bool,
     pub transactions: u64,
     pub faults: u64,
-    pub survival: Survival,
-    /// The part of the page that tells of this run.
+    pub availability: Availability,
+    /// This run's part of the HTML report.
     pub section: String,
 }
 
-/// What has been done so far, of all layouts together.
-struct Board {
+/// The finished runs of all layouts.
+struct Results {
     begun: Instant,
     entries: Vec<Entry>,
-    /// Of each layout.
+    /// The number of runs per layout.
     total: usize,
 }
 
@@ -83,20 +82,20 @@ impl Campaign {
         let runs = |layout| self.possible(layout).len() * self.groups.len();
         let total = layouts.iter().map(|layout| runs(*layout)).max().unwrap_or(0);
         let begun = Instant::now();
-        let board = Mutex::new(Board { begun, entries: Vec::new(), total });
+        let results = Mutex::new(Results { begun, entries: Vec::new(), total });
         std::thread::scope(|scope| {
             for layout in &layouts {
-                scope.spawn(|| self.run_on(*layout, &board));
+                scope.spawn(|| self.run_on(*layout, &results));
             }
         });
-        let board = board.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
         let table = match self.bad_days {
-            Some(wiring) => page::bad_days(&board.entries, self, wiring),
-            None => page::table(&board.entries, &layouts),
+            Some(wiring) => page::bad_days(&results.entries, self, wiring),
+            None => page::table(&results.entries, &layouts),
         };
         println!("\n{table}");
         println!("report: {}", self.folder.join("report.html").display());
-        !board.entries.is_empty() && board.entries.iter().all(|entry| entry.is_valid)
+        !results.entries.is_empty() && results.entries.iter().all(|entry| entry.is_valid)
     }
 
     fn possible(&self, layout: Option<Layout>) -> Vec<Nemesis> {
@@ -104,7 +103,7 @@ impl Campaign {
         self.nemeses.iter().copied().filter(is_possible).collect()
     }
 
-    fn run_on(&self, layout: Option<Layout>, board: &Mutex<Board>) {
+    fn run_on(&self, layout: Option<Layout>, results: &Mutex<Results>) {
         for nemesis in &self.nemeses {
             if let Some(reason) = nemesis.missing(layout) {
                 println!("{} × {}: left out, {reason}", layout_name(layout), name(*nemesis));
@@ -117,11 +116,11 @@ impl Campaign {
                 let (workloads, length) = (workloads.clone(), Length::Time(time));
                 let plan = Plan { workloads, nemesis, concurrency, length, clients, pause, seed };
                 let begun = Instant::now();
-                // On a thread of its own, which may panic, or move into a namespace.
+                // Each run has its own thread, because it may panic or enter a network namespace.
                 let outcome =
                     std::thread::scope(|scope| scope.spawn(|| self.one(layout, &plan)).join());
                 let entry = outcome.unwrap_or_else(|panic| broken(layout, nemesis, &*panic));
-                self.note(entry, begun.elapsed(), board);
+                self.note(entry, begun.elapsed(), results);
                 seed += 1;
             }
         }
@@ -129,7 +128,7 @@ impl Campaign {
 
     fn one(&self, layout: Option<Layout>, plan: &Plan) -> Entry {
         let cluster = match (layout, self.bad_days) {
-            (Some(layout), Some(wiring)) => Cluster::for_bad_days(layout, plan.nemesis, wiring),
+            (Some(layout), Some(wiring)) => Cluster::for_scenarios(layout, plan.nemesis, wiring),
             (Some(layout), None) if plan.nemesis == Nemesis::Switchover => {
                 Cluster::for_switchovers(layout, self.switchovers)
             }
@@ -150,7 +149,7 @@ impl Campaign {
             is_valid: report.is_valid(),
             transactions: report.transactions(),
             faults: report.faults.0,
-            survival: report.survival,
+            availability: report.availability,
             section: page::section(&layout_name(layout), &report),
         }
     }
@@ -172,18 +171,18 @@ impl Campaign {
         written.map_err(|error| format!("{}: {error}", folder.display()))
     }
 
-    /// Says how far it is, and writes the report anew.
-    fn note(&self, entry: Entry, took: Duration, board: &Mutex<Board>) {
-        let mut board = board.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Records a finished run, prints the progress and rewrites the report.
+    fn note(&self, entry: Entry, took: Duration, results: &Mutex<Results>) {
+        let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
         let layout = entry.layout;
-        board.entries.push(entry);
-        let done = board.entries.iter().filter(|entry| entry.layout == layout).count();
-        let each = board.begun.elapsed() / u32::try_from(done).unwrap_or(u32::MAX);
-        let left = each * u32::try_from(board.total.saturating_sub(done)).unwrap_or(0);
-        if let Some(entry) = board.entries.last() {
+        results.entries.push(entry);
+        let done = results.entries.iter().filter(|entry| entry.layout == layout).count();
+        let each = results.begun.elapsed() / u32::try_from(done).unwrap_or(u32::MAX);
+        let left = each * u32::try_from(results.total.saturating_sub(done)).unwrap_or(0);
+        if let Some(entry) = results.entries.last() {
             println!(
                 "{done:>3} of {}, {:>2} min left │ {} × {}: {}, {} transactions, {} faults, {} s",
-                board.total,
+                results.total,
                 left.as_secs().div_ceil(60),
                 layout_name(layout),
                 name(entry.nemesis),
@@ -194,7 +193,7 @@ impl Campaign {
             );
         }
         let path = self.folder.join("report.html");
-        let text = page::page(&board.entries, self);
+        let text = page::page(&results.entries, self);
         let written =
             std::fs::create_dir_all(&self.folder).and_then(|()| std::fs::write(&path, text));
         if let Err(error) = written {
@@ -203,12 +202,12 @@ impl Campaign {
     }
 }
 
-/// A node that does not start or a workload that cannot be judged ends its run only.
+/// The entry for a run that panicked, for example because a node did not start.
 fn broken(layout: Option<Layout>, nemesis: Nemesis, panic: &(dyn Any + Send)) -> Entry {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
     println!("{} × {}: {text}", layout_name(layout), name(nemesis));
     let section = page::broken(&layout_name(layout), nemesis, text);
-    let survival = Survival::default();
-    Entry { layout, nemesis, is_valid: false, transactions: 0, faults: 0, survival, section }
+    let availability = Availability::default();
+    Entry { layout, nemesis, is_valid: false, transactions: 0, faults: 0, availability, section }
 }

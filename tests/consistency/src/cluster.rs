@@ -1,6 +1,6 @@
-//! The nodes: processes of our own, or addresses of nodes that somebody else runs.
+//! The nodes of a run: child processes, or the addresses of an existing cluster.
 //!
-//! Nodes of others can be disturbed on the way to them only; their processes are left alone.
+//! An existing cluster gets faults only on its client connections.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,121 +19,128 @@ use tests::{Options, Server, forming};
 use crate::authority::{Authority, FOUNDER};
 use crate::faults::{self, Faults, nanos};
 use crate::gauges::{self, Gauge};
-use crate::layout::{Layout, Seat};
+use crate::layout::{Layout, NodeSpec};
 use crate::nemesis::Nemesis;
-use crate::network::{Network, Ways, Wiring};
-use crate::session::{Entrance, have_written};
+use crate::network::{Links, Network, Wiring};
+use crate::session::{SqlTarget, force_write};
 use crate::switchovers::Pair;
 
-/// Of each journal. With fewer nodes only the founder votes.
+/// The voters per journal. In a smaller cluster only the first node votes.
 const VOTERS: usize = 3;
-/// So long a node whose writes are limited may take to meet the limit; then it is killed.
+/// A node that has not hit its file size limit after this time is killed.
 const TORN_LIMIT: Duration = Duration::from_secs(2);
-/// Some sync comes within this: somebody writes.
+/// Under write load, a node calls fsync within this time.
 const FAILED_LIMIT: Duration = Duration::from_secs(20);
-/// Beyond the end of some file by at most this much.
+/// The file size limit is at most this far beyond the end of an existing file.
 const TORN_BYTES: u64 = 8 << 10;
-/// Of a disk that is to be filled. Below the reserve that nodes keep, and nothing.
+/// The size of a disk that will be filled. `SPACE_LEFT` is less than the node's disk reserve, or
+/// nothing.
 const DISK_MEBIBYTES: u32 = 700;
 pub(crate) const SPACE_LEFT: [u64; 2] = [100 << 20, 0];
-/// Nodes in namespaces cannot know that they have one clock, and the machine may have no keeper of time.
+/// Nodes in separate namespaces cannot detect that they share a clock, and the machine may not run
+/// NTP.
 const ONE_CLOCK: [&str; 2] = ["--max-clock-offset", "1ms"];
 
-/// One node of our own.
-pub(crate) struct Own {
+/// A node that this process has started.
+pub(crate) struct LocalNode {
     pub(crate) server: Box<Server>,
     pub(crate) faults: Faults,
-    pub(crate) seat: Seat,
-    /// Where the network finds it.
+    pub(crate) spec: NodeSpec,
+    /// The node's index in [`Network::places`] and [`Links`].
     pub(crate) place: usize,
-    /// Unmounted after the server is gone.
+    /// Declared after `server`, so it is unmounted after the process has stopped.
     pub(crate) disk: Option<Disk>,
 }
 
-impl Own {
-    /// A witness has none.
-    pub(crate) fn entrance(&self) -> Option<Entrance> {
+impl LocalNode {
+    /// `None` for a node that serves no SQL.
+    pub(crate) fn sql_target(&self) -> Option<SqlTarget> {
         let tls = self.server.is_secure().then(|| Tls::trusting(&self.server));
-        self.seat.serves_sql().then(|| Entrance { address: self.server.sql_address(), tls })
+        self.spec.serves_sql().then(|| SqlTarget { address: self.server.sql_address(), tls })
     }
 }
 
 /// All nodes of a run.
 pub struct Cluster {
-    pub(crate) own: Vec<Own>,
+    pub(crate) nodes: Vec<LocalNode>,
     foreign: Vec<SocketAddr>,
-    /// Between several nodes of our own.
+    /// Present if there are several local nodes.
     pub(crate) network: Option<Network>,
-    /// Nodes of bad days have certificates; others are `--insecure`.
+    /// Present in failure scenarios; otherwise the nodes run with `--insecure`.
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     home_regions: Vec<String>,
-    /// Who is next when all have their turn.
+    /// A counter for the faults that take turns among nodes or variants.
     pub(crate) next: usize,
-    /// What disturbs processes from within; gone with the cluster.
+    /// Holds the fault injection library, certificates and binaries; removed on drop.
     pub(crate) folder: Option<TempDir>,
     /// Only for switchovers.
     pub(crate) pair: Option<Pair>,
 }
 
 impl Cluster {
-    /// Nodes of our own that form a cluster and can suffer the nemesis.
+    /// Starts a cluster with the options that `nemesis` needs.
     pub fn start(layout: Layout, nemesis: Nemesis) -> Cluster {
-        Cluster::form(layout.seats(), nemesis, None)
+        Cluster::form(layout.specs(), nemesis, None)
     }
 
     /// Two nodes. Only the first votes, so it always leads.
     pub(crate) fn of_voter_and_learner(nemesis: Nemesis) -> Cluster {
-        Cluster::form(&Layout::Three.seats()[..2], nemesis, None)
+        Cluster::form(&Layout::Three.specs()[..2], nemesis, None)
     }
 
-    /// The same with certificates, on which faults take the course of [`crate::bad_days`].
-    pub fn for_bad_days(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
-        Cluster::form(layout.seats(), nemesis, Some(wiring))
+    /// Starts a cluster with TLS, whose faults run as [`crate::scenarios`].
+    pub fn for_scenarios(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
+        Cluster::form(layout.specs(), nemesis, Some(wiring))
     }
 
-    pub(crate) fn has_bad_days(&self) -> bool {
+    pub(crate) fn runs_scenarios(&self) -> bool {
         self.authority.is_some()
     }
 
-    fn form(seats: &[Seat], nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
+    fn form(specs: &[NodeSpec], nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
         let folder = TempDir::new().expect("a temporary directory can be made");
         faults::compile(folder.path());
-        let places = seats.len() + nemesis.spare_places();
-        let network = (seats.len() > 1).then(|| match bad_days {
+        let places = specs.len() + nemesis.spare_places();
+        let network = (specs.len() > 1).then(|| match bad_days {
             Some(Wiring::Namespaces) => Network::of_namespaces(places),
             Some(Wiring::Loopback) | None => Network::start(places),
         });
-        let homes = seats.iter().filter(|seat| nemesis.cuts_links() && seat.role == "full");
+        let homes = specs.iter().filter(|spec| nemesis.cuts_links() && spec.role == "full");
         let mut cluster = Cluster {
-            own: Vec::new(),
+            nodes: Vec::new(),
             foreign: Vec::new(),
             network,
             authority: bad_days.map(|_| Authority::create(folder.path())),
             nemesis,
-            home_regions: homes.map(|seat| seat.zone_as_region()).collect(),
+            home_regions: homes.map(|spec| spec.zone_as_region()).collect(),
             next: 0,
             folder: Some(folder),
             pair: None,
         };
-        for (place, seat) in seats.iter().enumerate() {
-            let own = cluster.start_node(*seat, place, cluster.own.first());
-            cluster.own.push(own);
+        for (place, spec) in specs.iter().enumerate() {
+            let node = cluster.start_node(*spec, place, cluster.nodes.first());
+            cluster.nodes.push(node);
         }
-        if seats.len() >= VOTERS {
-            forming::wait_formed(&cluster.own[0].server, VOTERS);
+        if specs.len() >= VOTERS {
+            forming::wait_formed(&cluster.nodes[0].server, VOTERS);
         }
         cluster
     }
 
-    /// A new node, which joins a member unless it founds the cluster.
-    pub(crate) fn start_node(&self, seat: Seat, place: usize, member: Option<&Own>) -> Own {
+    /// Starts a node that joins `member`, or creates a new cluster without one.
+    pub(crate) fn start_node(
+        &self,
+        spec: NodeSpec,
+        place: usize,
+        member: Option<&LocalNode>,
+    ) -> LocalNode {
         let folder = self.folder.as_ref().expect("nodes of our own have a folder").path();
         let faults = Faults::new(folder, place);
         let mut options: Options = faults.with(self.nemesis.options(place));
         options.more.extend(match self.nemesis.cuts_links() {
-            true => seat.options_in(&seat.zone_as_region()),
-            false => seat.options(),
+            true => spec.options_in(&spec.zone_as_region()),
+            false => spec.options(),
         });
         if member.is_none() && !self.home_regions.is_empty() {
             options = options.with(&["--home-regions", &self.home_regions.join(",")]);
@@ -145,28 +152,28 @@ impl Cluster {
             }
         }
         if let Some(network) = &self.network {
-            let own = network.places[place];
-            options.node = Some(own.node);
+            let addresses = network.places[place];
+            options.node = Some(addresses.node);
             options.namespace = network.namespaces.get(place).cloned();
-            options = options.with(&["--advertise-host", &own.told.ip().to_string()]);
-            for other in &self.own {
-                network.ways.set_usual(place, other.place, seat.delay(other.seat));
+            options = options.with(&["--advertise-host", &addresses.advertised.ip().to_string()]);
+            for other in &self.nodes {
+                network.links.set_base_latency(place, other.place, spec.delay(other.spec));
             }
             if let Some(member) = member {
-                // How many shards there are is the founder's say.
+                // Only the first node sets the number of shards.
                 options.adjudicators = None;
-                options = options.with(&["--join", &self.told(member)]);
+                options = options.with(&["--join", &self.advertised(member)]);
             }
         }
         let disk = self.nemesis.fills_disks().then(|| Disk::mount(DISK_MEBIBYTES)).flatten();
         options.folder = disk.as_ref().map(|disk| disk.path().to_owned());
-        Own { server: Box::new(Server::start(options)), faults, seat, place, disk }
+        LocalNode { server: Box::new(Server::start(options)), faults, spec, place, disk }
     }
 
-    /// Nodes that run already and trust role `admin`.
+    /// An existing cluster, which must trust the role `admin`.
     pub fn foreign(addresses: &[SocketAddr]) -> Cluster {
         Cluster {
-            own: Vec::new(),
+            nodes: Vec::new(),
             foreign: addresses.to_vec(),
             network: None,
             authority: None,
@@ -178,57 +185,57 @@ impl Cluster {
         }
     }
 
-    /// The ways between nodes, if they are ours to close.
-    pub fn ways(&self) -> Option<Ways> {
-        self.network.as_ref().map(|network| network.ways.clone())
+    /// The links between the nodes, if they pass through this process.
+    pub fn links(&self) -> Option<Links> {
+        self.network.as_ref().map(|network| network.links.clone())
     }
 
-    /// Where other nodes find this one.
-    pub(crate) fn told(&self, own: &Own) -> String {
+    /// The address that the node advertises to its peers.
+    pub(crate) fn advertised(&self, node: &LocalNode) -> String {
         let network = self.network.as_ref().expect("several nodes have a network");
-        network.places[own.place].told.to_string()
+        network.places[node.place].advertised.to_string()
     }
 
-    /// Where no node of the cluster stands.
+    /// The network places that no node occupies.
     pub(crate) fn free_places(&self) -> impl Iterator<Item = usize> {
         let places = self.network.as_ref().map_or(0, |network| network.places.len());
-        (0..places).filter(|place| self.own.iter().all(|own| own.place != *place))
+        (0..places).filter(|place| self.nodes.iter().all(|node| node.place != *place))
     }
 
-    /// Where clients find the nodes that serve them.
-    pub fn entrances(&self) -> Vec<Entrance> {
+    /// The addresses at which clients can run SQL.
+    pub fn sql_targets(&self) -> Vec<SqlTarget> {
         if let Some(pair) = &self.pair {
-            return vec![Entrance { address: pair.endpoint.writer(), tls: None }];
+            return vec![SqlTarget { address: pair.endpoint.writer(), tls: None }];
         }
-        let foreign = self.foreign.iter().map(|address| Entrance { address: *address, tls: None });
-        self.own.iter().filter_map(Own::entrance).chain(foreign).collect()
+        let foreign = self.foreign.iter().map(|address| SqlTarget { address: *address, tls: None });
+        self.nodes.iter().filter_map(LocalNode::sql_target).chain(foreign).collect()
     }
 
-    /// What the nodes printed, each under its place.
+    /// The log of each node.
     pub fn logs(&self) -> Vec<String> {
-        self.own.iter().map(|own| own.server.log()).collect()
+        self.nodes.iter().map(|node| node.server.log()).collect()
     }
 
-    /// No fault excuses a panic.
+    /// The log lines that report a panic, which is a finding under every fault.
     pub fn panics(&self) -> Vec<String> {
         let logs = self.logs();
         let lines = logs.iter().flat_map(|log| log.lines());
         lines.filter(|line| line.contains("panicked at")).map(str::to_owned).collect()
     }
 
-    pub(crate) fn pick(&mut self, random: &mut StdRng) -> &mut Own {
-        let index = random.random_range(0..self.own.len());
-        &mut self.own[index]
+    pub(crate) fn pick(&mut self, random: &mut StdRng) -> &mut LocalNode {
+        let index = random.random_range(0..self.nodes.len());
+        &mut self.nodes[index]
     }
 
-    /// `kill -9`, and a new start on what is on disk.
+    /// Kills a random node with SIGKILL and restarts it.
     pub fn kill(&mut self, random: &mut StdRng) {
         let server = &mut self.pick(random).server;
         server.kill();
         server.restart();
     }
 
-    /// Ends a node by SIGTERM, as an operator would, and starts it again.
+    /// Stops a random node with SIGTERM and restarts it.
     pub fn terminate(&mut self, random: &mut StdRng) -> Result<(), String> {
         let server = &mut self.pick(random).server;
         let status = server.stop();
@@ -236,7 +243,7 @@ impl Cluster {
         if status.success() { Ok(()) } else { Err(format!("SIGTERM ended a node with {status}")) }
     }
 
-    /// The process stands still, and its sockets stay open.
+    /// Suspends a random node with SIGSTOP, which leaves its sockets open.
     pub fn pause(&mut self, random: &mut StdRng, length: Duration) {
         let server = &mut self.pick(random).server;
         server.signal(Signal::STOP);
@@ -244,8 +251,9 @@ impl Cluster {
         server.signal(Signal::CONT);
     }
 
-    /// No file may grow beyond a limit a little above what some file has: the write that crosses it is done in part, the
-    /// next one ends the process. False if none came in time.
+    /// Causes a torn write by setting a file size limit slightly above the size of an existing
+    /// file. The write that crosses the limit is partial, and the next one kills the process.
+    /// Returns false if no such write came in time.
     pub fn tear(&mut self, random: &mut StdRng) -> bool {
         let server = &mut self.pick(random).server;
         let mut sizes = Vec::new();
@@ -257,14 +265,14 @@ impl Cluster {
         let process = i32::try_from(server.process_id()).ok().and_then(Pid::from_raw);
         let limit = Rlimit { current: Some(most), maximum: Some(most) };
         prlimit(process, Resource::Fsize, limit).expect("our own child can be limited");
-        // Who writes nothing in time is killed.
+        // A node that does not hit the limit in time is killed instead.
         let ended = poll(TORN_LIMIT, || (!server.is_running()).then_some(()));
         server.kill();
         server.restart();
         ended.is_some()
     }
 
-    /// Syncs take up to two seconds for a while.
+    /// Delays each fsync of a random node by up to two seconds, for a while.
     pub fn slow_disk(&mut self, random: &mut StdRng) {
         let faults = &self.pick(random).faults;
         faults.slow_disk(Duration::from_millis(random.random_range(5..2_000)));
@@ -272,16 +280,16 @@ impl Cluster {
         faults.slow_disk(Duration::ZERO);
     }
 
-    /// Syncs fail: the node has to end by itself at the first, since nobody knows what is on the disk. It is started again on
-    /// a disk that works.
+    /// Makes fsync fail on a random node. The node must exit at the first failure, because the
+    /// disk's contents are then unknown. It is restarted with a working disk.
     pub fn failing_disk(&mut self, random: &mut StdRng) -> Result<(), String> {
-        let any = self.entrances().swap_remove(0);
-        let own = self.pick(random);
-        let serving = own.entrance().unwrap_or(any);
-        let Own { server, faults, .. } = own;
+        let any = self.sql_targets().swap_remove(0);
+        let node = self.pick(random);
+        let serving = node.sql_target().unwrap_or(any);
+        let LocalNode { server, faults, .. } = node;
         faults.failing_disk(true);
-        // Clients may be at their end or wait for something, and a node without work does not sync.
-        have_written(&serving);
+        // An idle node does not sync, and the clients may have finished or be waiting.
+        force_write(&serving);
         let ended = poll(FAILED_LIMIT, || (!server.is_running()).then_some(()));
         faults.failing_disk(false);
         server.kill();
@@ -292,7 +300,7 @@ impl Cluster {
         }
     }
 
-    /// Something else takes the disk's space for a while.
+    /// Fills a random node's disk with a foreign file for a while.
     pub fn full_disk(&mut self, random: &mut StdRng) {
         let left = SPACE_LEFT[random.random_range(0..SPACE_LEFT.len())];
         let length = Duration::from_millis(random.random_range(500..4_000));
@@ -302,52 +310,52 @@ impl Cluster {
         std::fs::remove_file(filler).expect("our own file can be removed");
     }
 
-    /// Every node's clock jumps to somewhere within the bound.
+    /// Sets every node's clock to a random offset within `bound`.
     pub fn clocks(&mut self, random: &mut StdRng, bound: Duration) {
         let most = nanos(bound);
-        for own in &self.own {
-            own.faults.clock(random.random_range(-most..=most));
+        for node in &self.nodes {
+            node.faults.clock(random.random_range(-most..=most));
         }
     }
 
-    /// Every node's clock jumps to somewhere within its own bound.
+    /// Sets every node's clock to a random offset within that node's own bound.
     pub fn clocks_within_own_bounds(&self, random: &mut StdRng) {
-        for own in &self.own {
-            let most = nanos(self.nemesis.clock_bound(own.place).unwrap_or_default());
-            own.faults.clock(random.random_range(-most..=most));
+        for node in &self.nodes {
+            let most = nanos(self.nemesis.clock_bound(node.place).unwrap_or_default());
+            node.faults.clock(random.random_range(-most..=most));
         }
     }
 
-    /// One node's clock is so far behind.
+    /// Sets one node's clock back.
     pub fn clock_behind(&self, index: usize, by: Duration) {
-        self.own[index].faults.clock(-nanos(by));
+        self.nodes[index].faults.clock(-nanos(by));
     }
 
-    /// Disks and clocks are as they should be.
+    /// Removes all disk and clock faults.
     pub fn heal(&mut self) {
-        self.own.iter().for_each(|own| own.faults.heal());
+        self.nodes.iter().for_each(|node| node.faults.heal());
     }
 
-    /// What each node uses now; `at` is when that is.
+    /// Samples each node's resource use; `at` is the time since the start of the run.
     pub fn gauges(&self, at: Duration) -> Vec<Gauge> {
-        let look = |(node, own): (usize, &Own)| {
+        let sample = |(index, node): (usize, &LocalNode)| {
             let mut sizes = Vec::new();
-            file_sizes(&own.server.data_directory(), &mut sizes);
-            gauges::look(at, node, own.server.process_id(), sizes.iter().sum())
+            file_sizes(&node.server.data_directory(), &mut sizes);
+            gauges::sample(at, index, node.server.process_id(), sizes.iter().sum())
         };
-        self.own.iter().enumerate().filter_map(look).collect()
+        self.nodes.iter().enumerate().filter_map(sample).collect()
     }
 
     /// How many query processors were started beyond the first of each node.
     pub fn processors_replaced(&self) -> u64 {
-        let serving = self.own.iter().filter(|own| own.seat.serves_sql());
-        let starts = serving.filter_map(|own| starts(&own.server));
+        let serving = self.nodes.iter().filter(|node| node.spec.serves_sql());
+        let starts = serving.filter_map(|node| starts(&node.server));
         starts.map(|starts| (starts as u64).saturating_sub(1)).sum()
     }
 
-    /// Whether every process of ours still runs.
+    /// Whether every local node is still running.
     pub fn all_run(&mut self) -> bool {
-        self.own.iter_mut().all(|own| own.server.is_running())
+        self.nodes.iter_mut().all(|node| node.server.is_running())
     }
 }
 
@@ -356,7 +364,7 @@ fn file_sizes(folder: &Path, sizes: &mut Vec<u64>) {
         match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => file_sizes(&entry.path(), sizes),
             Ok(metadata) => sizes.push(metadata.len()),
-            // Gone meanwhile.
+            // The file was removed during the walk.
             Err(_) => {}
         }
     }

@@ -1,10 +1,10 @@
-//! Histories in the form that Jepsen's Elle reads: one map for each event.
+//! Writes histories in EDN, the format that Jepsen's Elle reads.
 
 use std::fmt::Write;
 
 use checkers::{History, Operation, Status, Transaction};
 
-/// The whole history, an event a line.
+/// Formats a history with one event per line.
 pub fn write(history: &History) -> String {
     let mut events: Vec<(u32, &Transaction, bool)> = Vec::new();
     for one in &history.transactions {
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_stand_in_their_order() {
+    fn events_are_written_in_real_time_order() {
         let mut recorder = Recorder::default();
         let steps = vec![Operation::Append { key: 1, value: 5 }];
         let one = recorder.invoke(0, steps.clone());

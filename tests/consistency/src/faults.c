@@ -1,5 +1,5 @@
-/* Loaded into a node before the C library: its wall clock is off, its disk is slow or fails. What is asked of it stands in a
- * file that the driver writes and every process of the node has mapped; see faults.rs. */
+/* Preloaded into a node to offset its wall clock and to delay or fail its fsync calls. The settings are in a file that the
+ * test driver writes and every process of the node maps; see faults.rs. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -57,7 +57,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 
 static int sync_with(int (*real)(int), int file) {
-    /* In small steps, so that a disk that is quick again is so at once. */
+    /* Sleeps in small steps, so that removing the fault takes effect at once. */
     int64_t waited = 0;
     while (waited < asked->sync_delay_micros) {
         usleep(1000);

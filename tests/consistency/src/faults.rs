@@ -1,7 +1,8 @@
-//! Faults inside a node's process: its wall clock is off, its disk is slow or fails.
+//! Faults inside a node's process: a wall clock offset, and slow or failing fsync.
 //!
-//! A small library in C (`faults.c`) is loaded into the node before the C library and answers for `clock_gettime`, `fsync` and
-//! `fdatasync`. What it is asked to do stands in a file that it has mapped; the program under test is the one that users run.
+//! A small C library (`faults.c`) is preloaded into the node and intercepts `clock_gettime`,
+//! `fsync` and `fdatasync`. It reads its settings from a memory-mapped file, so the binary under
+//! test is unmodified.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -19,12 +20,12 @@ const INPUT_OUTPUT_ERROR: i64 = 5;
 const CLOCK_AT: u64 = 0;
 const SYNC_DELAY_AT: u64 = 8;
 const SYNC_ERROR_AT: u64 = 16;
-const ASKED_BYTES: usize = 24;
+const SETTINGS_BYTES: usize = 24;
 
 /// Compiles the library into the folder, where [`Faults::new`] finds it.
 pub fn compile(folder: &Path) {
     let (source, library) = (folder.join("faults.c"), folder.join(LIBRARY));
-    std::fs::write(&source, SOURCE).expect("a temporary folder takes files");
+    std::fs::write(&source, SOURCE).expect("the temporary folder is writable");
     let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
     let status = Command::new(compiler)
         .args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"])
@@ -35,12 +36,12 @@ pub fn compile(folder: &Path) {
     assert!(status.success(), "faults.c compiles");
 }
 
-/// As the offset of a clock.
+/// Converts a duration to a clock offset.
 pub fn nanos(length: Duration) -> i64 {
     i64::try_from(length.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// What one node is asked to suffer.
+/// The fault settings of one node.
 #[derive(Debug)]
 pub struct Faults {
     file: File,
@@ -49,34 +50,34 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Healthy at first.
+    /// Creates the settings file, with no fault set.
     pub fn new(folder: &Path, node: usize) -> Faults {
         let path = folder.join(format!("faults-{node}"));
-        std::fs::write(&path, [0; ASKED_BYTES]).expect("a temporary folder takes files");
+        std::fs::write(&path, [0; SETTINGS_BYTES]).expect("the temporary folder is writable");
         let file = File::options().write(true).open(&path).expect("just written");
         Faults { file, path, library: folder.join(LIBRARY) }
     }
 
-    /// A node that is started with these can be disturbed.
+    /// Adds the environment that preloads the library.
     pub fn with(&self, mut options: Options) -> Options {
         options.environment.push(("LD_PRELOAD".into(), self.library.clone().into()));
         options.environment.push(("QUORATE_TEST_FAULTS".into(), self.path.clone().into()));
         options
     }
 
-    /// So far from the machine's clock.
+    /// Sets the offset from the machine's clock.
     pub fn clock(&self, offset_nanos: i64) {
-        self.ask(CLOCK_AT, offset_nanos);
+        self.set(CLOCK_AT, offset_nanos);
     }
 
-    /// Each sync takes so much longer.
+    /// Delays each fsync.
     pub fn slow_disk(&self, delay: Duration) {
-        self.ask(SYNC_DELAY_AT, i64::try_from(delay.as_micros()).unwrap_or(i64::MAX));
+        self.set(SYNC_DELAY_AT, i64::try_from(delay.as_micros()).unwrap_or(i64::MAX));
     }
 
-    /// Each sync fails.
+    /// Makes each fsync fail with EIO.
     pub fn failing_disk(&self, fails: bool) {
-        self.ask(SYNC_ERROR_AT, if fails { INPUT_OUTPUT_ERROR } else { 0 });
+        self.set(SYNC_ERROR_AT, if fails { INPUT_OUTPUT_ERROR } else { 0 });
     }
 
     pub fn heal(&self) {
@@ -85,7 +86,7 @@ impl Faults {
         self.failing_disk(false);
     }
 
-    fn ask(&self, at: u64, value: i64) {
+    fn set(&self, at: u64, value: i64) {
         self.file.write_all_at(&value.to_ne_bytes(), at).expect("the file is open");
     }
 }

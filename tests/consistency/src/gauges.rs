@@ -1,17 +1,18 @@
-//! What nodes use while they work: memory, file handles, threads, disk. Bounded, and drawn under the chart of each run.
+//! The resource use of nodes: memory, file handles, threads and disk. It is checked against limits
+//! and charted for each run.
 
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Between two looks.
+/// The sampling interval.
 pub const TICK: Duration = Duration::from_secs(5);
 
 const MIB: f64 = 1_048_576.0;
 
-/// One thing that a node uses, and how much of it is too much for the clients of a run: the caches of a node are 256 MiB of rows
-/// and as much of blocks, and each client has a connection, a few handles and now and then a thread.
+/// A resource and its limit. The limits allow for a row cache and a block cache of 256 MiB each,
+/// and for a connection, a few handles and an occasional thread per client.
 struct Kind {
     what: &'static str,
     of: fn(&Gauge) -> f64,
@@ -24,27 +25,28 @@ const KINDS: [Kind; 4] = [
     Kind { what: "threads", of: |gauge| gauge.threads as f64, most: 512.0 },
     Kind { what: "disk, MiB", of: |gauge| gauge.disk as f64 / MIB, most: 8_192.0 },
 ];
-/// From one third of a run to the next nothing may grow by half, and by a quarter of what is too much anyway: that would be a leak.
+/// Use counts as a leak if, from the second third of a run to the last, it grows both by this
+/// factor and by `SHARE_OF_MOST` of the limit.
 const GROWTH: f64 = 1.5;
 const SHARE_OF_MOST: f64 = 0.25;
 
-/// One look at one node.
+/// One sample of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gauge {
     /// From the start of the run.
     pub at: Duration,
-    /// The place of the node.
+    /// The node's index.
     pub node: usize,
-    /// Bytes of the process that are in memory.
+    /// Resident memory in bytes.
     pub memory: u64,
     pub handles: u64,
     pub threads: u64,
-    /// Bytes of all files below its directory.
+    /// The size of the data directory in bytes.
     pub disk: u64,
 }
 
-/// Looks at a process; `None` if it has just ended.
-pub fn look(at: Duration, node: usize, process: u32, disk: u64) -> Option<Gauge> {
+/// Samples a process; `None` if it has just exited.
+pub fn sample(at: Duration, node: usize, process: u32, disk: u64) -> Option<Gauge> {
     let folder = Path::new("/proc").join(process.to_string());
     let status = fs::read_to_string(folder.join("status")).ok()?;
     let number = |name: &str| {
@@ -56,7 +58,7 @@ pub fn look(at: Duration, node: usize, process: u32, disk: u64) -> Option<Gauge>
     Some(Gauge { at, node, memory, handles, threads, disk })
 }
 
-/// The median of what a node used between two moments.
+/// The median use of a resource by one node within a time range.
 fn median(gauges: &[Gauge], node: usize, kind: &Kind, from: Duration, to: Duration) -> Option<f64> {
     let here = |gauge: &&Gauge| gauge.node == node && gauge.at >= from && gauge.at < to;
     let mut found: Vec<f64> = gauges.iter().filter(here).map(kind.of).collect();
@@ -64,7 +66,7 @@ fn median(gauges: &[Gauge], node: usize, kind: &Kind, from: Duration, to: Durati
     found.get(found.len() / 2).copied()
 }
 
-/// What a node has used too much of, or more and more.
+/// Reports resources that exceed their limit or keep growing.
 pub fn findings(gauges: &[Gauge], time: Duration) -> Vec<String> {
     let mut findings = Vec::new();
     let nodes = gauges.iter().map(|gauge| gauge.node).max().map_or(0, |most| most + 1);
@@ -88,7 +90,7 @@ pub fn findings(gauges: &[Gauge], time: Duration) -> Vec<String> {
     findings
 }
 
-/// Small charts beside each other, a line for each node.
+/// An SVG with one small chart per resource and one line per node.
 pub fn charts(gauges: &[Gauge], time: Duration) -> String {
     const WIDTH: f64 = 220.0;
     const HEIGHT: f64 = 60.0;
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_without_end_is_found_and_what_fills_up_is_not() {
+    fn steady_growth_is_a_finding_but_a_plateau_is_not() {
         let time = Duration::from_secs(90);
         assert_eq!(findings(&used(|second| (second * 40).min(900)), time), Vec::<String>::new());
         let leaking = findings(&used(|second| 100 + second * 20), time);
@@ -143,9 +145,9 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_looked_at() {
-        let own = look(Duration::ZERO, 0, std::process::id(), 5).expect("this process runs");
+    fn sample_reads_a_running_process_only() {
+        let own = sample(Duration::ZERO, 0, std::process::id(), 5).expect("this process runs");
         assert!(own.memory > 1 << 20 && own.handles > 2 && own.threads > 0 && own.disk == 5);
-        assert_eq!(look(Duration::ZERO, 0, u32::MAX, 0), None);
+        assert_eq!(sample(Duration::ZERO, 0, u32::MAX, 0), None);
     }
 }

@@ -1,4 +1,5 @@
-//! Index = table: what an index finds is what a scan of the same snapshot finds, also page by page.
+//! The index workload: index scans, table scans, counts and keyset pages must agree within a
+//! snapshot.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use crate::session::{Failure, Outcome, Row, Session, number, rows};
 const ROWS: u64 = 120;
 const VALUES: u64 = 16;
 const PAGE: usize = 7;
-/// No table here has more pages.
+/// An upper bound on the pages of the table.
 const MOST_PAGES: u64 = ROWS / PAGE as u64 + 2;
 
 pub const SCHEMA: &str = "drop table if exists items;
@@ -21,7 +22,7 @@ pub const SCHEMA: &str = "drop table if exists items;
     create index items_a on items (a);
     create index items_b on items (b, a)";
 
-/// The workload and what it found.
+/// The workload and its findings.
 #[derive(Default)]
 pub struct Indexes {
     findings: RefCell<Vec<String>>,
@@ -58,9 +59,9 @@ impl Indexes {
         session.transact(Isolation::Snapshot.begin(), body).await;
     }
 
-    /// Several ways to the same rows within one snapshot.
+    /// Reads the same rows by several access paths in one snapshot, and compares them.
     async fn compare(&self, session: &mut Session, value: u64) {
-        let body = async |client: &Client| look(client, value).await;
+        let body = async |client: &Client| read_snapshot(client, value).await;
         if let (Outcome::Committed, Some(seen)) =
             session.transact("begin isolation level repeatable read read only", body).await
         {
@@ -85,7 +86,7 @@ impl Indexes {
         compared >= seconds * 3 && rows >= compared
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let (compared, rows) = (*self.compared.borrow(), *self.rows_compared.borrow());
         let mut findings = self.findings.take();
         if !self.has_enough(seconds) {
@@ -105,7 +106,7 @@ struct Seen {
     count: u64,
 }
 
-async fn look(client: &Client, value: u64) -> Result<Seen, Failure> {
+async fn read_snapshot(client: &Client, value: u64) -> Result<Seen, Failure> {
     let scan = rows(client, "select id, a, b from items where a + 0 >= 0").await?;
     let ids = |found: Vec<Row>| {
         let mut ids: Vec<u64> = found.iter().map(|row| number(row, 0)).collect();
@@ -167,7 +168,7 @@ impl Seen {
             }
         }
         let torn = self.all.iter().find(|(_, (a, b))| *b != format!("b{a}"));
-        found.extend(torn.map(|(id, row)| format!("row {id} is half of two: {row:?}")));
+        found.extend(torn.map(|(id, row)| format!("row {id} mixes two versions: {row:?}")));
         found
     }
 }
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_way_to_differ_is_told() {
+    fn checker_reports_each_kind_of_mismatch() {
         let right = || Seen {
             all: BTreeMap::from([(1, (3, "b3".to_owned())), (2, (4, "b4".to_owned()))]),
             duplicates: false,

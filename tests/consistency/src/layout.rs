@@ -1,10 +1,10 @@
-//! Which nodes a cluster has, where they stand, and how far apart.
+//! Cluster layouts: the nodes, their localities and roles, and the latency between them.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
 
-/// One way between regions; a round trip takes twice that.
+/// The one-way latency between regions.
 const BETWEEN_REGIONS: Duration = Duration::from_millis(15);
 
 /// The clusters that workloads run on.
@@ -20,32 +20,35 @@ pub enum Layout {
     Shares,
 }
 
-/// Where one node stands, and what it is there for.
+/// The locality and role of one node.
 #[derive(Clone, Copy, Debug)]
-pub struct Seat {
+pub struct NodeSpec {
     pub region: &'static str,
     pub zone: &'static str,
-    /// As `--role` and `--share` take them.
+    /// The values of `--role` and `--share`.
     pub role: &'static str,
     pub share: Option<&'static str>,
 }
 
-const fn full(region: &'static str, zone: &'static str) -> Seat {
-    Seat { region, zone, role: "full", share: None }
+const fn full(region: &'static str, zone: &'static str) -> NodeSpec {
+    NodeSpec { region, zone, role: "full", share: None }
 }
 
 impl Layout {
-    /// The first one founds the cluster.
-    pub fn seats(self) -> &'static [Seat] {
-        const THREE: [Seat; 3] = [full("here", "a"), full("here", "b"), full("here", "c")];
-        const REGIONS: [Seat; 3] =
-            [full("east", "a"), full("west", "a"), Seat { role: "witness", ..full("north", "a") }];
-        const SHARES: [Seat; 5] = [
+    /// The nodes of the layout. The first one creates the cluster.
+    pub fn specs(self) -> &'static [NodeSpec] {
+        const THREE: [NodeSpec; 3] = [full("here", "a"), full("here", "b"), full("here", "c")];
+        const REGIONS: [NodeSpec; 3] = [
+            full("east", "a"),
+            full("west", "a"),
+            NodeSpec { role: "witness", ..full("north", "a") },
+        ];
+        const SHARES: [NodeSpec; 5] = [
             THREE[0],
             THREE[1],
-            Seat { role: "storage", share: Some("1/2"), ..THREE[2] },
-            Seat { role: "storage", share: Some("2/2"), ..THREE[2] },
-            Seat { role: "gateway", ..THREE[2] },
+            NodeSpec { role: "storage", share: Some("1/2"), ..THREE[2] },
+            NodeSpec { role: "storage", share: Some("2/2"), ..THREE[2] },
+            NodeSpec { role: "gateway", ..THREE[2] },
         ];
         match self {
             Layout::One => &THREE[..1],
@@ -56,13 +59,13 @@ impl Layout {
     }
 }
 
-impl Seat {
+impl NodeSpec {
     pub fn serves_sql(self) -> bool {
         matches!(self.role, "full" | "gateway")
     }
 
-    /// How long a message takes from here to there when nothing disturbs it.
-    pub fn delay(self, other: Seat) -> Duration {
+    /// The one-way latency to `other` without faults.
+    pub fn delay(self, other: NodeSpec) -> Duration {
         if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
     }
 
@@ -71,12 +74,12 @@ impl Seat {
         format!("{}-{}", self.region, self.zone)
     }
 
-    /// What a node of this seat is started with.
+    /// The node's command-line options.
     pub fn options(self) -> Vec<String> {
         self.options_in(self.region)
     }
 
-    /// The same with another name for its region.
+    /// The node's command-line options, with another region name.
     pub fn options_in(self, region: &str) -> Vec<String> {
         let locality = format!("region={region},zone={}", self.zone);
         let share = self.share.into_iter().flat_map(|share| ["--share", share]);

@@ -1,61 +1,66 @@
-//! Black-box consistency runs: workloads over real connections to real nodes, under faults, judged by `tests/simulation/checkers`.
+//! Black-box consistency tests: workloads on real nodes under faults, with histories validated by
+//! `tests/simulation/checkers`.
 //!
 //! ```text
 //!  clients ──▶ proxy ──▶ quorate ◀── kill, torn write, pause, SIGTERM, recycling
 //!     │          ▲
-//!     │          └── cut, stall, answers lost
-//!     │                            quorate ◀── proxies ──▶ quorate: parted, one way only, slow
+//!     │          └── cut, stall, responses lost
+//!     │                            quorate ◀── proxies ──▶ quorate: partitioned, one-way, slow
 //!     ▼
-//!  one log ──▶ checkers: isolation, durability, invariants, and floors that say whether the silence means something
+//!  one log ──▶ checkers: isolation, durability, invariants and floors
 //! ```
 //!
-//! One process and one clock: the order of the events in the log is real time. A transaction is noted before its first
-//! byte is sent and again when its end is known. *Failed* means that it surely has no effect: an error before COMMIT was
-//! sent, or an answer with an SQLSTATE that is not of the unknown kind. That is taken at its word: what was called failed
-//! and is seen later is a finding.
+//! All clients share one process and one clock, so the order of events in the log is real time. A
+//! transaction is logged before its first byte is sent, and again when its outcome is known.
+//! *Failed* means that it certainly had no effect: an error before COMMIT was sent, or an SQLSTATE
+//! other than those for an unknown outcome. A failed transaction whose writes are seen later is a
+//! finding.
 //!
-//! | module | what it holds |
+//! *Floors* are minimum counts of commits, conflicts and dependencies. A run below them is invalid,
+//! because it could have missed anomalies.
+//!
+//! | module | contents |
 //! | --- | --- |
-//! | [`layout`] | which nodes there are, where they stand, how far apart |
-//! | [`cluster`] | the nodes: own processes, or addresses of nodes that somebody else runs |
-//! | [`members`] | maintenance, replacement and upgrades of nodes that serve |
-//! | [`proxy`] | the way from clients to a node: cut, stalled, answers held back |
-//! | [`network`] | the ways between nodes: blocked, slow, reset, each direction on its own; by proxies, or packet by packet |
-//! | [`faults`] | inside a node's process: clocks that are off, disks that are slow or fail |
-//! | [`nemesis`], [`disturb`] | the kinds of faults; who does them |
-//! | [`bad_days`] | faults that last, the reaction that each must have, and that the survivors go on |
-//! | `links` | one cut link between two leaders, and that writes resume |
+//! | [`layout`] | the nodes of a cluster, their localities and latencies |
+//! | [`cluster`] | the running nodes, and process faults |
+//! | `members` | maintenance, replacement and upgrade of serving nodes |
+//! | [`proxy`] | faults on client connections |
+//! | [`network`] | faults on the links between nodes, through proxies or a packet switch |
+//! | [`faults`] | clock and disk faults inside a node's process |
+//! | [`nemesis`], [`injection`] | the kinds of faults; the loop that injects them |
+//! | [`scenarios`] | lasting faults, each with a required reaction |
+//! | `link_cuts` | a cut link between two leaders, during which writes must resume |
 //! | `switchovers` | a primary and a standby behind an endpoint, which swap roles |
-//! | `authority` | certificates of nodes, also such that expire |
+//! | `authority` | node certificates, including short-lived ones |
 //! | [`concurrency`] | which sessions are optimistic and which lock |
-//! | [`session`] | one client's connection, and what an end of a transaction means |
-//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its judge |
-//! | [`workload`], [`run`] | workloads at the same time under one nemesis, from start to verdict |
+//! | [`session`] | one client's connection, and the outcomes of its transactions |
+//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`] | the workloads, each with its checker |
+//! | [`workload`], [`mod@run`] | concurrent workloads under one nemesis |
 //! | [`progress`] | when a run ends: after a time, or on counts |
 //! | [`stale_reads`] | the negative control: stale reads that the checkers must find |
-//! | [`gauges`] | what nodes use, and when it is too much |
-//! | [`timeline`], [`verdict`] | what clients felt and were told; what came out |
-//! | [`campaign`], [`page`] | all runs, one after the other on each layout; the report as a page |
-//! | [`edn`] | histories in the form that Jepsen's Elle reads |
+//! | [`gauges`] | resource use and its limits |
+//! | [`timeline`], [`verdict`] | client latencies and errors; the result of a run |
+//! | [`campaign`], [`page`] | all runs on all layouts; the HTML report |
+//! | [`edn`] | histories in the format that Jepsen's Elle reads |
 //!
-//! What it does not show: clocks a little beyond their bound, disks that lie.
+//! Not covered: clocks slightly beyond their bound, and disks that acknowledge an fsync without
+//! writing.
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1,
 
 pub mod advisory;
 mod authority;
-pub mod bad_days;
 pub mod bank;
 pub mod campaign;
 pub mod cluster;
 pub mod concurrency;
-pub mod disturb;
 pub mod edn;
 pub mod faults;
 pub mod gauges;
 pub mod indexes;
+pub mod injection;
 pub mod layout;
-mod links;
+mod link_cuts;
 pub mod lists;
 mod members;
 pub mod migrations;
@@ -67,6 +72,7 @@ pub mod proxy;
 pub mod registers;
 pub mod row_locks;
 pub mod run;
+pub mod scenarios;
 pub mod sequences;
 pub mod session;
 pub mod stale_reads;

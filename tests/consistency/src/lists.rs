@@ -1,4 +1,5 @@
-//! List-append: every value is appended once, so a read tells the whole history of its key.
+//! The list-append workload: every value is appended once, so a read reveals the whole history of
+//! its key.
 //!
 //! One text column holds the list, and every append rewrites it, so that appends conflict as they must. Reads go by
 //! primary key, by secondary index, by range and by join. Keys retire after a number of appends, so lists stay short.
@@ -17,13 +18,13 @@ use crate::session::{Failure, Outcome, Row, Session, number, rows};
 
 /// Keys in use at one time.
 const KEYS: u64 = 8;
-/// So many appends on average, then a key retires.
+/// The average number of appends before a key retires.
 const APPENDS_PER_KEY: u64 = 12;
 const MOST_OPERATIONS: usize = 4;
-/// Keys read by one transaction in the end.
+/// The number of keys per transaction of the final read.
 const FINAL_KEYS: u64 = 200;
 
-/// What SQL is asked for.
+/// The isolation level that transactions request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     Snapshot,
@@ -38,7 +39,7 @@ impl Isolation {
         }
     }
 
-    /// Both kinds may run at once.
+    /// Each level has its own table, so both workloads can run at once.
     fn table(self) -> &'static str {
         match self {
             Isolation::Snapshot => "lists",
@@ -63,9 +64,9 @@ pub fn schema(isolation: Isolation) -> String {
     )
 }
 
-/// How a read is put into SQL.
+/// The query form of a read.
 #[derive(Clone, Copy)]
-enum Way {
+enum AccessPath {
     Key,
     Index,
     Range,
@@ -93,7 +94,7 @@ impl Lists {
         let first = self.first_key();
         let mut steps = Vec::new();
         for _ in 0..count {
-            // Some keys are asked for more than others.
+            // Skewed towards the lower keys.
             let key = first + random.random_range(0..KEYS).min(random.random_range(0..KEYS));
             if random.random_bool(0.5) {
                 let mut values = self.values.borrow_mut();
@@ -108,12 +109,15 @@ impl Lists {
 
     pub async fn step(&self, session: &mut Session, random: &mut StdRng) {
         let plan = self.plan(random);
-        let ways: Vec<Way> = plan
+        let paths: Vec<AccessPath> = plan
             .iter()
-            .map(|_| [Way::Key, Way::Index, Way::Range, Way::Join][random.random_range(0..4)])
+            .map(|_| {
+                [AccessPath::Key, AccessPath::Index, AccessPath::Range, AccessPath::Join]
+                    [random.random_range(0..4)]
+            })
             .collect();
-        let alone = plan.len() == 1 && random.random_bool(0.5);
-        self.execute(session, plan, &ways, alone).await;
+        let autocommit = plan.len() == 1 && random.random_bool(0.5);
+        self.execute(session, plan, &paths, autocommit).await;
     }
 
     /// Appends in one session, and reads the key in another as soon as that is acknowledged. True if the read lacks the value.
@@ -124,33 +128,34 @@ impl Lists {
     ) -> bool {
         let (key, value) = (self.first_key(), self.values.replace_with(|last| *last + 1) + 1);
         let append = vec![Operation::Append { key, value }];
-        if self.execute(writer, append, &[Way::Key], true).await.is_none() {
+        if self.execute(writer, append, &[AccessPath::Key], true).await.is_none() {
             return false;
         }
         let read = vec![Operation::Read { key, list: Box::default() }];
-        let seen = self.execute(reader, read, &[Way::Key], true).await;
+        let seen = self.execute(reader, read, &[AccessPath::Key], true).await;
         matches!(seen.as_deref(), Some([Operation::Read { list, .. }]) if !list.contains(&value))
     }
 
-    /// Runs and records one transaction. Returns what it did and saw, if it committed.
+    /// Runs and records one transaction. Returns its operations with their results, if it
+    /// committed.
     async fn execute(
         &self,
         session: &mut Session,
         plan: Vec<Operation>,
-        ways: &[Way],
-        alone: bool,
+        paths: &[AccessPath],
+        autocommit: bool,
     ) -> Option<Vec<Operation>> {
         let table = self.isolation.table();
         let noted = self.recorder.borrow_mut().invoke(session.process, plan.clone());
-        let (outcome, seen) = if alone && self.isolation == Isolation::Snapshot {
-            let (outcome, found) = session.alone(&statement(table, &plan[0], ways[0])).await;
-            (outcome, found.map(|found| understood(&plan[0], ways[0], &found)))
+        let (outcome, seen) = if autocommit && self.isolation == Isolation::Snapshot {
+            let (outcome, found) = session.autocommit(&statement(table, &plan[0], paths[0])).await;
+            (outcome, found.map(|found| observed(&plan[0], paths[0], &found)))
         } else {
             let body = async |client: &Client| {
                 let mut seen = Vec::new();
-                for (step, way) in plan.iter().zip(ways) {
-                    let found = rows(client, &statement(table, step, *way)).await?;
-                    seen.extend(understood(step, *way, &found));
+                for (step, path) in plan.iter().zip(paths) {
+                    let found = rows(client, &statement(table, step, *path)).await?;
+                    seen.extend(observed(step, *path, &found));
                 }
                 Ok::<_, Failure>(seen)
             };
@@ -165,7 +170,7 @@ impl Lists {
         (status == Status::Committed).then_some(steps)
     }
 
-    /// Reads every key, so that every append has its place.
+    /// Reads every key, so that the order of all appends is known.
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
         let end = self.first_key() + KEYS;
         for first in (0..end).step_by(FINAL_KEYS as usize) {
@@ -199,7 +204,7 @@ impl Lists {
         will_reach(&check(&history, self.isolation.level()), floors(seconds, self.isolation))
     }
 
-    pub fn judge(self, seconds: u64) -> (History, Report, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (History, Report, Vec<String>) {
         let history = self.recorder.into_inner().finish();
         let report = check(&history, self.isolation.level());
         let floors = floors(seconds, self.isolation);
@@ -208,7 +213,7 @@ impl Lists {
     }
 }
 
-/// What a run must have shown, so that its silence means something.
+/// The minimum counts for a run of `seconds` fault-free seconds.
 fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
     MinimumCoverage {
         committed: seconds * 10,
@@ -216,7 +221,7 @@ fn floors(seconds: u64, isolation: Isolation) -> MinimumCoverage {
         write_write: seconds * 2,
         write_read: seconds * 2,
         read_write: seconds * 2,
-        // Under SERIALIZABLE there must be none; that is judged, not counted.
+        // Under SERIALIZABLE a write skew is an anomaly, so none is required.
         skews: if isolation == Isolation::Snapshot && seconds >= 10 { 1 } else { 0 },
         failed_per_mille: 5,
     }
@@ -229,8 +234,8 @@ pub(crate) fn will_reach(report: &Report, floors: MinimumCoverage) -> bool {
         .is_empty()
 }
 
-/// Adds the counters of registers and lists alike to a line of the report.
-pub fn told(counters: &Counters) -> String {
+/// Formats the checker's counters for the report of a list or register workload.
+pub fn summary(counters: &Counters) -> String {
     format!(
         "{} ww, {} wr, {} rw, {} skews, {} of {} unknown seen",
         counters.write_write,
@@ -242,37 +247,37 @@ pub fn told(counters: &Counters) -> String {
     )
 }
 
-fn statement(table: &str, step: &Operation, way: Way) -> String {
-    match (step, way) {
+fn statement(table: &str, step: &Operation, path: AccessPath) -> String {
+    match (step, path) {
         (Operation::Append { key, value }, _) => format!(
             "insert into {table} as t values ({key}, {key}, '{value}') \
              on conflict (k) do update set v = t.v || ',' || excluded.v"
         ),
-        (Operation::Read { key, .. }, Way::Key) => {
+        (Operation::Read { key, .. }, AccessPath::Key) => {
             format!("select k, v from {table} where k = {key}")
         }
-        (Operation::Read { key, .. }, Way::Index) => {
+        (Operation::Read { key, .. }, AccessPath::Index) => {
             format!("select k, v from {table} where g = {key}")
         }
-        (Operation::Read { key, .. }, Way::Range) => {
+        (Operation::Read { key, .. }, AccessPath::Range) => {
             format!(
                 "select k, v from {table} where k between {key} and {} order by k desc",
                 key + 1
             )
         }
-        (Operation::Read { key, .. }, Way::Join) => format!(
+        (Operation::Read { key, .. }, AccessPath::Join) => format!(
             "select one.k, other.v from {table} one join {table} other on other.g = one.k where one.k = {key}"
         ),
     }
 }
 
-/// What a statement did and saw. A range saw two keys.
-fn understood(step: &Operation, way: Way, found: &[Row]) -> Vec<Operation> {
+/// The operations that a statement performed, with their results. A range read covers two keys.
+fn observed(step: &Operation, path: AccessPath, found: &[Row]) -> Vec<Operation> {
     match step {
         Operation::Append { .. } => vec![step.clone()],
         Operation::Read { key, .. } => {
             let mut lists = by_key(found);
-            let last = if matches!(way, Way::Range) { key + 1 } else { *key };
+            let last = if matches!(path, AccessPath::Range) { key + 1 } else { *key };
             let read = |key| Operation::Read { key, list: lists.remove(&key).unwrap_or_default() };
             (*key..=last).map(read).collect()
         }

@@ -1,4 +1,4 @@
-//! The black box as a program: all workloads at once under every nemesis, on several layouts. `cargo xtask blackbox` runs it.
+//! The command line of the consistency tests, which `cargo xtask blackbox` runs.
 #![expect(clippy::print_stdout, reason = "a program whose output is its purpose")]
 
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum};
 use consistency::campaign::Campaign;
 use consistency::network::Network;
 use consistency::verdict::name;
-use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, bad_days};
+use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, scenarios};
 
 #[derive(Parser)]
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
@@ -66,7 +66,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (nemeses, workloads) = match arguments.bad_days {
-        true => (bad_days::nemeses(), vec![Workload::Bank, Workload::Append]),
+        true => (scenarios::nemeses(), vec![Workload::Bank, Workload::Append]),
         false => (Nemesis::ALL.to_vec(), Workload::value_variants().to_vec()),
     };
     if let Some(other) = arguments.nemeses.iter().find(|one| !nemeses.contains(one)) {

@@ -1,5 +1,5 @@
-//! What operators do to a cluster that serves: maintenance, replacement, upgrades; each by the command that the documentation
-//! gives for it.
+//! Operator actions on a serving cluster: maintenance, replacement and upgrade. Each uses the
+//! documented command.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -11,20 +11,20 @@ use tests::server::program;
 use tests::wait::poll;
 use tests::{Server, forming};
 
-use crate::cluster::{Cluster, Own};
+use crate::cluster::{Cluster, LocalNode};
 
 /// A command may wait for sessions to end and for copies of the data.
-const ORDER_LIMIT: Duration = Duration::from_secs(60);
+const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// What `quorate check` finds on each node. The first release has no such command; only the workloads judge it.
+    /// The findings of `quorate check` on each node. Release 0.1.0 lacks the command, and passes.
     pub(crate) fn damage(&self) -> Vec<String> {
         const EXIT_USAGE: i32 = 2;
         const EXIT_NOT_READY: i32 = 4;
-        let check = |own: &Own| {
+        let check = |node: &LocalNode| {
             let mut command = Command::new(program());
-            command.args(["check", "--quiet", "--data-dir"]).arg(own.server.data_directory());
-            let output = poll(ORDER_LIMIT, || {
+            command.args(["check", "--quiet", "--data-dir"]).arg(node.server.data_directory());
+            let output = poll(COMMAND_LIMIT, || {
                 command.output().ok().filter(|output| output.status.code() != Some(EXIT_NOT_READY))
             });
             let Some(output) = output else { return Some("quorate check: not ready".to_owned()) };
@@ -36,7 +36,7 @@ impl Cluster {
         };
         std::thread::scope(|scope| {
             let checks: Vec<_> =
-                self.own.iter().map(|own| scope.spawn(move || check(own))).collect();
+                self.nodes.iter().map(|node| scope.spawn(move || check(node))).collect();
             checks
                 .into_iter()
                 .filter_map(|one| one.join().expect("a check does not panic"))
@@ -44,46 +44,47 @@ impl Cluster {
         })
     }
 
-    /// The next node is drained, ended, started and taken back.
+    /// Drains the next node in turn, restarts it and undrains it.
     pub(crate) fn maintain_next(&mut self) -> Result<(), String> {
-        let index = self.next % self.own.len();
+        let index = self.next % self.nodes.len();
         self.next += 1;
-        let number = self.own[index].number()?.to_string();
-        order(&self.own[index].server, &["node", "drain", &number])?;
-        let status = self.own[index].server.stop();
+        let number = self.nodes[index].node_id()?.to_string();
+        run_command(&self.nodes[index].server, &["node", "drain", &number])?;
+        let status = self.nodes[index].server.stop();
         if !status.success() {
             return Err(format!("SIGTERM ended a drained node with {status}"));
         }
-        // A drained node is never ready, and a start is waited for: another one is told that it may serve.
-        let other = (index + 1) % self.own.len();
-        let taken_back = order(&self.own[other].server, &["node", "undrain", &number]);
-        self.own[index].server.restart();
+        // `restart` waits for readiness, which a drained node never reports, so it is first
+        // undrained through another node.
+        let other = (index + 1) % self.nodes.len();
+        let taken_back = run_command(&self.nodes[other].server, &["node", "undrain", &number]);
+        self.nodes[index].server.restart();
         taken_back
     }
 
-    /// A new node takes the place of one that leaves for good. Every other time that one has been lost before.
+    /// Replaces a random node by a new one. Every second time, the old node is killed first.
     pub(crate) fn replace(&mut self, random: &mut StdRng) -> Result<(), String> {
-        let index = random.random_range(0..self.own.len());
-        let number = self.own[index].number()?;
+        let index = random.random_range(0..self.nodes.len());
+        let number = self.nodes[index].node_id()?;
         let is_lost = self.next.is_multiple_of(2);
         self.next += 1;
         if is_lost {
-            self.own[index].server.kill();
+            self.nodes[index].server.kill();
         }
-        let mut old = self.succeed(index, number)?;
-        if is_lost { Ok(()) } else { old.wait_gone() }
+        let mut old = self.replace_node(index, number)?;
+        if is_lost { Ok(()) } else { old.await_clean_exit() }
     }
 
-    /// A new node joins, and the one with this index and number is decommissioned and returned.
-    pub(crate) fn succeed(&mut self, index: usize, number: u64) -> Result<Own, String> {
-        let other = &self.own[(index + 1) % self.own.len()];
+    /// Joins a new node, then decommissions and returns the node with this index and id.
+    pub(crate) fn replace_node(&mut self, index: usize, number: u64) -> Result<LocalNode, String> {
+        let other = &self.nodes[(index + 1) % self.nodes.len()];
         let place = self.free_places().next().expect("there is one place more than nodes");
-        let new = self.start_node(self.own[index].seat, place, Some(other));
+        let new = self.start_node(self.nodes[index].spec, place, Some(other));
         other.decommission(number)?;
-        Ok(std::mem::replace(&mut self.own[index], new))
+        Ok(std::mem::replace(&mut self.nodes[index], new))
     }
 
-    /// Each node starts its query processors from another file from now on.
+    /// Upgrades the query processors of a random node to a copy of the binary.
     pub(crate) fn upgrade(&mut self, random: &mut StdRng) -> Result<(), String> {
         let folder = self.folder.as_ref().expect("nodes of our own have a folder").path();
         let file = folder.join(format!("quorate-{}", self.next % 2));
@@ -91,35 +92,39 @@ impl Cluster {
         if !file.exists() {
             std::fs::copy(program(), &file).map_err(|error| format!("copying quorate: {error}"))?;
         }
-        let serving: Vec<&Server> =
-            self.own.iter().filter(|own| own.seat.serves_sql()).map(|own| &*own.server).collect();
+        let serving: Vec<&Server> = self
+            .nodes
+            .iter()
+            .filter(|node| node.spec.serves_sql())
+            .map(|node| &*node.server)
+            .collect();
         let server = serving[random.random_range(0..serving.len())];
-        order(server, &["upgrade", "--binary", &file.display().to_string()])
+        run_command(server, &["upgrade", "--binary", &file.display().to_string()])
     }
 
-    /// Kills some query processor; false if it was gone already.
+    /// Kills a query processor of a random node; false if it had already exited.
     pub(crate) fn kill_processor(&mut self, random: &mut StdRng) -> bool {
         let status = forming::status(&self.pick(random).server);
         let process = status["processors"][0]["pid"].as_i64();
         let process = process.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        // It may have been replaced just now.
+        // The supervisor may have just replaced the process.
         process.is_some_and(|process| kill_process(process, Signal::KILL).is_ok())
     }
 }
 
-impl Own {
-    pub(crate) fn number(&self) -> Result<u64, String> {
-        let number = poll(ORDER_LIMIT, || forming::status(&self.server)["node_id"].as_u64());
-        number.ok_or_else(|| "a node has no number".to_owned())
+impl LocalNode {
+    pub(crate) fn node_id(&self) -> Result<u64, String> {
+        let number = poll(COMMAND_LIMIT, || forming::status(&self.server)["node_id"].as_u64());
+        number.ok_or_else(|| "the status has no node id".to_owned())
     }
 
-    /// Has this node take another one out of the cluster.
+    /// Decommissions node `number` through this node.
     pub(crate) fn decommission(&self, number: u64) -> Result<(), String> {
-        order(&self.server, &["node", "decommission", &number.to_string()])
+        run_command(&self.server, &["node", "decommission", &number.to_string()])
     }
 
-    /// A node that was decommissioned ends by itself, and well.
-    pub(crate) fn wait_gone(&mut self) -> Result<(), String> {
+    /// Requires a decommissioned node to exit successfully by itself.
+    pub(crate) fn await_clean_exit(&mut self) -> Result<(), String> {
         match self.server.wait_exit() {
             status if status.success() => Ok(()),
             status => Err(format!("a decommissioned node ended with {status}")),
@@ -127,17 +132,17 @@ impl Own {
     }
 }
 
-/// Runs the program on the directory of a node, as its operator would. Orders may be repeated, and have to be where a node
-/// was lost in the middle of them.
-fn order(server: &Server, arguments: &[&str]) -> Result<(), String> {
-    let mut said = String::new();
-    let done = poll(ORDER_LIMIT, || {
+/// Runs an operator command on a node's data directory, and retries until it succeeds. The commands
+/// are idempotent, and fail if a node is lost while they run.
+fn run_command(server: &Server, arguments: &[&str]) -> Result<(), String> {
+    let mut stderr = String::new();
+    let done = poll(COMMAND_LIMIT, || {
         let mut command = Command::new("timeout");
-        command.arg(ORDER_LIMIT.as_secs().to_string()).arg(program()).args(arguments);
+        command.arg(COMMAND_LIMIT.as_secs().to_string()).arg(program()).args(arguments);
         let command = command.arg("--data-dir").arg(server.data_directory()).stdin(Stdio::null());
         let output = command.output().expect("the program can be started");
-        said = String::from_utf8_lossy(&output.stderr).into_owned();
+        stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         output.status.success().then_some(())
     });
-    done.ok_or_else(|| format!("quorate {}: {said}", arguments.join(" ")))
+    done.ok_or_else(|| format!("quorate {}: {stderr}", arguments.join(" ")))
 }

@@ -21,11 +21,11 @@ const MIGRATION_GAP: Duration = Duration::from_millis(500);
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Writers pause for up to this long, so that their commits are not in step.
 const THINK_TIME_MS: u64 = 30;
-/// At least one migration must finish for so many seconds without faults.
+/// At least one migration must finish per this many fault-free seconds.
 const SECONDS_PER_MIGRATION: u64 = 15;
 /// Dropped columns count towards the limit of 1,600, so the table is replaced after this many.
 const COPIES_PER_TABLE: u64 = 100;
-/// One in so many index builds follows a large one that was rolled back.
+/// One in this many index builds follows a large one that was rolled back.
 const BUILDS_PER_ROLLBACK: u64 = 200;
 /// Makes that index larger than the 8 MiB that a transaction buffers before it writes ahead.
 const PADDING_BYTES: usize = 9_000;
@@ -113,7 +113,7 @@ impl Migrations {
         let write = self.model.borrow_mut().begin(random);
         let sql = write.sql(self.kind.table());
         let (outcome, returned) = match random.random_bool(0.5) {
-            true => session.alone(&sql).await,
+            true => session.autocommit(&sql).await,
             false => session.transact("begin", async |client| rows(client, &sql).await).await,
         };
         self.writes.update(|count| count + u64::from(outcome == Outcome::Committed));
@@ -144,7 +144,7 @@ impl Migrations {
             Migration::AlterType => {
                 // An attempt with an unknown outcome may have changed it, and a change to the same type does nothing.
                 let current = format!("select pg_typeof(v) from {table} limit 1");
-                let Some(current) = session.alone(&current).await.1 else { return false };
+                let Some(current) = session.autocommit(&current).await.1 else { return false };
                 let to = if current == [[Some("integer".to_owned())]] { "bigint" } else { "int" };
                 autocommit(session, &format!("alter table {table} alter v type {to}")).await
             }
@@ -162,7 +162,7 @@ impl Migrations {
             );
             let body = async |client: &Client| {
                 client.batch_execute(&sql).await?;
-                Err::<(), _>(Failure::Given("rolled back on purpose"))
+                Err::<(), _>(Failure::Client("rolled back on purpose"))
             };
             session.transact("begin", body).await;
         }
@@ -215,7 +215,7 @@ impl Migrations {
         self.finished.get() > seconds / SECONDS_PER_MIGRATION && self.writes.get() > seconds
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let summary = format!(
             "{} of {} migrations finished (longest {:.1?}) beside {} writes",
             self.finished.get(),
@@ -229,7 +229,7 @@ impl Migrations {
 }
 
 async fn autocommit(session: &mut Session, sql: &str) -> bool {
-    session.is_connected() && session.alone(sql).await.0 == Outcome::Committed
+    session.is_connected() && session.autocommit(sql).await.0 == Outcome::Committed
 }
 
 /// Sends the statements one by one, as migration tools do. The server cannot retry such a transaction by itself.

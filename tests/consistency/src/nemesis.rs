@@ -1,17 +1,17 @@
-//! The kinds of faults, and what nodes need to suffer them.
+//! The kinds of faults, and the node options that each needs.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
 use tests::Options;
 
-use crate::bad_days;
 use crate::layout::Layout;
+use crate::scenarios;
 
-/// Much longer than a message between nodes takes, so that a bound that is not waited for shows.
+/// Much longer than the latency between nodes, so that a missing commit wait causes an anomaly.
 pub const CLOCK_BOUND: Duration = Duration::from_millis(20);
 
-/// Bounds of the first, second and third node where they differ.
+/// The clock bounds of the first three nodes, for the nemeses with unequal bounds.
 const UNEQUAL_BOUNDS_MS: [u64; 3] = [25, 1, 25];
 
 /// A kind of fault.
@@ -98,7 +98,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
-    /// All but those that only [`bad_days`] have.
+    /// All nemeses except those that exist only as [`scenarios`].
     pub const ALL: [Nemesis; 28] = [
         Nemesis::None,
         Nemesis::Kill,
@@ -130,19 +130,20 @@ impl Nemesis {
         Nemesis::Switchover,
     ];
 
-    /// Why it cannot be had with these nodes; without a layout they are those of somebody else.
+    /// Why the nemesis cannot run on this layout, if so. `None` as the layout is an existing
+    /// cluster.
     pub fn missing(self, layout: Option<Layout>) -> Option<&'static str> {
         use Nemesis::{Bridge, Cancel, Cut, FullDisk, Loss, Members, OneWay, Part, Rolling};
         use Nemesis::{Slow, Stall};
         match (self, layout) {
-            // Faults on the way from clients to nodes reach nodes of others as well.
+            // Faults on client connections also work with an existing cluster.
             (Nemesis::None | Cut | Stall | Cancel, _) => None,
             (_, None) => Some("needs nodes of our own"),
             (Part | OneWay | Bridge | Slow | Loss | Members | Rolling, Some(Layout::One)) => {
                 Some("needs several nodes")
             }
             (_, Some(Layout::One))
-                if self.is_bad_day_only() || self.cuts_links() || self == Nemesis::ClockBounds =>
+                if self.is_scenario_only() || self.cuts_links() || self == Nemesis::ClockBounds =>
             {
                 Some("needs several nodes")
             }
@@ -151,21 +152,21 @@ impl Nemesis {
         }
     }
 
-    /// Whether it needs [`crate::Cluster::for_bad_days`].
-    pub fn is_bad_day_only(self) -> bool {
-        bad_days::reaction(self).is_some() && !Nemesis::ALL.contains(&self)
+    /// Whether the nemesis needs [`crate::Cluster::for_scenarios`].
+    pub fn is_scenario_only(self) -> bool {
+        scenarios::reaction(self).is_some() && !Nemesis::ALL.contains(&self)
     }
 
-    /// How many nodes stand beside those of the layout for a while.
+    /// How many nodes the nemesis temporarily adds to the layout.
     pub fn spare_places(self) -> usize {
         match self {
             Nemesis::Members | Nemesis::WipedDisk => 1,
-            Nemesis::Surplus => bad_days::SURPLUS,
+            Nemesis::Surplus => scenarios::SURPLUS,
             _ => 0,
         }
     }
 
-    /// Whether nodes are told of [`CLOCK_BOUND`].
+    /// Whether nodes are started with [`CLOCK_BOUND`] as their `--max-clock-offset`.
     pub fn moves_clocks(self) -> bool {
         matches!(self, Nemesis::Clock | Nemesis::ClockDrift | Nemesis::ClockJump | Nemesis::Mixed)
     }
@@ -180,13 +181,13 @@ impl Nemesis {
         }
     }
 
-    /// Whether it needs leaders on several nodes.
+    /// Whether the nemesis cuts links between leaders, and so needs leaders on several nodes.
     pub fn cuts_links(self) -> bool {
         matches!(self, Nemesis::Link | Nemesis::OneWayLink | Nemesis::MixedLinks)
     }
 
-    /// Whether clients should hear of nothing but conflicts.
-    pub fn is_unnoticed(self) -> bool {
+    /// Whether clients must see no errors other than conflicts.
+    pub fn is_transparent(self) -> bool {
         use Nemesis::{Clock, ClockBounds, ClockDrift, Recycle, Surplus, Upgrade};
         matches!(
             self,
@@ -202,7 +203,7 @@ impl Nemesis {
         self == Nemesis::FullDisk
     }
 
-    /// What nodes that it disturbs are started with.
+    /// The options that the node at `place` needs for this nemesis.
     pub fn options(self, place: usize) -> Options {
         let mut options = Options::adjudicators(4);
         if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed) {

@@ -1,15 +1,16 @@
-//! The ways between nodes: each direction of each pair of nodes can be blocked or slowed down on its own.
+//! The links between nodes. Each direction of each pair can be blocked, delayed or made lossy.
 //!
 //! ```text
 //!  node 1 ──▶ 127.0.1.2:P2 (proxy) ──▶ 127.0.0.1:P2  node 2
 //!         the proxy asks /proc which node a connection comes from
 //! ```
 //!
-//! Every node tells the others an address at which a proxy listens. A blocked direction holds its bytes back, as TCP does when
-//! packets are lost, and both ends believe in the connection until their own time limits. What is held back arrives when the way
-//! is free again, unless the connection is reset before.
+//! Every node advertises an address at which a proxy listens. A blocked direction buffers its
+//! bytes, as TCP does when packets are lost, and both ends keep the connection until their own
+//! timeouts. The buffered bytes arrive when the link is healed, unless the connection is reset
+//! first.
 //!
-//! With [`Wiring::Namespaces`] there are no proxies, and the same switches act on packets.
+//! With [`Wiring::Namespaces`] there are no proxies, and the same link states apply to packets.
 
 mod packets;
 
@@ -35,58 +36,59 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// On their way at once; then the sender has to wait, as with a window of TCP.
-const CHUNKS_UNDER_WAY: usize = 64;
+/// The chunks in flight per direction. Beyond that the sender waits, as with a TCP window.
+const CHUNKS_IN_FLIGHT: usize = 64;
 const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
-/// Linux sends again after 200 ms at least.
-const SENT_AGAIN: Duration = Duration::from_millis(200);
+/// Linux's minimum retransmission timeout.
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 
-/// What carries the bytes between nodes.
+/// How traffic between nodes is intercepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wiring {
-    /// [`Network::start`]
+    /// Proxies on the loopback interface: [`Network::start`].
     Loopback,
-    /// [`Network::of_namespaces`], which takes the calling thread along.
+    /// [`Network::of_namespaces`], which moves the calling thread into a namespace.
     Namespaces,
 }
 
-/// How one direction between two nodes is.
+/// The state of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Way {
+pub struct LinkState {
     pub blocked: bool,
     pub delay: Duration,
-    /// So many of a thousand pieces are lost, and sent again by TCP after [`SENT_AGAIN`]. All that follows waits for them.
+    /// The loss rate. A proxy delays a lost chunk by [`RETRANSMISSION_DELAY`], and all later chunks
+    /// wait for it.
     pub lost_per_mille: u32,
 }
 
 struct Pair {
-    way: watch::Sender<Way>,
+    link: watch::Sender<LinkState>,
     cuts: watch::Sender<u64>,
-    /// What this way takes when nothing disturbs it.
-    usual_micros: AtomicU64,
+    /// The latency of this direction without faults.
+    base_latency_micros: AtomicU64,
 }
 
-/// Switches of all ways; may be turned from any thread.
+/// Controls all links; usable from any thread.
 #[derive(Clone)]
-pub struct Ways {
+pub struct Links {
     /// `pairs[from][to]`
     pairs: Arc<Vec<Vec<Pair>>>,
     opened: Arc<AtomicU64>,
 }
 
-impl Ways {
-    fn new(nodes: usize) -> Ways {
+impl Links {
+    fn new(nodes: usize) -> Links {
         let pair = |_| Pair {
-            way: watch::Sender::new(Way::default()),
+            link: watch::Sender::new(LinkState::default()),
             cuts: watch::Sender::new(0),
-            usual_micros: AtomicU64::new(0),
+            base_latency_micros: AtomicU64::new(0),
         };
         let pairs = Arc::new((0..nodes).map(|_| (0..nodes).map(pair).collect()).collect());
-        Ways { pairs, opened: Arc::default() }
+        Links { pairs, opened: Arc::default() }
     }
 
-    /// How many connections between nodes were passed on so far.
+    /// How many connections between nodes have been relayed.
     pub fn opened(&self) -> u64 {
         self.opened.load(Ordering::Relaxed)
     }
@@ -95,19 +97,19 @@ impl Ways {
         self.pairs.len()
     }
 
-    /// What the fault adds to the usual delay.
-    pub fn set(&self, from: usize, to: usize, way: Way) {
+    /// Sets the state of one direction. Its delay is added to the base latency.
+    pub fn set(&self, from: usize, to: usize, link: LinkState) {
         let pair = &self.pairs[from][to];
-        let usual = Duration::from_micros(pair.usual_micros.load(Ordering::Relaxed));
-        pair.way.send_replace(Way { delay: way.delay + usual, ..way });
+        let usual = Duration::from_micros(pair.base_latency_micros.load(Ordering::Relaxed));
+        pair.link.send_replace(LinkState { delay: link.delay + usual, ..link });
     }
 
-    /// Both directions take so long from now on, also when healed.
-    pub fn set_usual(&self, one: usize, other: usize, delay: Duration) {
+    /// Sets the base latency of both directions, which healing keeps.
+    pub fn set_base_latency(&self, one: usize, other: usize, delay: Duration) {
         let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
         for (from, to) in [(one, other), (other, one)] {
-            self.pairs[from][to].usual_micros.store(micros, Ordering::Relaxed);
-            self.set(from, to, Way::default());
+            self.pairs[from][to].base_latency_micros.store(micros, Ordering::Relaxed);
+            self.set(from, to, LinkState::default());
         }
     }
 
@@ -118,62 +120,62 @@ impl Ways {
         }
     }
 
-    /// Every way is free and as quick as usual.
+    /// Removes all faults from all links.
     pub fn heal(&self) {
         for from in 0..self.nodes() {
-            (0..self.nodes()).for_each(|to| self.set(from, to, Way::default()));
+            (0..self.nodes()).for_each(|to| self.set(from, to, LinkState::default()));
         }
     }
 }
 
-/// Where a node listens, and where the others find it.
+/// The address on which a node listens, and the one that it advertises.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub node: SocketAddr,
-    pub told: SocketAddr,
+    pub advertised: SocketAddr,
 }
 
-/// The proxies of all nodes or their packet switch, on a thread of their own.
+/// The proxies of all nodes, or their packet switch. They run on a separate thread.
 pub struct Network {
     pub places: Vec<Place>,
-    pub ways: Ways,
-    /// Of each place; none on loopback.
+    pub links: Links,
+    /// One per place; empty on loopback.
     pub namespaces: Vec<Namespace>,
     end: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Network {
-    /// Takes addresses for so many nodes, and passes on what reaches them.
+    /// Allocates addresses for `nodes` nodes, and starts a proxy for each.
     pub fn start(nodes: usize) -> Network {
         let (places, listeners): (Vec<_>, Vec<_>) = (0..nodes).map(place).unzip();
         let all = Arc::new(places.clone());
-        Network::run(places, Vec::new(), move |ways| {
+        Network::run(places, Vec::new(), move |links| {
             for (index, listener) in listeners.into_iter().enumerate() {
-                tokio::task::spawn_local(serve(index, listener, all.clone(), ways.clone()));
+                tokio::task::spawn_local(serve(index, listener, all.clone(), links.clone()));
             }
         })
     }
 
-    /// The tasks that `spawn` starts work until the network is dropped.
+    /// Runs the tasks that `spawn` starts until the network is dropped.
     fn run(
         places: Vec<Place>,
         namespaces: Vec<Namespace>,
-        spawn: impl FnOnce(Ways) + Send + 'static,
+        spawn: impl FnOnce(Links) + Send + 'static,
     ) -> Network {
-        let ways = Ways::new(places.len());
+        let links = Links::new(places.len());
         let (end, ended) = tokio::sync::oneshot::channel();
-        let own = ways.clone();
+        let own = links.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("a runtime can be made");
             LocalSet::new().block_on(&runtime, async move {
                 spawn(own);
-                // Ends by a message, or because nobody is left to send one.
+                // Returns when the sender is dropped.
                 let _ = ended.await;
             });
         });
-        Network { places, ways, namespaces, end: Some(end), thread: Some(thread) }
+        Network { places, links, namespaces, end: Some(end), thread: Some(thread) }
     }
 }
 
@@ -181,50 +183,52 @@ impl Drop for Network {
     fn drop(&mut self) {
         drop(self.end.take());
         if let Some(thread) = self.thread.take() {
-            // What it panicked with has been printed.
+            // A panic of the thread has already been printed.
             let _ = thread.join();
         }
     }
 }
 
-/// A port that is free at the node's address and at the one that the others are told.
+/// Finds a port that is free at both the node's address and its advertised address.
 fn place(index: usize) -> (Place, Listener) {
     let last = u8::try_from(index + 1).expect("there are few nodes");
     for _ in 0..PORT_TRIES {
         let node = free_address();
-        let told = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 1, last)), node.port());
-        if let Ok(listener) = Listener::bind(told) {
+        let advertised = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 1, last)), node.port());
+        if let Ok(listener) = Listener::bind(advertised) {
             listener.set_nonblocking(true).expect("a socket can be made non-blocking");
-            return (Place { node, told }, listener);
+            return (Place { node, advertised }, listener);
         }
     }
     panic!("no port is free at two addresses in {PORT_TRIES} tries");
 }
 
-async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, ways: Ways) {
+async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Links) {
     let listener = TcpListener::from_std(listener).expect("the runtime takes a socket");
     while let Ok((stream, source)) = listener.accept().await {
-        let (target, places, ways) = (places[to].node, places.clone(), ways.clone());
+        let (target, places, links) = (places[to].node, places.clone(), links.clone());
         tokio::task::spawn_local(async move {
-            // The kernel's table may change while it is read, and then lacks some. Reading it takes long, and nodes dial a dead
-            // one again and again: on this thread that would stop all other ways.
+            // Retried, because `/proc/net/tcp` can omit entries when it changes during a read. The
+            // read is slow and nodes redial a dead peer constantly, so on this thread it would
+            // stall all links.
             let find = move || (0..SENDER_TRIES).find_map(|_| sender(source, &places));
-            // Otherwise it is not a node's, or of one that has just been killed.
+            // Without a sender, the connection is not from a node, or its node has just been
+            // killed.
             if let Ok(Some(from)) = tokio::task::spawn_blocking(find).await {
-                pass(stream, target, &ways, from, to).await;
+                pass(stream, target, &links, from, to).await;
             }
         });
     }
 }
 
-async fn pass(stream: TcpStream, target: SocketAddr, ways: &Ways, from: usize, to: usize) {
-    let (there, back) = (&ways.pairs[from][to], &ways.pairs[to][from]);
+async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize, to: usize) {
+    let (there, back) = (&links.pairs[from][to], &links.pairs[to][from]);
     let mut cuts = there.cuts.subscribe();
-    // What opens a connection is lost on a blocked way as well.
+    // A blocked link also blocks the TCP handshake.
     let open = async {
-        let free = |way: &Way| !way.blocked;
-        there.way.subscribe().wait_for(free).await.ok()?;
-        back.way.subscribe().wait_for(free).await.ok()?;
+        let free = |link: &LinkState| !link.blocked;
+        there.link.subscribe().wait_for(free).await.ok()?;
+        back.link.subscribe().wait_for(free).await.ok()?;
         TcpStream::connect(target).await.ok()
     };
     let server = tokio::select! {
@@ -233,24 +237,25 @@ async fn pass(stream: TcpStream, target: SocketAddr, ways: &Ways, from: usize, t
     };
     let Some(server) = server else { return };
     for stream in [&stream, &server] {
-        // Failing to ask for a reset leaves an ordinary end, which is a fault as well.
+        // If this fails, the connection closes with FIN instead of RST, which is still a fault.
         let _ = stream.set_zero_linger();
         let _ = stream.set_nodelay(true);
     }
-    ways.opened.fetch_add(1, Ordering::Relaxed);
+    links.opened.fetch_add(1, Ordering::Relaxed);
     let (from_client, to_client) = stream.into_split();
     let (from_server, to_server) = server.into_split();
     tokio::select! {
-        () = pump(from_client, to_server, there.way.subscribe()) => {}
-        () = pump(from_server, to_client, back.way.subscribe()) => {}
+        () = pump(from_client, to_server, there.link.subscribe()) => {}
+        () = pump(from_server, to_client, back.link.subscribe()) => {}
         _ = cuts.changed() => {}
     }
 }
 
-/// One direction: bytes keep their order, wait for their delay, and then for a way that is free.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Receiver<Way>) {
-    let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_UNDER_WAY);
-    let mut blocked = way.clone();
+/// Relays one direction in order. Each chunk waits for its delay, and then until the link is
+/// unblocked.
+async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<LinkState>) {
+    let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_IN_FLIGHT);
+    let mut blocked = link.clone();
     let read = async {
         let sender = sender;
         let mut buffer = vec![0; BUFFER_BYTES];
@@ -258,9 +263,9 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
             match from.read(&mut buffer).await {
                 Ok(0) | Err(_) => return,
                 Ok(length) => {
-                    let Way { delay, lost_per_mille, .. } = *way.borrow();
+                    let LinkState { delay, lost_per_mille, .. } = *link.borrow();
                     let is_lost = rand::random_ratio(lost_per_mille, 1_000);
-                    let again = if is_lost { SENT_AGAIN } else { Duration::ZERO };
+                    let again = if is_lost { RETRANSMISSION_DELAY } else { Duration::ZERO };
                     let due = Instant::now() + delay + again;
                     if sender.send((due, buffer[..length].to_vec())).await.is_err() {
                         return;
@@ -273,7 +278,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
         let mut timer = Timer::new().expect("the kernel has a timer left");
         while let Some((due, bytes)) = receiver.recv().await {
             timer.sleep_until(due).await.expect("a timer of our own can be set and read");
-            if blocked.wait_for(|way| !way.blocked).await.is_err()
+            if blocked.wait_for(|link| !link.blocked).await.is_err()
                 || to.write_all(&bytes).await.is_err()
             {
                 return;
@@ -285,21 +290,21 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: watch::Recei
         () = read => {}
         () = &mut write => return,
     }
-    // As with TCP, what was sent before the end arrives before it.
-    let is_blocked = way.borrow().blocked;
+    // As with TCP, bytes sent before the close are delivered first.
+    let is_blocked = link.borrow().blocked;
     if !is_blocked {
         write.await;
     }
 }
 
-/// A timer of the kernel. Those of tokio are late by a millisecond or two, more than the whole way between zones takes.
+/// A kernel timer. tokio's timers are late by 1 to 2 ms, which exceeds the latency between zones.
 struct Timer(pipe::Receiver);
 
 impl Timer {
     fn new() -> std::io::Result<Timer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        // It is read like a pipe: eight bytes come when it expires.
+        // A timerfd can be read like a pipe: it yields eight bytes when it expires.
         pipe::Receiver::from_owned_fd_unchecked(timer).map(Timer)
     }
 
@@ -315,7 +320,7 @@ impl Timer {
     }
 }
 
-/// Which node a connection comes from: its process has the socket with that port.
+/// Finds the node whose process owns the socket with the local address `source`.
 fn sender(source: SocketAddr, places: &[Place]) -> Option<usize> {
     let inode = socket_inode(source)?;
     let link = format!("socket:[{inode}]");
@@ -332,7 +337,7 @@ fn sender(source: SocketAddr, places: &[Place]) -> Option<usize> {
     None
 }
 
-/// The node that a process is, by its command line.
+/// Identifies a process as a node by the `--node-addr` on its command line.
 fn node_of(process: &Path, places: &[Place]) -> Option<usize> {
     let line = std::fs::read(process.join("cmdline")).ok()?;
     let mut arguments = line.split(|byte| *byte == 0).skip_while(|one| *one != b"--node-addr");
@@ -340,7 +345,7 @@ fn node_of(process: &Path, places: &[Place]) -> Option<usize> {
     places.iter().position(|place| place.node.to_string() == address)
 }
 
-/// The number of the socket with that local address, from the kernel's table.
+/// The inode of the socket with this local address, from `/proc/net/tcp`.
 fn socket_inode(local: SocketAddr) -> Option<u64> {
     let SocketAddr::V4(address) = local else { return None };
     let wanted =
@@ -357,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_found_in_the_table_of_the_kernel() {
+    fn socket_inode_is_found_by_local_address() {
         let listener = Listener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("a bound socket has an address");
         let client = std::net::TcpStream::connect(address).expect("connects");

@@ -1,24 +1,25 @@
-//! The report: a table for the terminal, and a page with a chart for each run: how long transactions took while which fault was at work.
+//! The reports: a table for the terminal, and an HTML page that charts latencies and faults for
+//! each run.
 
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::bad_days::{Survival, reaction};
 use crate::campaign::{Campaign, Entry, layout_name};
 use crate::gauges;
 use crate::layout::Layout;
 use crate::nemesis::Nemesis;
 use crate::network::Wiring;
+use crate::scenarios::{Availability, reaction};
 use crate::timeline::{End, Fault, Sample};
 use crate::verdict::{Report, name};
 
-/// Of the chart, in its own units.
+/// The size of a chart, in SVG units.
 const WIDTH: f64 = 900.0;
 const HEIGHT: f64 = 120.0;
-/// Latencies between a tenth of a millisecond and a hundred seconds, by powers of ten.
+/// The latency axis is logarithmic, from 0.1 ms to 100 s.
 const LEAST_POWER: f64 = -1.0;
 const POWERS: f64 = 6.0;
-/// One point of a curve each.
+/// The number of points per curve.
 const STEPS: usize = 120;
 
 const STYLE: &str = "body{font:14px system-ui;margin:2em auto;max-width:960px;color:#222}\
@@ -26,7 +27,7 @@ table{border-collapse:collapse}td,th{padding:2px 10px;text-align:left;border-bot
 svg{width:100%;background:#fafafa}.bad{color:#b00;font-weight:bold}pre{white-space:pre-wrap}\
 rect{fill:#e8a33d;opacity:.25}polyline{fill:none;stroke-width:1.3}text{font-size:9px;fill:#666}";
 
-/// A line for each nemesis and a column for each layout.
+/// A table with a row for each nemesis and a column for each layout.
 pub fn table(entries: &[Entry], layouts: &[Option<Layout>]) -> String {
     let names: Vec<String> = layouts.iter().map(|layout| layout_name(*layout)).collect();
     let mut text =
@@ -46,7 +47,7 @@ pub fn table(entries: &[Entry], layouts: &[Option<Layout>]) -> String {
     text + &totals(entries)
 }
 
-/// A line for each run of bad days.
+/// A table with a row for each failure scenario.
 pub fn bad_days(entries: &[Entry], campaign: &Campaign, wiring: Wiring) -> String {
     let workloads: Vec<String> = campaign.groups.iter().flatten().copied().map(name).collect();
     let wired = match wiring {
@@ -62,7 +63,7 @@ pub fn bad_days(entries: &[Entry], campaign: &Campaign, wiring: Wiring) -> Strin
         " --- |".repeat(7)
     );
     for entry in entries {
-        let Survival { leaders_hit, longest, .. } = entry.survival;
+        let Availability { leaders_hit, longest, .. } = entry.availability;
         let cells = [
             format!("`{}`", name(entry.nemesis)),
             layout_name(entry.layout),
@@ -124,7 +125,7 @@ pub fn page(entries: &[Entry], campaign: &Campaign) -> String {
     )
 }
 
-/// What one run has to tell.
+/// The HTML for one run.
 pub fn section(layout: &str, report: &Report) -> String {
     let nemesis = name(report.nemesis);
     let mut text = format!("<h2 id=\"{layout}-{nemesis}\">{layout} × {nemesis}</h2>\n");
@@ -132,15 +133,15 @@ pub fn section(layout: &str, report: &Report) -> String {
     text += &gauges::charts(&report.gauges, report.time);
     text += "<table>";
     for verdict in &report.verdicts {
-        let (workload, told) = (name(verdict.workload), &verdict.judgement.told);
-        let _ = writeln!(text, "<tr><td>{workload}<td>{}<td>{told}", verdict.transactions);
+        let (workload, summary) = (name(verdict.workload), &verdict.evaluation.summary);
+        let _ = writeln!(text, "<tr><td>{workload}<td>{}<td>{summary}", verdict.transactions);
     }
-    for (code, told) in &report.timeline.codes {
-        let message = escaped(&told.message);
-        let _ = writeln!(text, "<tr><td>SQLSTATE {code}<td>{}<td>{message}", told.times);
+    for (code, errors) in &report.timeline.codes {
+        let message = escaped(&errors.message);
+        let _ = writeln!(text, "<tr><td>SQLSTATE {code}<td>{}<td>{message}", errors.times);
     }
     text += "</table>\n";
-    text.extend(report.survival.summary().map(|summary| format!("<p>{summary}</p>\n")));
+    text.extend(report.availability.summary().map(|summary| format!("<p>{summary}</p>\n")));
     for finding in report.all_findings() {
         let _ = writeln!(text, "<pre class=bad>{}</pre>", escaped(&finding));
     }
@@ -216,14 +217,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_is_not_valid_stands_out_in_the_table() {
+    fn table_highlights_invalid_runs() {
         let entry = |layout, is_valid| Entry {
             layout: Some(layout),
             nemesis: Nemesis::Kill,
             is_valid,
             transactions: 7,
             faults: 2,
-            survival: Survival::default(),
+            availability: Availability::default(),
             section: String::new(),
         };
         let entries = [entry(Layout::Three, true), entry(Layout::Regions, false)];
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_transactions_stand_higher_in_the_chart() {
+    fn chart_draws_longer_latencies_higher() {
         let heights = [1, 10, 1_000].map(|millis| y(Duration::from_millis(millis)));
         assert!(heights[0] > heights[1] && heights[1] > heights[2] && heights[2] > 0.0);
     }

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crate::nemesis::Nemesis;
 use crate::workload::Work;
 
-/// So many commits, and more for each undisturbed second, usually reach the floors.
+/// This many commits, plus `COMMITS_PER_SECOND` for each fault-free second, usually reach the
+/// floors.
 const BASE_COMMITS: u64 = 15;
 const COMMITS_PER_SECOND: u64 = 15;
 /// On a busy machine a timed run continues for up to this long to reach its floors.
@@ -16,7 +17,7 @@ const MAX_OVERTIME: Duration = Duration::from_secs(60);
 const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
 /// In a counted run each workload commits this often from the start of one fault to the start of the next, and before the first.
 const COMMITS_PER_FAULT: u64 = 4;
-/// And this often after the last fault is healed.
+/// In a counted run each workload commits this often after the last fault is healed.
 const COMMITS_AFTER_FAULTS: u64 = 10;
 
 /// How long a run lasts. Either kind also continues until each workload has reached its floors.
@@ -40,7 +41,7 @@ impl Length {
     pub(crate) fn undisturbed_seconds(self, nemesis: Nemesis) -> u64 {
         match (self, nemesis) {
             (Length::Time(time), Nemesis::None | Nemesis::Recycle) => time.as_secs(),
-            // Nobody can work during some faults.
+            // Some faults stop all clients, so only a quarter of the time counts.
             (Length::Time(time), _) => time.as_secs() / 4,
             (Length::Counts { commits, .. }, _) => {
                 commits.saturating_sub(BASE_COMMITS) / COMMITS_PER_SECOND
@@ -64,7 +65,8 @@ pub(crate) struct Progress {
 #[derive(Default)]
 struct WorkloadProgress {
     commits: AtomicU64,
-    /// Stays set, so that all clients end together: the last one alone could cause no conflicts.
+    /// Stays set, so that all clients end together: a last remaining client could cause no
+    /// conflicts.
     is_complete: AtomicBool,
 }
 
@@ -90,7 +92,7 @@ impl Progress {
         self.workloads[workload].commits.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Of each workload.
+    /// The commit count of each workload.
     pub fn commits(&self) -> Vec<u64> {
         self.workloads.iter().map(|one| one.commits.load(Ordering::Relaxed)).collect()
     }
@@ -167,11 +169,11 @@ mod tests {
     use super::*;
     use crate::workload::Workload;
 
-    /// So few commits that the floors are zero.
+    /// Few enough commits that the floors are zero.
     const COUNTS: Length = Length::Counts { faults: 1, commits: 20 };
 
     #[test]
-    fn a_counted_run_needs_its_commits_and_some_after_the_last_fault() {
+    fn counted_run_requires_commits_after_the_last_fault() {
         let work = Work::new(Workload::Bank);
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counted_fault_waits_for_commits_of_every_workload() {
+    fn counted_fault_waits_for_commits_of_every_workload() {
         let progress = Progress::new(COUNTS, Nemesis::Kill, 2, Arc::default());
         progress.add_commits(0, 100);
         assert!(!progress.is_fault_due(&[0, 0]));

@@ -1,4 +1,4 @@
-//! The way from clients to a node, so that connections break without the node's doing.
+//! A TCP proxy between clients and a node, which can stall or reset their connections.
 
 use std::net::SocketAddr;
 
@@ -9,28 +9,29 @@ use tokio::sync::watch;
 
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Switches of a proxy; may be turned from any thread.
+/// Controls one proxy; usable from any thread.
 #[derive(Clone, Debug)]
-pub struct Switches {
+pub struct ProxyControl {
     cuts: watch::Sender<u64>,
     requests_stalled: watch::Sender<bool>,
     answers_stalled: watch::Sender<bool>,
     node: watch::Sender<SocketAddr>,
 }
 
-impl Switches {
+impl ProxyControl {
     /// Breaks every connection with a reset.
     pub fn cut(&self) {
         self.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// Holds back what the node answers: it works, and nobody hears of it.
+    /// Delays the node's responses, so that statements run without the client learning their
+    /// outcome.
     pub fn stall_answers(&self, stalled: bool) {
         self.answers_stalled.send_replace(stalled);
     }
 
-    /// New connections go to this node.
-    pub fn lead_to(&self, node: SocketAddr) {
+    /// Sends new connections to `node`.
+    pub fn redirect_to(&self, node: SocketAddr) {
         self.node.send_replace(node);
     }
 
@@ -39,40 +40,40 @@ impl Switches {
     }
 }
 
-/// Listens on a free port for a node; works as long as the runtime does.
-pub async fn start(node: SocketAddr) -> std::io::Result<(SocketAddr, Switches)> {
+/// Starts a proxy for `node` on a free port. It runs as long as the runtime.
+pub async fn start(node: SocketAddr) -> std::io::Result<(SocketAddr, ProxyControl)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
-    let switches = Switches {
+    let controls = ProxyControl {
         cuts: watch::Sender::new(0),
         requests_stalled: watch::Sender::new(false),
         answers_stalled: watch::Sender::new(false),
         node: watch::Sender::new(node),
     };
-    let own = switches.clone();
+    let own = controls.clone();
     tokio::task::spawn_local(async move {
         while let Ok((client, _)) = listener.accept().await {
             tokio::task::spawn_local(pass(client, own.clone()));
         }
     });
-    Ok((address, switches))
+    Ok((address, controls))
 }
 
-async fn pass(client: TcpStream, switches: Switches) {
-    let mut cuts = switches.cuts.subscribe();
-    let node = *switches.node.borrow();
+async fn pass(client: TcpStream, controls: ProxyControl) {
+    let mut cuts = controls.cuts.subscribe();
+    let node = *controls.node.borrow();
     let Ok(server) = TcpStream::connect(node).await else { return };
     for stream in [&client, &server] {
-        // A connection that is cut ends by a reset, as when a machine on the way forgets it. Failing to ask for that
-        // leaves an ordinary end, which is a fault as well.
+        // A cut ends the connection with RST, as when a middlebox loses its state. If this call
+        // fails, the connection closes with FIN, which is still a fault.
         let _ = stream.set_zero_linger();
         let _ = stream.set_nodelay(true);
     }
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
     tokio::select! {
-        () = pump(from_client, to_server, switches.requests_stalled.subscribe()) => {}
-        () = pump(from_server, to_client, switches.answers_stalled.subscribe()) => {}
+        () = pump(from_client, to_server, controls.requests_stalled.subscribe()) => {}
+        () = pump(from_server, to_client, controls.answers_stalled.subscribe()) => {}
         _ = cuts.changed() => {}
     }
 }

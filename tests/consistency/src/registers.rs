@@ -1,7 +1,9 @@
-//! Registers: read, write, compare and set. Each row counts its versions, so the order of values is known.
+//! The register workload: read, write, and compare-and-set. Each row counts its versions, so the
+//! order of values is known.
 //!
-//! With the order known, a register is a list: reading version *n* is reading the values of versions 1 to *n*. So the
-//! judge of lists judges registers, and finds lost updates, stale reads and versions written twice.
+//! With a known order, a register is equivalent to a list: reading version *n* is reading the
+//! values of versions 1 to *n*. So the list checker applies, and finds lost updates, stale reads
+//! and versions written twice.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ const WRITES_PER_KEY: u64 = 12;
 pub const SCHEMA: &str = "drop table if exists registers;
     create table registers (k bigint primary key, v bigint not null, version bigint not null)";
 
-/// What a transaction did to a register, as it was told.
+/// A transaction's access to a register, with the result that the server returned.
 #[derive(Clone, Copy, Debug)]
 enum Access {
     Wrote {
@@ -38,7 +40,7 @@ enum Access {
 
 #[derive(Debug)]
 struct Done {
-    noted: usize,
+    index: usize,
     status: Status,
     accesses: Vec<Access>,
 }
@@ -47,7 +49,7 @@ struct Done {
 #[derive(Default)]
 pub struct Registers {
     recorder: RefCell<Recorder>,
-    /// In the order in which they ended; `noted` is their place in the log.
+    /// In order of completion; `index` is the transaction's position in the recorder.
     done: RefCell<Vec<Done>>,
     values: RefCell<u64>,
 }
@@ -68,8 +70,8 @@ impl Registers {
             };
             steps.push((first + random.random_range(0..KEYS), random.random_range(0..3), value));
         }
-        let noted = self.recorder.borrow_mut().invoke(session.process, Vec::new());
-        let told = RefCell::new(Vec::new());
+        let index = self.recorder.borrow_mut().invoke(session.process, Vec::new());
+        let accesses = RefCell::new(Vec::new());
         let body = async |client: &Client| {
             for (key, kind, value) in &steps {
                 let access = match kind {
@@ -77,14 +79,14 @@ impl Registers {
                     1 => write(client, *key, *value, "").await?,
                     _ => {
                         let seen = see(client, *key).await?;
-                        told.borrow_mut().push(seen);
+                        accesses.borrow_mut().push(seen);
                         let Access::Saw { value: old, version, .. } = seen else { continue };
                         let only =
                             if version > 0 { format!("where t.v = {old}") } else { String::new() };
                         write(client, *key, *value, &only).await?
                     }
                 };
-                told.borrow_mut().push(access);
+                accesses.borrow_mut().push(access);
             }
             Ok::<_, Failure>(())
         };
@@ -94,16 +96,16 @@ impl Registers {
             Outcome::Failed(_) => Status::Failed,
             Outcome::Unknown => Status::Unknown,
         };
-        self.end(noted, status, told.into_inner());
+        self.end(index, status, accesses.into_inner());
     }
 
-    fn end(&self, noted: usize, status: Status, accesses: Vec<Access>) {
-        self.recorder.borrow_mut().complete(noted, status, Vec::new());
-        self.done.borrow_mut().push(Done { noted, status, accesses });
+    fn end(&self, index: usize, status: Status, accesses: Vec<Access>) {
+        self.recorder.borrow_mut().complete(index, status, Vec::new());
+        self.done.borrow_mut().push(Done { index, status, accesses });
     }
 
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
-        let noted = self.recorder.borrow_mut().invoke(session.process, Vec::new());
+        let index = self.recorder.borrow_mut().invoke(session.process, Vec::new());
         let sql = "select k, v, version from registers";
         let body = async |client: &Client| rows(client, sql).await;
         match session.transact(Isolation::Snapshot.begin(), body).await {
@@ -113,7 +115,7 @@ impl Registers {
                 let keys = 0..self.first_key() + KEYS;
                 let absent = |key| Access::Saw { key, value: 0, version: 0 };
                 let all = keys.map(|key| seen.get(&key).copied().unwrap_or(absent(key))).collect();
-                self.end(noted, Status::Committed, all);
+                self.end(index, Status::Committed, all);
                 Ok(())
             }
             other => Err(format!("the registers cannot be read in the end: {:?}", other.0)),
@@ -128,7 +130,8 @@ impl Registers {
         for one in done.iter() {
             let of_reads = |key: u64, value: u64, version: u64| {
                 let order = orders.get(&key);
-                // Versions that nobody told of are those of unknown ends; theirs is a value nobody wrote.
+                // A version with no known value was written by a transaction of unknown outcome,
+                // and is left out.
                 let mut list: Vec<u64> = (1..version)
                     .filter_map(|version| order.and_then(|order| order.get(&version)).copied())
                     .collect();
@@ -141,8 +144,8 @@ impl Registers {
                 Access::Wrote { key, value, .. } => Operation::Append { key, value },
                 Access::Saw { key, value, version } => of_reads(key, value, version),
             });
-            history.transactions[one.noted].operations = operations.collect();
-            history.transactions[one.noted].status = one.status;
+            history.transactions[one.index].operations = operations.collect();
+            history.transactions[one.index].status = one.status;
         }
         history
     }
@@ -152,7 +155,7 @@ impl Registers {
         will_reach(&report, floors(seconds))
     }
 
-    pub fn judge(self, seconds: u64) -> (History, Report, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (History, Report, Vec<String>) {
         let mut findings = Vec::new();
         let history = self.history(&mut findings);
         let report = check(&history, Level::StrongSnapshot);
@@ -173,7 +176,7 @@ fn floors(seconds: u64) -> MinimumCoverage {
     }
 }
 
-/// The values of each key by version, as the writers of committed and unknown transactions were told.
+/// The values of each key by version, from the results of committed and unknown transactions.
 fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u64, u64>> {
     let mut orders: BTreeMap<u64, BTreeMap<u64, u64>> = BTreeMap::new();
     let all =
@@ -186,7 +189,7 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
             findings.push(format!("version {version} of register {key} is {other} and {value}"));
         }
     }
-    // What readers saw of unknown writers fills the holes.
+    // Reads reveal the versions that transactions of unknown outcome wrote.
     for (status, access) in all() {
         if let Access::Saw { key, value, version } = *access
             && status == Status::Committed
@@ -204,8 +207,9 @@ fn orders(done: &[Done], findings: &mut Vec<String>) -> BTreeMap<u64, BTreeMap<u
     orders
 }
 
-/// A version below a known one existed. If no committed transaction wrote it and nobody read it, one whose end is unknown
-/// did: the only one that says so, or the only one of these of which something else was seen.
+/// Every version below a known one has existed. If no committed transaction wrote or read it, a
+/// transaction of unknown outcome wrote it: the only candidate, or the only candidate with another
+/// write that is known to have taken effect.
 fn fill_holes(orders: &mut BTreeMap<u64, BTreeMap<u64, u64>>, done: &[Done]) {
     let unknown: Vec<Vec<(u64, u64, u64)>> = done
         .iter()
@@ -268,7 +272,7 @@ async fn write(client: &Client, key: u64, value: u64, only: &str) -> Result<Acce
     let found = rows(client, &sql).await?;
     match found.first() {
         Some(row) => Ok(Access::Wrote { key, value, version: number(row, 0) }),
-        None => Err(Failure::Given("the value that was just read is not there to be replaced")),
+        None => Err(Failure::Client("the value that was just read is not there to be replaced")),
     }
 }
 
@@ -276,12 +280,12 @@ async fn write(client: &Client, key: u64, value: u64, only: &str) -> Result<Acce
 mod tests {
     use super::*;
 
-    fn done(noted: usize, status: Status, accesses: Vec<Access>) -> Done {
-        Done { noted, status, accesses }
+    fn done(index: usize, status: Status, accesses: Vec<Access>) -> Done {
+        Done { index, status, accesses }
     }
 
     #[test]
-    fn the_only_writer_of_a_version_wrote_it_even_if_its_end_is_unknown() {
+    fn missing_version_is_attributed_to_its_only_possible_writer() {
         let wrote = |key, value, version| Access::Wrote { key, value, version };
         let all = [
             done(0, Status::Unknown, vec![wrote(1, 10, 1), wrote(2, 11, 1)]),
@@ -293,12 +297,12 @@ mod tests {
         let orders = orders(&all, &mut findings);
         assert_eq!(findings, Vec::<String>::new());
         assert_eq!(orders[&1], BTreeMap::from([(1, 10), (2, 12)]));
-        // Two say that they wrote it: the one of which something was seen.
+        // Two transactions claim the version; the one with another visible write wins.
         assert_eq!(orders[&2], BTreeMap::from([(1, 11), (2, 13)]));
     }
 
     #[test]
-    fn a_version_of_two_writers_is_a_finding() {
+    fn version_with_two_committed_writers_is_a_finding() {
         let wrote = |value| vec![Access::Wrote { key: 1, value, version: 1 }];
         let all = [done(0, Status::Committed, wrote(5)), done(1, Status::Committed, wrote(6))];
         let mut findings = Vec::new();

@@ -19,11 +19,11 @@ use crate::session::{Failure, Outcome, Session, number, rows};
 const COUNTERS: u64 = 4;
 /// Rows that are only locked and never updated. Their keys follow the counters'.
 const MUTEXES: u64 = 2;
-/// Between the read and the write, so that faults often find a lock held.
+/// The pause between the read and the write, so that faults often occur while a lock is held.
 const HOLD: Duration = Duration::from_millis(3);
-/// Each mode and isolation level must commit at least once for so many seconds without faults.
+/// Each mode and isolation level must commit at least once per this many fault-free seconds.
 const SECONDS_PER_COMMIT: u64 = 5;
-/// In any run, of which each mode makes one at READ COMMITTED.
+/// The minimum commits of any run. Each mode must also commit once at READ COMMITTED.
 const MIN_COMMITS: u64 = 15;
 
 pub const SCHEMA: &str =
@@ -66,7 +66,7 @@ enum Form {
     Increment,
     /// LOCK TABLE, then a SELECT without a locking clause.
     TableLock,
-    /// FOR UPDATE on a row that nobody updates, then a read of the highest ticket.
+    /// FOR UPDATE on a row that is never updated, then a read of the highest ticket.
     Mutex,
 }
 
@@ -104,7 +104,7 @@ struct Ticket {
 #[derive(Default)]
 pub struct RowLocks {
     attempts: RefCell<Vec<Attempt>>,
-    /// The tables at the end.
+    /// The contents of the tables after the run.
     tickets: RefCell<Vec<Ticket>>,
     counters: RefCell<Vec<u64>>,
 }
@@ -165,7 +165,7 @@ impl RowLocks {
             && counts.iter().all(|((_, level), (commits, _))| *commits >= floor(*level))
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let counts = self.counts().into_iter().map(|((mode, level), (commits, conflicts))| {
             format!("{mode:?} {level:?} {commits}/{conflicts}")
         });
@@ -220,7 +220,7 @@ impl Form {
             client.batch_execute(&before).await?;
         }
         let found = rows(client, &read).await?;
-        let ticket = number(found.first().ok_or(Failure::Given("the row was skipped"))?, 0) + 1;
+        let ticket = number(found.first().ok_or(Failure::Client("the row was skipped"))?, 0) + 1;
         tokio::time::sleep(HOLD).await;
         if !matches!(self, Form::Increment | Form::Mutex) {
             let update = format!("update counters set value = {ticket} where key = {key}");
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_updates_and_lost_partial_and_aborted_commits_are_found() {
+    fn checker_finds_lost_updates_and_non_atomic_commits() {
         let attempt = |keys: &[u64], outcome| Attempt {
             mode: Mode::Locking,
             level: Level::ReadCommitted,

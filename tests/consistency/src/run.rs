@@ -1,4 +1,4 @@
-//! Workloads at the same time under one nemesis, from start to verdicts.
+//! One run: concurrent workloads under one nemesis, followed by the checks.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -12,39 +12,39 @@ use tokio_postgres::NoTls;
 
 use crate::cluster::Cluster;
 use crate::concurrency::Concurrency;
-use crate::disturb::{self, Deeds};
 use crate::gauges;
+use crate::injection::{self, FaultLog};
 use crate::nemesis::Nemesis;
 use crate::progress::{Length, Progress};
 use crate::proxy;
-use crate::session::{CancelTokens, Entrance, Outcome, Session};
+use crate::session::{CancelTokens, Outcome, Session, SqlTarget};
 use crate::timeline::{Log, Timeline};
 use crate::verdict::{Report, Verdict};
 use crate::workload::{Work, Workload};
 
-/// After the faults the nodes must take everything again within this.
+/// After the faults, the nodes must serve again within this time.
 const HEALED_LIMIT: Duration = Duration::from_secs(60);
 const CANCEL_GAP_MS: std::ops::Range<u64> = 5..60;
 /// A client that cannot connect checks this often whether the run is over.
 const CONNECT_SLICE: Duration = Duration::from_secs(1);
 
-/// Everything about a run but its nodes.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// All of them at once, each with tables, clients and a judge of its own.
+    /// They run concurrently, each with its own tables, clients and checker.
     pub workloads: Vec<Workload>,
     pub nemesis: Nemesis,
     pub concurrency: Concurrency,
     pub length: Length,
-    /// Of each workload.
+    /// The clients per workload.
     pub clients: usize,
-    /// Between two faults at least.
+    /// The minimum time between two faults.
     pub pause: Duration,
     pub seed: u64,
 }
 
 impl Plan {
-    /// The errors that belong to the work, and need no fault to explain them.
+    /// The SQLSTATEs that the workloads cause by themselves, without any fault.
     fn conflicts(&self) -> Vec<&'static str> {
         let mut conflicts = vec!["40001", "23505"];
         let locks_rows = self.workloads.contains(&Workload::RowLock);
@@ -58,65 +58,63 @@ impl Plan {
     }
 }
 
-/// What is left when clients and faults have ended.
-pub(crate) struct Done {
-    /// With the number of transactions that its clients tried.
+/// The state after clients and faults have ended.
+pub(crate) struct FinishedRun {
+    /// Each workload, with the number of transactions that its clients attempted.
     pub works: Vec<(Work, u64)>,
     pub timeline: Timeline,
     pub took: Duration,
-    pub deeds: Deeds,
+    pub fault_log: FaultLog,
     pub cluster: Cluster,
 }
 
-/// Runs the plan against the nodes, which are as they were when it ends, and judges what happened.
+/// Runs the plan and checks the results. Returns the cluster, healed, for further runs.
 pub fn run(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
-    judge(plan, block_on(drive(plan, cluster)))
+    evaluate(plan, block_on(drive(plan, cluster)))
 }
 
 /// All clients share one thread, so the order of their log is real time.
-pub(crate) fn block_on(clients: impl Future<Output = Done>) -> Done {
+pub(crate) fn block_on(clients: impl Future<Output = FinishedRun>) -> FinishedRun {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime.expect("a runtime can be made"), clients)
 }
 
-pub(crate) fn judge(plan: &Plan, done: Done) -> (Report, Cluster) {
-    let Done { works, timeline, took: time, deeds, cluster } = done;
+pub(crate) fn evaluate(plan: &Plan, done: FinishedRun) -> (Report, Cluster) {
+    let FinishedRun { works, timeline, took: time, fault_log, cluster } = done;
     let seconds = plan.length.undisturbed_seconds(plan.nemesis);
-    let judged = plan.workloads.iter().zip(works).map(|(workload, (work, transactions))| Verdict {
-        workload: *workload,
-        transactions,
-        judgement: work.judge(seconds),
+    let evaluated = plan.workloads.iter().zip(works).map(|(workload, (work, transactions))| {
+        Verdict { workload: *workload, transactions, evaluation: work.evaluate(seconds) }
     });
-    let verdicts = judged.collect();
-    let mut findings = deeds.findings.clone();
-    findings.extend(timeline.unexcused(plan.nemesis, &plan.conflicts()));
+    let verdicts = evaluated.collect();
+    let mut findings = fault_log.findings.clone();
+    findings.extend(timeline.unexpected_errors(plan.nemesis, &plan.conflicts()));
     findings.extend(cluster.damage());
     findings.extend(cluster.panics());
-    findings.extend(gauges::findings(&deeds.gauges, time));
+    findings.extend(gauges::findings(&fault_log.gauges, time));
     let Plan { nemesis, seed, .. } = *plan;
-    let (faults, gauges) = ((deeds.faults, deeds.timeline), deeds.gauges);
-    let survival = deeds.survival;
+    let (faults, gauges) = ((fault_log.faults, fault_log.timeline), fault_log.gauges);
+    let availability = fault_log.availability;
     (
-        Report { nemesis, seed, time, verdicts, findings, timeline, faults, gauges, survival },
+        Report { nemesis, seed, time, verdicts, findings, timeline, faults, gauges, availability },
         cluster,
     )
 }
 
-async fn drive(plan: &Plan, cluster: Cluster) -> Done {
+async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     let works: Vec<Rc<Work>> =
         plan.workloads.iter().map(|workload| Rc::new(Work::new(*workload))).collect();
     let working = works.len() * plan.clients;
-    // Each workload has one more, for the time before and after.
+    // Each workload has one extra session, for its setup and its final reads.
     let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; working + works.len()]));
-    let (mut proxies, mut switches) = (Vec::new(), Vec::new());
-    for node in cluster.entrances() {
-        let (address, own) = proxy::start(node.address).await.expect("a port is free");
-        proxies.push(Entrance { address, ..node });
-        switches.push(own);
+    let (mut proxies, mut controls) = (Vec::new(), Vec::new());
+    for node in cluster.sql_targets() {
+        let (address, control) = proxy::start(node.address).await.expect("a port is free");
+        proxies.push(SqlTarget { address, ..node });
+        controls.push(control);
     }
     let soon = Instant::now() + HEALED_LIMIT;
-    let unjudged: Log = Rc::new(RefCell::new(Timeline::new(Instant::now())));
-    let mut first = Session::new(working, cluster.entrances(), tokens.clone(), unjudged, soon);
+    let setup_log: Log = Rc::new(RefCell::new(Timeline::new(Instant::now())));
+    let mut first = Session::new(working, cluster.sql_targets(), tokens.clone(), setup_log, soon);
     create_tables(&plan.workloads, &mut first).await;
     let begun = Instant::now();
     let end = begun + plan.length.minimum_time();
@@ -142,48 +140,50 @@ async fn drive(plan: &Plan, cluster: Cluster) -> Done {
         .then(|| tokio::task::spawn_local(cancel(tokens.clone(), working, random.random())));
     let (nemesis, pause, seed) = (plan.nemesis, plan.pause, random.random());
     let shared = progress.clone();
-    // Starting and ending processes blocks.
-    let disturbing = tokio::task::spawn_blocking(move || {
-        disturb::disturb(nemesis, pause, seed, cluster, &switches, &shared)
+    // On its own thread, because starting and stopping processes blocks.
+    let injecting = tokio::task::spawn_blocking(move || {
+        injection::inject_faults(nemesis, pause, seed, cluster, &controls, &shared)
     });
     let mut ended = Vec::new();
     for client in clients {
         ended.push(client.await);
     }
     let took = begun.elapsed();
-    // Before a client's panic is passed on: the runtime would wait for the nemesis for ever.
+    // This must precede propagating a client's panic, or the runtime would wait for the nemesis
+    // forever.
     progress.mark_clients_ended();
     let mut transactions = vec![0; works.len()];
     for (slot, tried) in ended.into_iter().enumerate() {
         transactions[slot / plan.clients] += tried.expect("a client does not panic");
     }
-    let (mut deeds, cluster) = disturbing.await.expect("the nemesis does not panic");
+    let (mut fault_log, cluster) = injecting.await.expect("the nemesis does not panic");
     if let Some(canceller) = canceller {
         canceller.abort();
     }
     let until = Instant::now() + HEALED_LIMIT;
     for (index, work) in works.iter().enumerate() {
-        let (slot, nodes) = (working + index, cluster.entrances());
+        let (slot, nodes) = (working + index, cluster.sql_targets());
         let mut last = Session::new(slot, nodes, tokens.clone(), log.clone(), until);
         let finished = work.finish(&mut last).await;
         let name = plan.workloads[index];
-        deeds.findings.extend(finished.err().map(|finding| format!("{name:?}: {finding}")));
+        fault_log.findings.extend(finished.err().map(|finding| format!("{name:?}: {finding}")));
     }
-    let alone = |work| Rc::into_inner(work).expect("every client has ended");
-    let works = works.into_iter().map(alone).zip(transactions).collect();
+    let unwrap_work = |work| Rc::into_inner(work).expect("every client has ended");
+    let works = works.into_iter().map(unwrap_work).zip(transactions).collect();
     let timeline = log.borrow().clone();
-    let vacuity = deeds.vacuity(plan.nemesis, plan.length.minimum_time(), plan.pause, &timeline);
-    deeds.findings.extend(vacuity);
-    deeds.findings.extend(progress.missed_deadline(deeds.timeline.len()));
-    Done { works, timeline, took, deeds, cluster }
+    let vacuity =
+        fault_log.vacuity(plan.nemesis, plan.length.minimum_time(), plan.pause, &timeline);
+    fault_log.findings.extend(vacuity);
+    fault_log.findings.extend(progress.missed_deadline(fault_log.timeline.len()));
+    FinishedRun { works, timeline, took, fault_log, cluster }
 }
 
 pub(crate) async fn create_tables(workloads: &[Workload], session: &mut Session) {
     assert!(session.ready().await, "a node takes connections");
     for workload in workloads {
-        // Repeated as a user would: leaders may still change, and what it does may be done twice.
+        // Retried, because leaders may still change. The schema statements are idempotent.
         loop {
-            let outcome = session.alone(&workload.schema()).await.0;
+            let outcome = session.autocommit(&workload.schema()).await.0;
             if outcome == Outcome::Committed {
                 break;
             }
@@ -193,7 +193,7 @@ pub(crate) async fn create_tables(workloads: &[Workload], session: &mut Session)
     }
 }
 
-/// One client's life: how many transactions it tried.
+/// Runs one client until the run is over. Returns the number of transactions attempted.
 async fn client(
     work: &Work,
     workload: usize,
@@ -215,14 +215,14 @@ async fn client(
     tried
 }
 
-/// Cancels what some client does, again and again.
+/// Repeatedly cancels the statement of a random client.
 async fn cancel(tokens: CancelTokens, clients: usize, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     loop {
         tokio::time::sleep(Duration::from_millis(random.random_range(CANCEL_GAP_MS))).await;
         let token = tokens.borrow()[random.random_range(0..clients)].clone();
         if let Some(token) = token {
-            // The node may be away just now.
+            // Fails if the node is down.
             let _ = token.cancel_query(NoTls).await;
         }
     }

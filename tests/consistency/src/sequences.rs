@@ -17,16 +17,17 @@ use rand::rngs::StdRng;
 
 use crate::session::{Outcome, Session, number};
 
-/// Further than `nextval` and the blocks that nodes reserve get between two calls of `setval`.
+/// Larger than the distance that `nextval` and the nodes' reserved blocks cover between two calls
+/// of `setval`.
 const JUMP: u64 = 1 << 32;
-/// Each operation must succeed at least once for so many seconds without faults.
+/// Each operation must succeed at least once per this many fault-free seconds.
 const SECONDS_PER_OPERATION: u64 = 10;
 const THINK_TIME_MS: u64 = 20;
 
 pub const SCHEMA: &str =
     "drop schema if exists counters cascade; create schema counters; create sequence counters.s0";
 
-/// What is known about one sequence.
+/// The acknowledged state of one sequence.
 #[derive(Default)]
 struct Sequence {
     number: u64,
@@ -97,7 +98,7 @@ impl Sequences {
         if sequence.has_unknown_setval.get() {
             let number = sequence.number + 1;
             let sql = format!("create sequence if not exists counters.s{number}");
-            if session.alone(&sql).await.0 == Outcome::Committed {
+            if session.autocommit(&sql).await.0 == Outcome::Committed {
                 self.current.replace(Rc::new(Sequence { number, ..Sequence::default() }));
             }
             return;
@@ -118,7 +119,7 @@ impl Sequences {
         self.counts().iter().all(|count| *count > seconds / SECONDS_PER_OPERATION)
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let [nextvals, setvals, reads] = self.counts();
         let summary = format!("{nextvals} nextval, {setvals} setval, {reads} last_value");
         let too_few = (!self.has_enough(seconds)).then(|| format!("too few: {summary}"));
@@ -126,9 +127,9 @@ impl Sequences {
     }
 }
 
-/// The result of a query, if it succeeds; then it is counted.
+/// Returns the result of a query and increments `count`, if the query succeeds.
 async fn value_of(session: &mut Session, sql: &str, count: &Cell<u64>) -> Option<u64> {
-    let rows = session.alone(sql).await.1?;
+    let rows = session.autocommit(sql).await.1?;
     count.update(|count| count + 1);
     Some(number(rows.first().unwrap_or_else(|| panic!("no row from {sql}")), 0))
 }

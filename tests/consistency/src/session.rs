@@ -1,4 +1,4 @@
-//! One client: its connection, and what the end of a transaction means.
+//! One client's connection, and the classification of its transactions' outcomes.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use crate::authority::HOST;
 use crate::concurrency::Mode;
 use crate::timeline::Log;
 
-/// Longer than any pause of a nemesis; who waits longer gives up and does not know.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Longer than any pause of a nemesis. After it, the outcome of a COMMIT is unknown.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(30);
 
@@ -21,7 +21,7 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Committed,
-    /// Surely without effect; the SQLSTATE, if there was one.
+    /// Certainly without effect. Holds the SQLSTATE, if there was one.
     Failed(Option<String>),
     Unknown,
 }
@@ -32,25 +32,26 @@ pub type CancelTokens = Rc<RefCell<Vec<Option<CancelToken>>>>;
 /// A row of a simple query: text or NULL.
 pub type Row = Vec<Option<String>>;
 
-/// Where clients find a node, and whom they trust if it speaks TLS.
+/// The SQL address of a node, and the TLS configuration if it needs one.
 #[derive(Clone)]
-pub struct Entrance {
+pub struct SqlTarget {
     pub address: SocketAddr,
     pub tls: Option<Tls>,
 }
 
 /// One client.
 pub struct Session {
-    /// Who it is in the history: another one after each unknown outcome, since what it sent may still be under way.
+    /// The process id in the history. It changes after each unknown outcome, because that
+    /// transaction may still be running.
     pub process: u32,
     slot: usize,
-    nodes: Vec<Entrance>,
+    nodes: Vec<SqlTarget>,
     connection: Option<Client>,
     tokens: CancelTokens,
     log: Log,
-    /// Until then it tries to connect.
+    /// The deadline for connection attempts.
     pub until: Instant,
-    /// How long it waits for an answer.
+    /// The timeout for each response.
     pub timeout: Duration,
     /// Takes effect at the next connection.
     pub mode: Mode,
@@ -61,7 +62,7 @@ pub struct Session {
 impl Session {
     pub fn new(
         slot: usize,
-        nodes: Vec<Entrance>,
+        nodes: Vec<SqlTarget>,
         tokens: CancelTokens,
         log: Log,
         until: Instant,
@@ -75,20 +76,20 @@ impl Session {
             tokens,
             log,
             until,
-            timeout: PATIENCE,
+            timeout: RESPONSE_TIMEOUT,
             mode: Mode::Optimistic,
             committed: 0,
             connections: 0,
         }
     }
 
-    /// Connects if it is not connected; false if no node takes connections in time.
+    /// Connects if necessary. Returns false if no node accepts a connection before the deadline.
     pub async fn ready(&mut self) -> bool {
         while self.connection.as_ref().is_none_or(Client::is_closed) {
             if Instant::now() > self.until {
                 return false;
             }
-            // Each attempt goes to the next node, so that all of them are asked.
+            // Each attempt uses the next node, so that all nodes get clients.
             let node = &self.nodes[(self.slot + self.connections) % self.nodes.len()];
             self.connections += 1;
             match tokio::time::timeout(CONNECT_LIMIT, connect(node, self.mode)).await {
@@ -114,7 +115,7 @@ impl Session {
     /// Retries a query until it succeeds or the session's time is up.
     pub async fn read(&mut self, sql: &str) -> Result<Vec<Row>, String> {
         while Instant::now() <= self.until && self.ready().await {
-            if let (_, Some(rows)) = self.alone(sql).await {
+            if let (_, Some(rows)) = self.autocommit(sql).await {
                 return Ok(rows);
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
@@ -122,7 +123,8 @@ impl Session {
         Err(format!("no answer to {sql}"))
     }
 
-    /// BEGIN, the body, COMMIT. What the body returned is there whenever it came to its end.
+    /// Runs BEGIN, the body and COMMIT. The body's result is returned whenever the body completed,
+    /// whatever the outcome.
     pub async fn transact<T>(
         &mut self,
         begin: &str,
@@ -146,14 +148,14 @@ impl Session {
         };
         let result = match tokio::time::timeout(self.timeout, work).await {
             Ok(Ok(result)) => result,
-            // COMMIT was never sent: nothing can have happened.
+            // COMMIT was never sent, so the transaction had no effect.
             Ok(Err(failure)) => {
                 let sqlstate = match &failure {
                     Failure::Server(error) => {
-                        self.log.borrow_mut().told(error);
+                        self.log.borrow_mut().record_error(error);
                         error.code().map(|code| code.code().to_owned())
                     }
-                    Failure::Given(_) => None,
+                    Failure::Client(_) => None,
                 };
                 self.roll_back(client).await;
                 return (Outcome::Failed(sqlstate), None);
@@ -176,14 +178,14 @@ impl Session {
         self.connection = matches!(undone, Ok(Ok(()))).then_some(client);
     }
 
-    /// One statement that is a transaction of its own.
-    pub async fn alone(&mut self, sql: &str) -> (Outcome, Option<Vec<Row>>) {
+    /// Runs one statement in its own transaction.
+    pub async fn autocommit(&mut self, sql: &str) -> (Outcome, Option<Vec<Row>>) {
         let invoked = Instant::now();
         let client = self.connection.take().expect("only a connected session has transactions");
         let (outcome, result) = match tokio::time::timeout(self.timeout, rows(&client, sql)).await {
             Ok(Ok(result)) => (self.end(client, Some(Ok(()))), Some(result)),
             Ok(Err(Failure::Server(error))) => (self.end(client, Some(Err(error))), None),
-            Ok(Err(Failure::Given(_))) | Err(_) => (self.end(client, None), None),
+            Ok(Err(Failure::Client(_))) | Err(_) => (self.end(client, None), None),
         };
         self.note(invoked, &outcome);
         (outcome, result)
@@ -196,7 +198,7 @@ impl Session {
 
     fn end(&mut self, client: Client, ended: Option<Result<(), Error>>) -> Outcome {
         if let Some(Err(error)) = &ended {
-            self.log.borrow_mut().told(error);
+            self.log.borrow_mut().record_error(error);
         }
         let outcome = match ended {
             Some(Ok(())) => Outcome::Committed,
@@ -218,12 +220,12 @@ impl Session {
     }
 }
 
-/// Why the body of a transaction did not come to its end.
+/// Why the body of a transaction did not complete.
 #[derive(Debug)]
 pub enum Failure {
     Server(Error),
-    /// The client itself does not want to go on.
-    Given(&'static str),
+    /// The workload chose to roll back.
+    Client(&'static str),
 }
 
 impl From<Error> for Failure {
@@ -232,7 +234,7 @@ impl From<Error> for Failure {
     }
 }
 
-async fn connect(node: &Entrance, mode: Mode) -> Result<Client, Error> {
+async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Error> {
     let mut config = Config::new();
     config.host(HOST).hostaddr(node.address.ip()).port(node.address.port());
     config.user("admin").dbname("postgres");
@@ -243,38 +245,38 @@ async fn connect(node: &Entrance, mode: Mode) -> Result<Client, Error> {
         return connect_through(tls.clone(), &config).await;
     }
     let (client, connection) = config.connect(NoTls).await?;
-    // An error of the connection reaches its client.
+    // The `Client` reports connection errors too.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// Why a node did not acknowledge something.
-pub struct Unserved {
+/// Why a node did not acknowledge a statement.
+pub struct RequestError {
     pub sqlstate: Option<String>,
-    pub said: String,
+    pub message: String,
 }
 
-/// Connects and executes, from a thread of its own that may block.
-pub fn execute_once(node: &Entrance, sql: &str, limit: Duration) -> Result<(), Unserved> {
+/// Connects and executes `sql`. Blocks, so it must not be called from async code.
+pub fn execute_once(node: &SqlTarget, sql: &str, limit: Duration) -> Result<(), RequestError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime can be made");
     let work = async { connect(node, Mode::Optimistic).await?.batch_execute(sql).await };
     let Ok(answer) = runtime.block_on(async { tokio::time::timeout(limit, work).await }) else {
-        return Err(Unserved { sqlstate: None, said: format!("no answer in {limit:?}") });
+        return Err(RequestError { sqlstate: None, message: format!("no answer in {limit:?}") });
     };
     answer.map_err(|error| match error.as_db_error() {
         Some(error) => {
             let code = error.code().code();
-            Unserved { sqlstate: Some(code.to_owned()), said: format!("{code} {error}") }
+            RequestError { sqlstate: Some(code.to_owned()), message: format!("{code} {error}") }
         }
-        None => Unserved { sqlstate: None, said: format!("{error:?}") },
+        None => RequestError { sqlstate: None, message: format!("{error:?}") },
     })
 }
 
-/// Has a node write something, whatever becomes of it.
-pub fn have_written(node: &Entrance) {
+/// Makes a node attempt a write, and ignores the outcome.
+pub fn force_write(node: &SqlTarget) {
     const WRITE: &str = "create table if not exists written (); insert into written default values";
-    // The node may be about to end.
+    // The node may be about to exit.
     let _ = execute_once(node, WRITE, CONNECT_LIMIT * 2);
 }
 
@@ -290,11 +292,11 @@ pub async fn rows(client: &Client, sql: &str) -> Result<Vec<Row>, Failure> {
     Ok(rows.collect())
 }
 
-/// A column that holds a number.
+/// Parses an integer column.
 pub fn number(row: &Row, column: usize) -> u64 {
     let text = row.get(column).and_then(Option::as_deref);
     let number = text.and_then(|text| text.parse::<i64>().ok());
-    // Two's complement, as the invariants want it.
+    // Negative numbers wrap, because the invariant checkers expect two's complement.
     number
         .map(i64::cast_unsigned)
         .unwrap_or_else(|| panic!("no number in column {column}: {row:?}"))

@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 use crate::concurrency::Concurrency;
-use crate::disturb::Deeds;
+use crate::injection::FaultLog;
 use crate::lists::{Isolation, Lists};
 use crate::nemesis::Nemesis;
 use crate::progress::Length;
-use crate::run::{self, Done, Plan};
+use crate::run::{self, FinishedRun, Plan};
 use crate::session::{CancelTokens, Session};
 use crate::timeline::{Log, Timeline};
 use crate::verdict::Report;
@@ -36,7 +36,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const WRITER: usize = 0;
 const READER: usize = 1;
 
-/// Runs until `count` reads have been stale, and judges the history as that of any other run.
+/// Runs until `count` reads have been stale, and checks the history like that of any other run.
 ///
 /// # Panics
 /// If there are fewer by the deadline.
@@ -51,11 +51,11 @@ pub fn provoke(count: u64) -> Report {
         seed: 0,
     };
     let cluster = Cluster::of_voter_and_learner(plan.nemesis);
-    run::judge(&plan, run::block_on(drive(&plan, cluster, count))).0
+    run::evaluate(&plan, run::block_on(drive(&plan, cluster, count))).0
 }
 
-async fn drive(plan: &Plan, mut cluster: Cluster, count: u64) -> Done {
-    let (begun, nodes) = (Instant::now(), cluster.entrances());
+async fn drive(plan: &Plan, mut cluster: Cluster, count: u64) -> FinishedRun {
+    let (begun, nodes) = (Instant::now(), cluster.sql_targets());
     let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; plan.clients]));
     let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
     let [mut writer, mut reader] = [WRITER, READER].map(|node| {
@@ -78,6 +78,13 @@ async fn drive(plan: &Plan, mut cluster: Cluster, count: u64) -> Done {
     cluster.heal();
     let work = Work::Lists(lists);
     let findings = Vec::from_iter(work.finish(&mut writer).await.err());
-    let (deeds, timeline) = (Deeds { findings, ..Deeds::default() }, log.borrow().clone());
-    Done { works: vec![(work, 2 * rounds)], timeline, took: begun.elapsed(), deeds, cluster }
+    let (fault_log, timeline) =
+        (FaultLog { findings, ..FaultLog::default() }, log.borrow().clone());
+    FinishedRun {
+        works: vec![(work, 2 * rounds)],
+        timeline,
+        took: begun.elapsed(),
+        fault_log,
+        cluster,
+    }
 }

@@ -1,7 +1,7 @@
 //! A primary and a standby behind `quorate endpoint`, and switchovers between them.
 //!
-//! Clients know only the endpoint's writer address, so the checkers judge both clusters as one database. A switchover counts
-//! only once the new primary has committed clients' writes.
+//! Clients know only the endpoint's writer address, so the checkers treat both clusters as one
+//! database. A switchover counts only once the new primary has committed clients' writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,9 +12,9 @@ use tests::server::http_get;
 use tests::wait::poll;
 use tests::{Options, Server, command, forming};
 
-use crate::cluster::{Cluster, Own};
+use crate::cluster::{Cluster, LocalNode};
 use crate::faults::Faults;
-use crate::layout::{Layout, Seat};
+use crate::layout::{Layout, NodeSpec};
 use crate::nemesis::Nemesis;
 
 const WRITES_PER_EPOCH: u64 = 10;
@@ -24,35 +24,35 @@ const WRITES_METRIC: &str = "quorate_txn_total{type=\"rw\",outcome=\"committed\"
 /// The first half of the cluster's nodes is the first primary, and the second half its standby.
 pub(crate) struct Pair {
     pub(crate) endpoint: Endpoint,
-    /// Clients go on until this is zero.
+    /// The switchovers still to make. Clients run until it is zero.
     pub(crate) remaining: Arc<AtomicU64>,
     done: usize,
 }
 
-fn form(seats: &[Seat], founding: &[&str]) -> Vec<Server> {
-    let options = |(place, seat): (usize, &Seat)| {
-        let options = Options { more: seat.options(), ..Nemesis::Switchover.options(place) };
+fn form(specs: &[NodeSpec], founding: &[&str]) -> Vec<Server> {
+    let options = |(place, spec): (usize, &NodeSpec)| {
+        let options = Options { more: spec.options(), ..Nemesis::Switchover.options(place) };
         if place == 0 { options.with(founding) } else { options }
     };
-    forming::nodes_of(seats.iter().enumerate().map(options).collect(), None)
+    forming::nodes_of(specs.iter().enumerate().map(options).collect(), None)
 }
 
 impl Cluster {
     /// Two clusters of this layout, without delays, that switch over `count` times.
     pub fn for_switchovers(layout: Layout, count: u64) -> Cluster {
-        let (seats, folder) = (layout.seats(), tempfile::tempdir().expect("a directory"));
-        let mut servers = form(seats, &[]);
-        servers.extend(form(seats, &["--standby-of", &servers[0].node_address().to_string()]));
+        let (specs, folder) = (layout.specs(), tempfile::tempdir().expect("a directory"));
+        let mut servers = form(specs, &[]);
+        servers.extend(form(specs, &["--standby-of", &servers[0].node_address().to_string()]));
         let endpoint = Endpoint::start(&servers[0]);
-        let own = |(place, server): (usize, Server)| Own {
+        let node = |(place, server): (usize, Server)| LocalNode {
             server: Box::new(server),
             faults: Faults::new(folder.path(), place),
-            seat: seats[place % seats.len()],
+            spec: specs[place % specs.len()],
             place,
             disk: None,
         };
         let mut cluster = Cluster::foreign(&[]);
-        cluster.own = servers.into_iter().enumerate().map(own).collect();
+        cluster.nodes = servers.into_iter().enumerate().map(node).collect();
         cluster.pair = Some(Pair { endpoint, remaining: Arc::new(count.into()), done: 0 });
         cluster.folder = Some(folder);
         cluster
@@ -64,10 +64,10 @@ impl Cluster {
         if pair.remaining.load(Ordering::Relaxed) == 0 {
             return Ok(false);
         }
-        let (first, second) = self.own.split_at(self.own.len() / 2);
+        let (first, second) = self.nodes.split_at(self.nodes.len() / 2);
         let standby = if pair.done % 2 == 0 { second } else { first };
-        let serving = standby.iter().filter(|own| own.seat.serves_sql());
-        let serving: Vec<&Server> = serving.map(|own| &*own.server).collect();
+        let serving = standby.iter().filter(|node| node.spec.serves_sql());
+        let serving: Vec<&Server> = serving.map(|node| &*node.server).collect();
         let before = writes(&serving);
         // Each of the standby's nodes gets the command in turn.
         let node = serving[pair.done / 2 % serving.len()];

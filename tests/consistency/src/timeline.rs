@@ -1,6 +1,7 @@
-//! What clients felt, and when which fault was at work: how long transactions took, how they ended, what they were told.
+//! The clients' view of a run: latencies, outcomes and errors, and the times of the faults.
 //!
-//! The SQLSTATEs are judged too. A fault excuses a lost connection, and nothing excuses an internal error.
+//! The SQLSTATEs are checked too. A fault can explain a lost connection, but never an internal
+//! error.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::Error;
 
-use crate::bad_days::NO_QUORUM;
 use crate::nemesis::Nemesis;
+use crate::scenarios::NO_QUORUM;
 use crate::session::Outcome;
 
 /// How one transaction ended for its client.
@@ -23,13 +24,13 @@ pub enum End {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    /// When it ended, from the start of the run.
+    /// The end of the transaction, measured from the start of the run.
     pub at: Duration,
     pub took: Duration,
     pub end: End,
 }
 
-/// A fault at work.
+/// A fault and its time range.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
     pub kind: Nemesis,
@@ -37,22 +38,22 @@ pub struct Fault {
     pub to: Duration,
 }
 
-/// How often an SQLSTATE came, and the first message with it.
+/// How often an SQLSTATE occurred, and its first message.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct ErrorCount {
     pub times: u64,
     pub message: String,
 }
 
-/// What the clients of a run noted.
+/// The samples and errors of all clients of a run.
 #[derive(Clone, Debug)]
 pub struct Timeline {
     begun: Instant,
     pub samples: Vec<Sample>,
-    pub codes: BTreeMap<String, Told>,
+    pub codes: BTreeMap<String, ErrorCount>,
 }
 
-/// One log of all clients.
+/// The timeline that all clients share.
 pub type Log = Rc<RefCell<Timeline>>;
 
 impl Timeline {
@@ -70,35 +71,35 @@ impl Timeline {
         self.samples.push(sample);
     }
 
-    /// An error without an SQLSTATE is one of the connection and says nothing of the node.
-    pub fn told(&mut self, error: &Error) {
+    /// Counts an error. Connection errors have no SQLSTATE and are ignored.
+    pub fn record_error(&mut self, error: &Error) {
         let Some(error) = error.as_db_error() else { return };
-        let message = || Told { times: 0, message: error.message().to_owned() };
+        let message = || ErrorCount { times: 0, message: error.message().to_owned() };
         let code = error.code().code().to_owned();
         self.codes.entry(code).or_insert_with(message).times += 1;
     }
 
-    /// What clients should never have been told under this nemesis, given the workloads' own errors.
-    pub fn unexcused(&self, nemesis: Nemesis, conflicts: &[&str]) -> Vec<String> {
-        let wrong = self.codes.iter().filter(|(code, _)| !is_excused(code, nemesis, conflicts));
+    /// Findings for the SQLSTATEs that neither the nemesis nor the workloads' `conflicts` explain.
+    pub fn unexpected_errors(&self, nemesis: Nemesis, conflicts: &[&str]) -> Vec<String> {
+        let wrong = self.codes.iter().filter(|(code, _)| !is_expected(code, nemesis, conflicts));
         wrong
-            .map(|(code, Told { times, message })| {
-                format!("{times} times SQLSTATE {code}, which nothing excuses: {message}")
+            .map(|(code, ErrorCount { times, message })| {
+                format!("{times} times SQLSTATE {code}, which no fault explains: {message}")
             })
             .collect()
     }
 }
 
-/// Conflicts and taken names belong to the work. The rest needs a fault that explains it.
-fn is_excused(code: &str, nemesis: Nemesis, conflicts: &[&str]) -> bool {
+/// The workloads cause `conflicts` themselves. Any other error needs a fault that explains it.
+fn is_expected(code: &str, nemesis: Nemesis, conflicts: &[&str]) -> bool {
     match code {
         _ if conflicts.contains(&code) => true,
         _ if nemesis == Nemesis::NoQuorum => NO_QUORUM.contains(&code),
         "57014" => nemesis.cancels(),
         "25006" => nemesis == Nemesis::Switchover,
         "53100" => nemesis.fills_disks(),
-        // Nodes that end, that cannot reach a majority, or that do not know how a commit ended.
-        "57P01" | "57P02" | "57P03" | "08006" | "08007" | "40003" => !nemesis.is_unnoticed(),
+        // A node shut down, lost its quorum, or does not know the outcome of a commit.
+        "57P01" | "57P02" | "57P03" | "08006" | "08007" | "40003" => !nemesis.is_transparent(),
         _ => false,
     }
 }
@@ -108,8 +109,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_fault_excuses_an_error_that_is_not_a_conflict() {
-        for (code, nemesis, excused) in [
+    fn errors_other_than_conflicts_need_a_matching_fault() {
+        for (code, nemesis, expected) in [
             ("40001", Nemesis::None, true),
             ("57P01", Nemesis::None, false),
             ("57P01", Nemesis::Kill, true),
@@ -121,7 +122,11 @@ mod tests {
             ("40P01", Nemesis::Mixed, false),
             ("XX000", Nemesis::Mixed, false),
         ] {
-            assert_eq!(is_excused(code, nemesis, &["40001"]), excused, "{code} under {nemesis:?}");
+            assert_eq!(
+                is_expected(code, nemesis, &["40001"]),
+                expected,
+                "{code} under {nemesis:?}"
+            );
         }
     }
 }

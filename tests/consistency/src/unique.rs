@@ -1,4 +1,4 @@
-//! Unique: several clients want the same name, and one may have it.
+//! The unique workload: several clients insert the same name, and at most one may succeed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,17 +11,17 @@ use tokio_postgres::Client;
 use crate::lists::Isolation;
 use crate::session::{Outcome, Session, number, rows};
 
-/// So many attempts want each name.
+/// The number of attempts per name.
 const RIVALS: u64 = 4;
 
 pub const SCHEMA: &str = "drop table if exists people;
     create table people (id bigint primary key, name text not null unique)";
 
-/// The workload and what its clients were told.
+/// The workload, and the outcome of each insert.
 #[derive(Default)]
 pub struct Unique {
-    told: RefCell<BTreeMap<u64, Reported>>,
-    /// Names that somebody was told to be taken.
+    outcomes: RefCell<BTreeMap<u64, Reported>>,
+    /// Names for which an insert failed with a unique violation.
     taken: RefCell<BTreeSet<u64>>,
     findings: RefCell<Vec<String>>,
     refused: RefCell<u64>,
@@ -30,17 +30,17 @@ pub struct Unique {
 impl Unique {
     pub async fn step(&self, session: &mut Session, random: &mut StdRng) {
         let id = {
-            let mut told = self.told.borrow_mut();
-            let id = told.len() as u64;
-            told.insert(id, Reported::Unknown);
+            let mut outcomes = self.outcomes.borrow_mut();
+            let id = outcomes.len() as u64;
+            outcomes.insert(id, Reported::Unknown);
             id
         };
-        // Two names at a time, in either order, so that attempts cross.
+        // Consecutive attempts share a name, so concurrent clients compete for it.
         let name = id / RIVALS;
-        let look = random.random_bool(0.3);
+        let reads_back = random.random_bool(0.3);
         let body = async |client: &Client| {
             rows(client, &format!("insert into people values ({id}, 'name {name}')")).await?;
-            if look {
+            if reads_back {
                 return rows(client, &format!("select id from people where name = 'name {name}'"))
                     .await;
             }
@@ -48,17 +48,17 @@ impl Unique {
         };
         let (outcome, seen) = if random.random_bool(0.5) {
             let sql = format!("insert into people values ({id}, 'name {name}')");
-            let (outcome, _) = session.alone(&sql).await;
+            let (outcome, _) = session.autocommit(&sql).await;
             (outcome, None)
         } else {
             session.transact(Isolation::Snapshot.begin(), body).await
         };
-        if let Some(seen) = seen.filter(|_| look)
+        if let Some(seen) = seen.filter(|_| reads_back)
             && (seen.len() != 1 || number(&seen[0], 0) != id)
         {
             self.findings.borrow_mut().push(format!("T{id} wrote name {name} and saw {seen:?}"));
         }
-        let told = match outcome {
+        let reported = match outcome {
             Outcome::Committed => Reported::Committed { tau_commit: 0 },
             Outcome::Failed(code) => {
                 *self.refused.borrow_mut() += 1;
@@ -69,7 +69,7 @@ impl Unique {
             }
             Outcome::Unknown => Reported::Unknown,
         };
-        self.told.borrow_mut().insert(id, told);
+        self.outcomes.borrow_mut().insert(id, reported);
     }
 
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
@@ -86,7 +86,7 @@ impl Unique {
         };
         let mut findings = self.findings.borrow_mut();
         let held: Vec<(u64, u64)> = all.iter().map(|row| (number(row, 0), 0)).collect();
-        let faults = durability::check(&self.told.borrow(), &held);
+        let faults = durability::check(&self.outcomes.borrow(), &held);
         findings.extend(faults.iter().map(ToString::to_string));
         let mut owners: BTreeMap<String, u64> = BTreeMap::new();
         for row in &all {
@@ -100,22 +100,22 @@ impl Unique {
         }
         for name in self.taken.borrow().iter() {
             if !owners.contains_key(&format!("name {name}")) {
-                findings.push(format!("name {name} was refused as taken and nobody has it"));
+                findings.push(format!("name {name} caused a unique violation but does not exist"));
             }
         }
         Ok(())
     }
 
     fn committed(&self) -> u64 {
-        let told = self.told.borrow();
-        told.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
+        let outcomes = self.outcomes.borrow();
+        outcomes.values().filter(|one| matches!(one, Reported::Committed { .. })).count() as u64
     }
 
     pub fn has_enough(&self, seconds: u64) -> bool {
         *self.refused.borrow() >= seconds * 5 && self.committed() >= seconds * 5
     }
 
-    pub fn judge(self, seconds: u64) -> (String, Vec<String>) {
+    pub fn evaluate(self, seconds: u64) -> (String, Vec<String>) {
         let (committed, refused) = (self.committed(), *self.refused.borrow());
         let mut findings = self.findings.take();
         if !self.has_enough(seconds) {

@@ -1,4 +1,4 @@
-//! What came out of a run.
+//! The results of a run.
 
 use std::fmt;
 use std::path::Path;
@@ -6,40 +6,40 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::bad_days::Survival;
 use crate::gauges::Gauge;
 use crate::nemesis::Nemesis;
+use crate::scenarios::Availability;
 use crate::timeline::{Fault, Timeline};
-use crate::workload::{Judgement, Workload};
+use crate::workload::{Evaluation, Workload};
 
-/// More findings of one kind say nothing new.
+/// The most findings that are shown per workload.
 const FINDINGS_SHOWN: usize = 10;
 
-/// Of one workload.
+/// The result of one workload.
 pub struct Verdict {
     pub workload: Workload,
     pub transactions: u64,
-    pub judgement: Judgement,
+    pub evaluation: Evaluation,
 }
 
-/// Of all workloads that ran at the same time, and of the nodes below them.
+/// The results of all workloads of a run, and of the checks on its nodes.
 pub struct Report {
     pub nemesis: Nemesis,
     pub seed: u64,
     pub time: Duration,
     pub verdicts: Vec<Verdict>,
-    /// What is wrong with the nodes and no workload's fault.
+    /// Findings about the nodes, which belong to no workload.
     pub findings: Vec<String>,
     pub timeline: Timeline,
-    /// How many there were, and when those were at work that begin and end.
+    /// The number of faults, and the time ranges of those that have a start and an end.
     pub faults: (u64, Vec<Fault>),
-    /// What nodes used.
+    /// The samples of resource use.
     pub gauges: Vec<Gauge>,
-    /// Of bad days and cut links.
-    pub survival: Survival,
+    /// Measured during failure scenarios and link cuts.
+    pub availability: Availability,
 }
 
-/// As the command line calls it.
+/// The value's name on the command line.
 pub fn name(value: impl ValueEnum) -> String {
     value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
@@ -56,17 +56,17 @@ impl Report {
     pub fn all_findings(&self) -> impl Iterator<Item = String> {
         let of_one = |verdict: &Verdict| {
             let workload = name(verdict.workload);
-            let found = verdict.judgement.findings.iter().take(FINDINGS_SHOWN);
+            let found = verdict.evaluation.findings.iter().take(FINDINGS_SHOWN);
             found.map(|finding| format!("{workload}: {finding}")).collect::<Vec<_>>()
         };
         self.verdicts.iter().flat_map(of_one).chain(self.findings.iter().cloned())
     }
 
-    /// Keeps the histories in the form that Elle reads.
+    /// Writes the histories in Elle's format.
     pub fn keep_histories(&self, folder: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(folder)?;
         for verdict in &self.verdicts {
-            if let Some(history) = &verdict.judgement.history {
+            if let Some(history) = &verdict.evaluation.history {
                 std::fs::write(folder.join(format!("{}.edn", name(verdict.workload))), history)?;
             }
         }
@@ -77,15 +77,15 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for verdict in &self.verdicts {
-            let said = if verdict.judgement.findings.is_empty() { "valid" } else { "NOT VALID" };
-            let (workload, told) = (name(verdict.workload), &verdict.judgement.told);
+            let said = if verdict.evaluation.findings.is_empty() { "valid" } else { "NOT VALID" };
+            let (workload, summary) = (name(verdict.workload), &verdict.evaluation.summary);
             writeln!(
                 formatter,
-                "  {workload:<20} {said:<9} {:>7} transactions: {told}",
+                "  {workload:<20} {said:<9} {:>7} transactions: {summary}",
                 verdict.transactions
             )?;
         }
-        self.survival.summary().iter().try_for_each(|line| writeln!(formatter, "  {line}"))?;
+        self.availability.summary().iter().try_for_each(|line| writeln!(formatter, "  {line}"))?;
         self.all_findings().try_for_each(|finding| writeln!(formatter, "  ! {finding}"))
     }
 }

@@ -1,4 +1,4 @@
-//! The workloads by name, and what all of them have in common.
+//! The list of workloads, and their common interface.
 
 use clap::ValueEnum;
 use rand::rngs::StdRng;
@@ -15,12 +15,12 @@ use crate::sequences::{self, Sequences};
 use crate::session::Session;
 use crate::unique::{self, Unique};
 
-/// What the clients do.
+/// A kind of client transaction, with its checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
     /// List-append under snapshot isolation.
     Append,
-    /// List-append under SERIALIZABLE, judged as strictly serializable.
+    /// List-append under SERIALIZABLE, checked for strict serializability.
     AppendSerializable,
     Register,
     Bank,
@@ -41,7 +41,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// Those that use DDL, advisory locks or sequences.
+    /// The workloads that use DDL, advisory locks or sequences.
     pub const COORDINATION: [Workload; 6] = [
         Workload::CopyColumn,
         Workload::SwapTable,
@@ -51,7 +51,7 @@ impl Workload {
         Workload::Sequence,
     ];
 
-    /// Those that only read and write rows.
+    /// The workloads that only read and write rows.
     pub const TRANSACTIONS: [Workload; 6] = [
         Workload::Append,
         Workload::AppendSerializable,
@@ -81,7 +81,7 @@ impl Workload {
     }
 }
 
-/// A workload at work, with its log.
+/// A running workload, with its log.
 pub enum Work {
     Lists(Lists),
     Registers(Registers),
@@ -94,13 +94,13 @@ pub enum Work {
     RowLocks(RowLocks),
 }
 
-/// What a judge says.
-pub struct Judgement {
-    /// What was counted.
-    pub told: String,
-    /// What is wrong.
+/// The result of a workload's checker.
+pub struct Evaluation {
+    /// The counts, as a line of the report.
+    pub summary: String,
+    /// The violations.
     pub findings: Vec<String>,
-    /// In the form that Elle reads, if the workload has one.
+    /// The history in Elle's format, if the workload has one.
     pub history: Option<String>,
 }
 
@@ -138,7 +138,7 @@ impl Work {
         }
     }
 
-    /// What has to be seen after the faults, so that a verdict can be given.
+    /// Reads the final state after the faults, which the checker needs.
     pub async fn finish(&self, session: &mut Session) -> Result<(), String> {
         if !session.ready().await {
             return Err("no node takes connections after the faults".to_owned());
@@ -152,7 +152,7 @@ impl Work {
             Work::Migrations(work) => work.finish(session).await,
             Work::Advisory(work) => work.finish(session).await,
             Work::RowLocks(work) => work.finish(session).await,
-            // Each answer was judged when it came.
+            // Each result was checked when it arrived.
             Work::Sequences(_) => Ok(()),
         }
     }
@@ -177,26 +177,26 @@ impl Work {
         }
     }
 
-    /// `seconds` of undisturbed work must have shown enough.
-    pub fn judge(self, seconds: u64) -> Judgement {
+    /// Runs the checker, with the floors for `seconds` fault-free seconds.
+    pub fn evaluate(self, seconds: u64) -> Evaluation {
         let (history, report, short) = match self {
-            Work::Lists(work) => work.judge(seconds),
-            Work::Registers(work) => work.judge(seconds),
-            Work::Bank(work) => return without_history(work.judge(seconds)),
-            Work::Unique(work) => return without_history(work.judge(seconds)),
-            Work::Indexes(work) => return without_history(work.judge(seconds)),
-            Work::Migrations(work) => return without_history(work.judge(seconds)),
-            Work::Advisory(work) => return without_history(work.judge(seconds)),
-            Work::RowLocks(work) => return without_history(work.judge(seconds)),
-            Work::Sequences(work) => return without_history(work.judge(seconds)),
+            Work::Lists(work) => work.evaluate(seconds),
+            Work::Registers(work) => work.evaluate(seconds),
+            Work::Bank(work) => return without_history(work.evaluate(seconds)),
+            Work::Unique(work) => return without_history(work.evaluate(seconds)),
+            Work::Indexes(work) => return without_history(work.evaluate(seconds)),
+            Work::Migrations(work) => return without_history(work.evaluate(seconds)),
+            Work::Advisory(work) => return without_history(work.evaluate(seconds)),
+            Work::RowLocks(work) => return without_history(work.evaluate(seconds)),
+            Work::Sequences(work) => return without_history(work.evaluate(seconds)),
         };
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();
         findings.extend(short);
-        let told = lists::told(&report.counters);
-        Judgement { told, findings, history: Some(edn::write(&history)) }
+        let summary = lists::summary(&report.counters);
+        Evaluation { summary, findings, history: Some(edn::write(&history)) }
     }
 }
 
-fn without_history((told, findings): (String, Vec<String>)) -> Judgement {
-    Judgement { told, findings, history: None }
+fn without_history((summary, findings): (String, Vec<String>)) -> Evaluation {
+    Evaluation { summary, findings, history: None }
 }

@@ -1,5 +1,5 @@
-//! The black box of the ordinary test run: every workload, the faults that find most, each a fixed number of times.
-//! `cargo xtask blackbox` runs all of it for longer.
+//! The consistency tests of CI: every workload under the most productive faults, each injected a
+//! fixed number of times. `cargo xtask blackbox` runs all faults, for longer.
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1, S2
 
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use consistency::{Cluster, Concurrency, Layout, Length, Nemesis, Plan, Report, Wiring, Workload};
 
-/// Of each workload in each run, at least. On a fast machine the faults take longer than these.
+/// The minimum commits per workload and run. On a fast machine the faults take longer than these
+/// commits.
 const COMMITS: u64 = 60;
 const COMMITS_WITHOUT_FAULTS: u64 = 150;
 
@@ -34,7 +35,8 @@ fn run_valid(plan: &Plan, cluster: Cluster) -> (Report, Cluster) {
     (report, cluster)
 }
 
-/// All transaction workloads at once, under so many faults of each nemesis in turn. The nodes are started for one that needs the most.
+/// Runs all transaction workloads under each nemesis in turn, with its number of faults. The nodes
+/// get the options of `started_for`, which must cover all of them.
 fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
     let mut cluster = Cluster::start(layout, started_for);
     for (nemesis, faults) in nemeses {
@@ -43,37 +45,37 @@ fn under(layout: Layout, started_for: Nemesis, nemeses: &[(Nemesis, u64)]) {
 }
 
 #[test]
-fn a_healthy_node_shows_no_anomaly() {
+fn single_node_is_consistent_without_faults() {
     under(Layout::One, Nemesis::None, &[(Nemesis::None, 0)]);
 }
 
 #[test]
-fn a_node_that_is_killed_or_not_reached_shows_no_anomaly() {
+fn single_node_is_consistent_under_kills_and_connection_resets() {
     under(Layout::One, Nemesis::Mixed, &[(Nemesis::Kill, 3), (Nemesis::Cut, 6)]);
 }
 
 #[test]
-fn a_node_whose_disk_is_slow_or_fails_shows_no_anomaly() {
+fn single_node_is_consistent_under_slow_and_failing_fsync() {
     under(Layout::One, Nemesis::Mixed, &[(Nemesis::SlowDisk, 2), (Nemesis::FailingDisk, 3)]);
 }
 
 #[test]
-fn query_processors_that_are_recycled_and_killed_show_no_anomaly() {
+fn single_node_is_consistent_under_query_processor_kills() {
     under(Layout::One, Nemesis::Storm, &[(Nemesis::Storm, 4)]);
 }
 
 #[test]
-fn three_nodes_that_are_killed_and_replaced_show_no_anomaly() {
+fn cluster_is_consistent_under_kills_and_node_replacement() {
     under(Layout::Three, Nemesis::Members, &[(Nemesis::Kill, 3), (Nemesis::Members, 2)]);
 }
 
 #[test]
-fn three_nodes_whose_clocks_are_off_and_that_suffer_everything_show_no_anomaly() {
+fn cluster_is_consistent_under_clock_jumps_and_mixed_faults() {
     under(Layout::Three, Nemesis::Mixed, &[(Nemesis::Clock, 7), (Nemesis::Mixed, 3)]);
 }
 
 #[test]
-fn two_regions_that_do_not_hear_each_other_show_no_anomaly() {
+fn regions_are_consistent_under_partitions() {
     under(Layout::Regions, Nemesis::Part, &[(Nemesis::Part, 2), (Nemesis::OneWay, 2)]);
 }
 
@@ -97,7 +99,7 @@ fn writes_resume_while_a_link_between_two_leaders_is_cut_one_way() {
 }
 
 #[test]
-fn switchovers_behind_an_endpoint_show_no_anomaly() {
+fn endpoint_clients_are_consistent_across_switchovers() {
     let plan = plan(Nemesis::Switchover, 3, &[Workload::Append, Workload::Bank]);
     let (report, _cluster) = run_valid(&plan, Cluster::for_switchovers(Layout::One, 3));
     assert_eq!(report.faults.1.len(), 3);
@@ -117,29 +119,31 @@ fn mixed_modes_lose_no_update_when_nodes_are_killed() {
 
 #[test]
 fn mixed_modes_lose_no_update_when_the_leader_is_paused_beyond_the_lock_lease() {
-    let cluster = Cluster::for_bad_days(Layout::Three, Nemesis::LongPause, Wiring::Loopback);
+    let cluster = Cluster::for_scenarios(Layout::Three, Nemesis::LongPause, Wiring::Loopback);
     in_mixed_modes(Nemesis::LongPause, 1, cluster);
 }
 
-/// The victim is the leader. On loopback, so that it is the same test for root and for others.
-fn bad_day(nemesis: Nemesis) {
+/// Runs one scenario with the leader as its victim. It uses loopback, so the test is the same with
+/// and without root.
+fn run_scenario(nemesis: Nemesis) {
     let plan = plan(nemesis, 1, &[Workload::Bank, Workload::Append]);
-    run_valid(&plan, Cluster::for_bad_days(Layout::Three, nemesis, Wiring::Loopback));
+    run_valid(&plan, Cluster::for_scenarios(Layout::Three, nemesis, Wiring::Loopback));
 }
 
 #[test]
-fn a_node_that_comes_back_with_old_data_is_refused_and_the_others_go_on() {
-    bad_day(Nemesis::OldData);
+fn node_with_outdated_data_exits_while_others_commit() {
+    run_scenario(Nemesis::OldData);
 }
 
 #[test]
-fn a_node_whose_clock_jumps_by_an_hour_ends_and_the_others_go_on() {
-    bad_day(Nemesis::ClockJump);
+fn node_with_clock_jump_exits_while_others_commit() {
+    run_scenario(Nemesis::ClockJump);
 }
 
-/// The black box is not blind to clocks: a node whose clock is beyond its `--max-clock-offset` reads stale, and it is seen.
+/// The negative control: a node whose clock is beyond its `--max-clock-offset` serves stale reads,
+/// and the checker reports them.
 #[test]
-fn clocks_off_by_more_than_nodes_are_told_are_noticed() {
+fn stale_reads_from_a_lagging_clock_are_noticed() {
     let report = consistency::stale_reads::provoke(3);
     let found = report.all_findings().filter(|finding| finding.contains("did not see it"));
     assert_eq!(found.count(), 3, "{report}");

@@ -5,7 +5,7 @@
 
 use super::canonical::Response;
 use super::compare::{FIRST_OWN_OID, hex};
-use super::wire::{Answer, Column, Complaint, Row};
+use super::wire::{Answer, Column, Diagnostic, Row};
 
 const NULL: &str = "\\N";
 /// Keeps white space away from the end of a line, where editors remove it.
@@ -62,7 +62,7 @@ impl Entry {
             None => {}
             Some(Err(reason)) => lines.push(line("binary-lost", [escape(reason)])),
             Some(Ok(Answer { error: Some(error), .. })) => {
-                lines.push(complaint_line("binary-error", error));
+                lines.push(diagnostic_line("binary-error", error));
             }
             Some(Ok(answer)) if Some(&answer.rows) == text_rows => {
                 lines.push(line("binary-same", []))
@@ -83,9 +83,9 @@ fn text_lines(answer: &Answer, lines: &mut Vec<String>) {
     lines.extend(answer.rows.iter().map(|row| row_line("row", row, |bytes| escape(bytes))));
     let copied = answer.copied.split_inclusive(|&byte| byte == b'\n');
     lines.extend(copied.map(|bytes| line("stdout", [escape(bytes)])));
-    lines.extend(answer.notices.iter().map(|notice| complaint_line("notice", notice)));
+    lines.extend(answer.notices.iter().map(|notice| diagnostic_line("notice", notice)));
     lines.extend(answer.tags.iter().map(|tag| line("tag", [escape(tag)])));
-    lines.extend(answer.error.iter().map(|error| complaint_line("error", error)));
+    lines.extend(answer.error.iter().map(|error| diagnostic_line("error", error)));
     if answer.state != IDLE {
         lines.push(line("state", [escape([answer.state])]));
     }
@@ -119,8 +119,8 @@ fn column_field(column: &Column) -> String {
     field
 }
 
-fn complaint_line(keyword: &str, complaint: &Complaint) -> String {
-    let Complaint { severity, code, message, detail, hint, position } = complaint;
+fn diagnostic_line(keyword: &str, diagnostic: &Diagnostic) -> String {
+    let Diagnostic { severity, code, message, detail, hint, position } = diagnostic;
     let optional = [("detail", detail), ("hint", hint), ("position", position)];
     let optional = optional
         .into_iter()
@@ -170,7 +170,7 @@ fn parse_line(line: &str, entries: &mut Vec<Entry>) -> Option<()> {
         ("binary-same", []) => *binary = Some(with_rows(text.as_ref().ok()?.rows.clone())),
         ("binary-none", []) => *binary = Some(with_rows(Vec::new())),
         ("binary-error", _) => {
-            let error = Some(parse_complaint(&fields)?);
+            let error = Some(parse_diagnostic(&fields)?);
             *binary = Some(Ok(Answer { error, ..Answer::default() }));
         }
         ("binary-lost", [reason]) => *binary = Some(Err(unescape_text(reason)?)),
@@ -186,9 +186,9 @@ fn parse_text_line(keyword: &str, fields: &[&str], answer: &mut Answer) -> Optio
         }
         ("row", _) => answer.rows.push(parse_row(fields, unescape)?),
         ("stdout", [bytes]) => answer.copied.extend(unescape(bytes)?),
-        ("notice", _) => answer.notices.push(parse_complaint(fields)?),
+        ("notice", _) => answer.notices.push(parse_diagnostic(fields)?),
         ("tag", [tag]) => answer.tags.push(unescape_text(tag)?),
-        ("error", _) => answer.error = Some(parse_complaint(fields)?),
+        ("error", _) => answer.error = Some(parse_diagnostic(fields)?),
         ("state", [state]) => [answer.state] = <[u8; 1]>::try_from(unescape(state)?).ok()?,
         _ => return None,
     }
@@ -210,25 +210,25 @@ fn parse_column(field: &str) -> Option<Column> {
     Some(Column { name: unescape_text(name)?, type_oid, modifier })
 }
 
-fn parse_complaint(fields: &[&str]) -> Option<Complaint> {
+fn parse_diagnostic(fields: &[&str]) -> Option<Diagnostic> {
     let [severity, code, message, optional @ ..] = fields else { return None };
-    let mut complaint = Complaint {
+    let mut diagnostic = Diagnostic {
         severity: unescape_text(severity)?,
         code: unescape_text(code)?,
         message: unescape_text(message)?,
-        ..Complaint::default()
+        ..Diagnostic::default()
     };
     for field in optional {
         let (name, value) = field.split_once('=')?;
         let place = match name {
-            "detail" => &mut complaint.detail,
-            "hint" => &mut complaint.hint,
-            "position" => &mut complaint.position,
+            "detail" => &mut diagnostic.detail,
+            "hint" => &mut diagnostic.hint,
+            "position" => &mut diagnostic.position,
             _ => return None,
         };
         *place = Some(unescape_text(value)?);
     }
-    Some(complaint)
+    Some(diagnostic)
 }
 
 fn unescape_text(field: &str) -> Option<String> {
@@ -290,8 +290,8 @@ mod tests {
         rows
     }
 
-    fn complaint() -> Complaint {
-        Complaint {
+    fn diagnostic() -> Diagnostic {
+        Diagnostic {
             severity: "ERROR".to_owned(),
             code: "22012".to_owned(),
             message: String::new(),
@@ -312,8 +312,8 @@ mod tests {
             ],
             rows: awkward_rows(),
             tags: vec!["SELECT 1".to_owned(), String::new()],
-            notices: vec![complaint(), Complaint::default()],
-            error: Some(complaint()),
+            notices: vec![diagnostic(), Diagnostic::default()],
+            error: Some(diagnostic()),
             copied: b"1\t2\n\n\xff".to_vec(),
             state: b'T',
         };
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn binary_answers_round_trip() {
         let with_rows = |rows| Ok(Answer { rows, ..Answer::default() });
-        let failed = Ok(Answer { error: Some(complaint()), ..Answer::default() });
+        let failed = Ok(Answer { error: Some(diagnostic()), ..Answer::default() });
         for text in [with_rows(Vec::new()), with_rows(awkward_rows())] {
             let lost = Err("connection reset".to_owned());
             for binary in [with_rows(Vec::new()), with_rows(awkward_rows()), failed.clone(), lost] {
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_lines_are_reported_by_number() {
+    fn parser_reports_malformed_lines_by_number() {
         for line in
             ["rows 1", "row \\q", "row \\x4", "binary 123", "columns x", "error ERROR", "tag"]
         {

@@ -1,10 +1,10 @@
-//! The canonical form of an answer: what is compared, without what varies between runs and servers.
+//! The canonical form of an answer, which omits everything that varies between runs and servers.
 //!
-//! Answers of both servers take this form as they arrive, and it is what the answer files hold. So a comparison with stored
-//! answers sees exactly what a live one sees.
+//! The answers of both servers are converted as they arrive, and the answer files hold this form. A
+//! comparison with stored answers therefore sees exactly the same data as a live one.
 
 use super::compare::{FIRST_OWN_OID, Outcome, orders_rows};
-use super::wire::{Answer, Complaint};
+use super::wire::{Answer, Diagnostic};
 
 /// PostgreSQL assigns OIDs from here on during its build or `initdb`, so they vary between installations.
 const FIRST_UNSTABLE_OID: u32 = 10_000;
@@ -64,7 +64,7 @@ pub fn binary(sql: &str, answer: Answer) -> Answer {
             } else if FLOAT_TYPES.contains(&column.type_oid) {
                 clear_nan_sign(bytes);
             } else if FLOAT_ARRAY_TYPES.contains(&column.type_oid) {
-                // A malformed array stays as it is from there on, and so differs.
+                // The rest of a malformed array is left unchanged, so it shows as a difference.
                 let _ = for_each_element(bytes, clear_nan_sign);
             }
         }
@@ -110,7 +110,7 @@ fn for_each_element(array: &mut [u8], visit: fn(&mut [u8])) -> Option<()> {
 }
 
 /// PostgreSQL finds some duplicate objects through a unique index of its catalog, and then shows a key with OIDs.
-fn mask_catalog_key(error: &mut Complaint) {
+fn mask_catalog_key(error: &mut Diagnostic) {
     if error.code != UNIQUE_VIOLATION || !error.message.contains("constraint \"pg_") {
         return;
     }
@@ -179,11 +179,11 @@ mod tests {
     #[test]
     fn keys_are_masked_only_for_catalog_indexes() {
         let detail = |index: &str| {
-            let error = Complaint {
+            let error = Diagnostic {
                 code: UNIQUE_VIOLATION.to_owned(),
                 message: format!("duplicate key value violates unique constraint \"{index}\""),
                 detail: Some("Key (a, b)=(21138, 7) already exists.".to_owned()),
-                ..Complaint::default()
+                ..Diagnostic::default()
             };
             text("", Answer { error: Some(error), ..Answer::default() })
                 .error

@@ -1,19 +1,19 @@
-//! Two answers to one statement, side by side.
+//! Compares two servers' answers to one statement.
 //!
-//! What a program can act on has to be equal: rows, columns, tags, notices, SQLSTATEs, positions. What only a person
-//! reads, the text of messages with details and hints, is counted apart.
+//! Everything that a program can act on must be equal: rows, columns, tags, notices, SQLSTATEs and
+//! error positions. Differences in the text of messages, details and hints are counted separately.
 
 use std::fmt;
 
-use super::wire::{Answer, Column, Complaint, Row};
+use super::wire::{Answer, Column, Diagnostic, Row};
 
 /// OIDs from here on belong to extensions and users, so they differ between servers.
 pub const FIRST_OWN_OID: u32 = 15_000;
 
-/// In what two answers differ.
+/// The part of an answer that differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A server closed the connection or said nothing.
+    /// A server closed the connection or timed out.
     Lost,
     Rows,
     Columns,
@@ -43,7 +43,7 @@ impl Kind {
     }
 }
 
-/// One difference, with both sides as a person reads them.
+/// One difference, with both sides formatted for display.
 #[derive(Clone, Debug)]
 pub struct Difference {
     pub kind: Kind,
@@ -51,10 +51,10 @@ pub struct Difference {
     pub quorate: String,
 }
 
-/// What a server answered, or why it did not.
+/// A server's answer, or the connection error.
 pub type Outcome = Result<Answer, String>;
 
-/// Compares what both answered to one statement in text format.
+/// Compares two answers in text format.
 pub fn compare(sql: &str, postgres: &Outcome, quorate: &Outcome) -> Vec<Difference> {
     let (left, right) = match (postgres, quorate) {
         (Ok(left), Ok(right)) => (left, right),
@@ -80,7 +80,7 @@ pub fn compare(sql: &str, postgres: &Outcome, quorate: &Outcome) -> Vec<Differen
         });
         let [postgres, quorate] = texts;
         let only_errors = left.tags.is_empty() != right.tags.is_empty();
-        // Where one succeeds and the other does not, the SQLSTATE tells.
+        // If only one server failed, `compare_errors` reports that as an SQLSTATE difference.
         if !only_errors || left.error.is_some() == right.error.is_some() {
             found.push(difference(Kind::Tag, postgres, quorate));
         }
@@ -126,7 +126,7 @@ fn compare_notices(left: &Answer, right: &Answer, found: &mut Vec<Difference>) {
             .zip(&right.notices)
             .all(|(one, two)| one.code == two.code && one.severity == two.severity);
     let [postgres, quorate] = [left, right].map(|answer| {
-        let notices: Vec<String> = answer.notices.iter().map(Complaint::to_string).collect();
+        let notices: Vec<String> = answer.notices.iter().map(Diagnostic::to_string).collect();
         notices.join("; ")
     });
     found.push(difference(if agree { Kind::Message } else { Kind::Notice }, postgres, quorate));
@@ -159,7 +159,7 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Rows in the order that means something: as they came where the statement orders them, else sorted.
+/// Sorts the rows, unless the statement specifies their order.
 fn arrange(sql: &str, rows: &[Row]) -> Vec<Row> {
     let mut rows = rows.to_vec();
     if !orders_rows(sql) {
@@ -168,7 +168,7 @@ fn arrange(sql: &str, rows: &[Row]) -> Vec<Row> {
     rows
 }
 
-/// Whether an ORDER BY stands outside of all parentheses and quotes.
+/// Whether the statement has an ORDER BY outside all parentheses and quotes.
 pub fn orders_rows(sql: &str) -> bool {
     let lower = sql.to_ascii_lowercase();
     let mut depth = 0_i32;
@@ -200,8 +200,8 @@ fn columns_agree(left: &[Vec<Column>], right: &[Vec<Column>]) -> bool {
         })
 }
 
-/// Whether two messages say the same.
-fn texts_agree(one: &Complaint, two: &Complaint) -> bool {
+/// Whether severity, message, detail and hint are equal.
+fn texts_agree(one: &Diagnostic, two: &Diagnostic) -> bool {
     one.severity == two.severity
         && one.message == two.message
         && one.detail == two.detail
@@ -235,7 +235,7 @@ fn show_columns(columns: &[Vec<Column>]) -> String {
     results.collect::<Vec<String>>().join(" / ")
 }
 
-/// The rows that one side has and the other has not, a few of them.
+/// Formats a few of the rows that only one side has, for each side.
 fn show_rows(left: &[Row], right: &[Row]) -> (String, String) {
     const MOST_SHOWN: usize = 4;
     let show = |rows: &[Row], others: &[Row]| {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn order_counts_where_it_is_asked_for() {
+    fn row_order_counts_only_with_top_level_order_by() {
         let (left, right) = (answer(&["a", "b"]), answer(&["b", "a"]));
         assert_eq!(kinds("select x from t", &left, &right), []);
         assert_eq!(kinds("select x from t order by x", &left, &right), [Kind::Rows]);
@@ -296,12 +296,12 @@ mod tests {
         assert!(compare_binary(&answer(&["a", "b"]), &answer(&["a", "b"])).is_none());
         let found = compare_binary(&answer(&["a", "b"]), &answer(&["a", "c"])).expect("differs");
         assert_eq!((found.postgres.as_str(), found.quorate.as_str()), ("62", "63"));
-        let failed = Ok(Answer { error: Some(Complaint::default()), ..Answer::default() });
+        let failed = Ok(Answer { error: Some(Diagnostic::default()), ..Answer::default() });
         assert!(compare_binary(&answer(&[]), &failed).is_some());
     }
 
     #[test]
-    fn own_oids_are_equal_and_texts_are_counted_apart() {
+    fn user_oids_are_ignored_and_message_text_is_its_own_kind() {
         let with_oid = |oid| {
             let mut outcome = answer(&[]);
             if let Ok(answer) = &mut outcome {
@@ -312,10 +312,10 @@ mod tests {
         assert_eq!(kinds("", &with_oid(16_400), &with_oid(90_000)), []);
         assert_eq!(kinds("", &with_oid(25), &with_oid(1043)), [Kind::Columns]);
         let with_error = |code: &str, message: &str| {
-            let error = Complaint {
+            let error = Diagnostic {
                 code: code.to_owned(),
                 message: message.to_owned(),
-                ..Complaint::default()
+                ..Diagnostic::default()
             };
             Ok(Answer { error: Some(error), ..Answer::default() })
         };

@@ -1,31 +1,33 @@
-//! The statements that are compared: one folder per area, in files of plain SQL.
+//! Reads the corpus: one folder of SQL files per area.
 //!
-//! A file is statements that end with `;`. Two things are added to plain SQL, both in comments, so that a file can be
-//! read and, without its tables, be given to psql:
+//! Statements end with `;`. There are two extensions, both written as comments, so that psql can
+//! run a file that has no value lists:
 //!
-//! - `--! let type = int4 // text // date` names a table of values. Each statement below that has `@type@` in it stands
-//!   for as many statements as there are values; with two names in it, for all pairs. A second `let` replaces the first.
+//! - `--! let type = int4 // text // date` defines a list of values. A later statement that
+//!   contains `@type@` is expanded once per value, or once per combination if it names several
+//!   lists. A second `let` replaces the first.
 //! - `--! two words` on the line before a statement sets flags of that statement; see [`Flags`].
 //!
-//! After a `COPY … FROM STDIN;` come its lines, and `\.` alone.
+//! The input lines of a `COPY … FROM STDIN;` follow it, and end with a line `\.`.
 
 use std::fs;
 use std::path::Path;
 
-/// More statements than this from one line are a mistake in its tables.
-const MOST_FROM_ONE: usize = 5_000;
+/// The most statements that one statement may expand to.
+const MAX_EXPANSIONS: usize = 5_000;
 
-/// What a line `--! …` says about the statement below it.
+/// The flags that a `--! …` line sets for the next statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// `text-only`: the statement is not run a second time for the binary format, because that would change something or answer differently.
+    /// `text-only`: skip the second run in binary format, which would have side effects or another
+    /// result.
     pub is_text_only: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct Statement {
     pub sql: String,
-    /// What a COPY reads.
+    /// The input of a COPY FROM STDIN.
     pub copy: Option<String>,
     pub flags: Flags,
     pub line: usize,
@@ -37,7 +39,7 @@ impl Statement {
         let sql = self.sql.to_ascii_lowercase();
         let reads =
             ["select", "values", "table", "with", "("].iter().any(|word| sql.starts_with(word));
-        // Two statements in one string are for the simple protocol only.
+        // Only the simple protocol accepts several statements in one string.
         let writes = ["nextval", "setval", "insert", "update ", "delete", "merge", " into ", ";"];
         reads && !self.flags.is_text_only && !writes.iter().any(|word| sql.contains(word))
     }
@@ -58,7 +60,8 @@ impl Script {
     }
 }
 
-/// Reads the areas below a folder, in order; `only` names those that are wanted, or `area/file`.
+/// Reads the files below `folder`, in order. A non-empty `only` selects areas, or files as
+/// `area/file`.
 pub fn read(folder: &Path, only: &[String]) -> Result<Vec<Script>, String> {
     let mut scripts = Vec::new();
     for area in names(folder)? {
@@ -96,7 +99,7 @@ pub fn names(folder: &Path) -> Result<Vec<String>, String> {
 
 pub fn parse(text: &str) -> Result<Vec<Statement>, String> {
     let mut statements = Vec::new();
-    let mut tables: Vec<(String, Vec<String>)> = Vec::new();
+    let mut lists: Vec<(String, Vec<String>)> = Vec::new();
     let mut flags = Flags::default();
     let mut pending = String::new();
     let mut begun = 0;
@@ -106,7 +109,7 @@ pub fn parse(text: &str) -> Result<Vec<Statement>, String> {
         if pending.is_empty() {
             if let Some(directive) = line.strip_prefix("--!") {
                 match directive.trim().strip_prefix("let ") {
-                    Some(table) => add_table(&mut tables, table)
+                    Some(list) => add_list(&mut lists, list)
                         .ok_or_else(|| format!("{line_number}: let name = value // value"))?,
                     None => flags = read_flags(directive, line_number)?,
                 }
@@ -130,10 +133,10 @@ pub fn parse(text: &str) -> Result<Vec<Statement>, String> {
             let body = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "\\.");
             body.map(|line| format!("{line}\n")).collect()
         });
-        for sql in expand(&sql, &tables) {
+        for sql in expand(&sql, &lists) {
             statements.push(Statement { sql, copy: copy.clone(), flags, line: begun });
         }
-        if statements.len() > MOST_FROM_ONE * 20 {
+        if statements.len() > MAX_EXPANSIONS * 20 {
             return Err(format!("{line_number}: too many statements"));
         }
         flags = Flags::default();
@@ -144,12 +147,12 @@ pub fn parse(text: &str) -> Result<Vec<Statement>, String> {
     Err(format!("{begun}: the statement has no end"))
 }
 
-fn add_table(tables: &mut Vec<(String, Vec<String>)>, text: &str) -> Option<()> {
+fn add_list(lists: &mut Vec<(String, Vec<String>)>, text: &str) -> Option<()> {
     let (name, values) = text.split_once('=')?;
     let name = format!("@{}@", name.trim());
     let values = values.split(" //").map(|value| value.trim().to_owned()).collect();
-    tables.retain(|(other, _)| *other != name);
-    tables.push((name, values));
+    lists.retain(|(other, _)| *other != name);
+    lists.push((name, values));
     Some(())
 }
 
@@ -169,12 +172,12 @@ fn reads_lines(sql: &str) -> bool {
     lower.starts_with("copy ") && lower.contains(" from stdin")
 }
 
-/// All combinations of the tables that a statement names.
-fn expand(sql: &str, tables: &[(String, Vec<String>)]) -> Vec<String> {
+/// Expands a statement for all combinations of the value lists that it names.
+fn expand(sql: &str, lists: &[(String, Vec<String>)]) -> Vec<String> {
     let mut all = vec![sql.to_owned()];
-    for (name, values) in tables.iter().filter(|(name, _)| sql.contains(name.as_str())) {
+    for (name, values) in lists.iter().filter(|(name, _)| sql.contains(name.as_str())) {
         let pairs = all.iter().flat_map(|sql| values.iter().map(|value| sql.replace(name, value)));
-        all = pairs.take(MOST_FROM_ONE).collect();
+        all = pairs.take(MAX_EXPANSIONS).collect();
     }
     all
 }
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_stand_for_all_combinations() {
+    fn value_lists_expand_to_all_combinations() {
         let text = "--! let a = 1 // 2\n--! let b = x // y\nselect @a@;\nselect @a@ @b@;\n";
         let found = statements(text);
         assert_eq!(
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_a_copy_belong_to_it() {
+    fn copy_input_is_attached_to_its_statement() {
         let parsed = parse("copy t from stdin;\n1;\n2\n\\.\nselect 1;\n").expect("well formed");
         assert_eq!(parsed.len(), 2);
         assert_eq!(parsed[0].copy.as_deref(), Some("1;\n2\n"));

@@ -1,12 +1,13 @@
-//! `cargo xtask diff-postgres`: thousands of statements on Quorate and on PostgreSQL 16, and where the answers differ.
+//! `cargo xtask diff-postgres`: runs the corpus on Quorate and on PostgreSQL 16, and reports the
+//! differences.
 //!
 //! The statements are in `tests/differential/corpus`, a folder per area, and PostgreSQL's answers to them are in
 //! `tests/differential/answers`. `--stored` compares Quorate with those. The live run asks PostgreSQL instead, and checks
 //! that the stored answers are current. Both compare the same canonical form with the same code.
 //!
-//! A difference is fixed, or it is listed with its reason in `tests/differential/known.toml` and explained in
-//! `docs/reference/postgres-differences.md`. The command fails when an area is less equal than `tests/differential/rates.toml` says
-//! it was.
+//! Each difference must be listed with its reason in `tests/differential/known.toml`, and explained
+//! in `docs/reference/postgres-differences.md`. The command also fails if an area's pass rate falls
+//! below the one in `tests/differential/rates.toml`.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -23,7 +24,7 @@ use crate::report::{Finding, Report};
 use crate::servers::{Instance, Servers};
 use crate::{random, runner, tiny_thresholds};
 
-/// A rate may be so much lower than recorded before it fails: rates are written with two digits.
+/// How far a rate may fall below the recorded one, which is rounded to two decimals.
 const TOLERANCE_PERCENT: f64 = 0.01;
 
 #[derive(Args)]
@@ -88,7 +89,7 @@ fn run_comparison(options: &Options) -> Result<(), String> {
     if options.stored {
         let expected = answers.read(&scripts)?;
         let actual = runner::on_quorate(&scripts, &start_quorate(options, server_count)?)?;
-        return judge(options, &folder, &known, &scripts, &expected, &actual);
+        return report_differences(options, &folder, &known, &scripts, &expected, &actual);
     }
     let postgres = start_postgres(options)?;
     let quorate = start_quorate(options, server_count)?;
@@ -99,7 +100,7 @@ fn run_comparison(options: &Options) -> Result<(), String> {
     });
     let (reference, actual) = (reference?, actual?);
     let results = [
-        judge(options, &folder, &known, &scripts, &reference.responses, &actual),
+        report_differences(options, &folder, &known, &scripts, &reference.responses, &actual),
         answers.check(&scripts, &reference),
     ];
     let errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
@@ -123,7 +124,7 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
 }
 
 /// Prints the differences, and checks them against `known.toml` and `rates.toml`.
-fn judge(
+fn report_differences(
     options: &Options,
     folder: &Path,
     known: &[Known],
@@ -158,14 +159,14 @@ fn judge(
     if unlisted > 0 {
         return Err(format!("{unlisted} differences are neither fixed nor listed in known.toml"));
     }
-    // A part of an area says nothing about the area's rate.
+    // Single files do not give the pass rate of their area.
     if options.only.iter().any(|name| name.contains('/')) {
         return Ok(());
     }
     check_rates(&report, folder, options.record)
 }
 
-/// Holds the rates against the recorded ones.
+/// Compares the pass rates with the recorded ones; with `record`, stores the higher of each.
 fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), String> {
     let mut rates = Rates::read(folder)?;
     let mut worse = Vec::new();
@@ -180,11 +181,7 @@ fn check_rates(report: &Report, folder: &Path, record: bool) -> Result<(), Strin
     if record {
         rates.write(folder)?;
     }
-    if worse.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("less equal than before: {}", worse.join(", ")))
-    }
+    if worse.is_empty() { Ok(()) } else { Err(format!("pass rates fell: {}", worse.join(", "))) }
 }
 
 fn differences(sql: &str, postgres: &Response, quorate: &Response) -> Vec<Difference> {

@@ -1,7 +1,7 @@
-//! Differences that are meant, each with its reason, and the pass rates that were reached.
+//! The known differences, each with its reason, and the recorded pass rates.
 //!
-//! `tests/differential/known.toml` lists the differences and `tests/differential/rates.toml` the rates. An entry that
-//! matches nothing any more is reported: the list only shrinks by being looked at.
+//! `tests/differential/known.toml` lists the differences and `tests/differential/rates.toml` the
+//! rates. An entry that no longer matches anything is an error, so fixed differences get removed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,7 @@ struct File {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
-    /// The statement; `*` stands for anything.
+    /// A pattern for the statement, in which `*` matches any text.
     pub statement: String,
     /// The areas it is expected in; empty means all.
     #[serde(default)]
@@ -46,7 +46,7 @@ pub fn read(folder: &Path) -> Result<Vec<Known>, String> {
     Ok(file.known)
 }
 
-/// Percent of statements that are equal, by area; what is reached must not be lost.
+/// The percentage of statements with equal answers, by area. It must not fall.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Rates {
     #[serde(flatten)]
@@ -76,7 +76,8 @@ impl Rates {
     }
 }
 
-/// Whether a text has the form of a pattern in which `*` stands for anything; case and white space aside.
+/// Matches `text` against a pattern in which `*` matches any text, ignoring case and the amount of
+/// white space.
 fn matches(pattern: &str, text: &str) -> bool {
     let plain =
         |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_anything() {
+    fn pattern_star_matches_any_text() {
         assert!(matches("select 1", "SELECT  1"));
         assert!(!matches("select 1", "select 12"));
         assert!(matches("select *(x)*", "select f(x), 2"));

@@ -1,8 +1,9 @@
-//! `cargo xtask diff-postgres --random`: random schemas, rows and queries, until the time is over.
+//! `cargo xtask diff-postgres --random`: random schemas, rows and queries, for a given time.
 //!
-//! Work is divided into rounds. A round has a seed of its own, makes its tables from it on both servers and runs a fixed
-//! number of queries; so a finding is replayed by its round alone, whatever ran before it. Some queries run on both servers
-//! and are compared, others run on Quorate only and are judged by the oracles of SQLancer.
+//! Work is divided into rounds. Each round creates tables on both servers from its own seed and
+//! runs a fixed number of queries, so one round is enough to replay a finding. Some queries are
+//! compared between the servers; the others run only on Quorate and are checked by SQLancer's
+//! oracles.
 
 mod changes;
 mod generate;
@@ -22,9 +23,10 @@ use super::servers::Servers;
 use super::side::Side;
 use super::wire::{Answer, Row};
 
-/// Queries of one round. Rounds are short, so that a replay is.
+/// Rounds are short, so that replays are too.
 const QUERIES_PER_ROUND: u32 = 250;
-/// Of a hundred checks, so many ask PostgreSQL; the others ask Quorate in two ways.
+/// The percentage of checks that compare with PostgreSQL. The others use an oracle on Quorate
+/// alone.
 const DIFFERENTIAL_PERCENT: u32 = 70;
 const NUMERIC_OID: u32 = 1_700;
 const INTERNAL_ERROR: &str = "XX000";
@@ -50,25 +52,25 @@ pub struct Options {
     /// The seed of the first round; the next rounds have the following numbers. Otherwise it is taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// End after so many rounds.
+    /// Stop after this many rounds.
     #[arg(long, default_value_t = u64::MAX)]
     rounds: u64,
     /// Random rounds that run at the same time, or Quorate servers that share the corpus.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub jobs: u32,
-    /// End after so many findings.
+    /// Stop after this many findings.
     #[arg(long, default_value_t = 20)]
     findings: usize,
 }
 
-/// What all jobs share.
+/// The counters and findings that all jobs share.
 struct Progress {
     next_round: AtomicU64,
     queries: AtomicU64,
-    /// Differential queries that failed alike on both servers: they check little, so they ought to be few.
+    /// Differential queries that PostgreSQL rejected. They check little, so there should be few.
     refused: AtomicU64,
     findings: Mutex<Vec<String>>,
-    /// Why a job could not go on.
+    /// The first error that stopped a job.
     stopped: Mutex<Option<String>>,
 }
 
@@ -83,7 +85,7 @@ impl Progress {
 }
 
 pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
-    let seed = options.seed.unwrap_or_else(seed_of_the_clock);
+    let seed = options.seed.unwrap_or_else(seed_from_clock);
     println!("seed {seed}");
     let begun = Instant::now();
     let limit = Duration::from_secs(options.seconds);
@@ -123,7 +125,7 @@ pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
     }
 }
 
-fn seed_of_the_clock() -> u64 {
+fn seed_from_clock() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(1, |elapsed| elapsed.as_secs())
 }
@@ -203,7 +205,8 @@ impl Round<'_> {
         if left.as_ref().is_ok_and(|answer| answer.error.is_some()) {
             self.progress.refused.fetch_add(1, Ordering::Relaxed);
         }
-        // PostgreSQL's planner has defects of its own ("failed to build any 4-way joins"): they measure nothing.
+        // PostgreSQL's planner has bugs too ("failed to build any 4-way joins"); such queries are
+        // skipped.
         let is_internal = left.as_ref().is_ok_and(|answer| {
             answer.error.as_ref().is_some_and(|error| error.code == INTERNAL_ERROR)
         });
@@ -211,7 +214,7 @@ impl Round<'_> {
             return;
         }
         let found = compare(sql, &left, &right);
-        // Where an error points, and its words, is what the corpus is for.
+        // Error positions and message texts are left to the corpus.
         let is_wrong =
             |name: &str| matches!(name, "lost" | "rows" | "sqlstate" | "tag" | "columns");
         if let Some(difference) = found.iter().find(|one| is_wrong(one.kind.name())) {
@@ -242,7 +245,8 @@ impl Round<'_> {
     }
 }
 
-/// Numbers without zeros at their end, and zeros without a sign, since which of two equal numbers a grouping shows is left open.
+/// Removes trailing zeros and the sign of zero, because SQL does not specify which of two equal
+/// numbers represents a group.
 fn normal(outcome: Outcome) -> Outcome {
     outcome.map(|mut answer| {
         let is_numeric: Vec<bool> = answer
@@ -250,7 +254,7 @@ fn normal(outcome: Outcome) -> Outcome {
             .first()
             .map(|columns| columns.iter().map(|column| column.type_oid == NUMERIC_OID).collect())
             .unwrap_or_default();
-        // Whether a modifier is known depends on what PostgreSQL folds away while it plans.
+        // Whether PostgreSQL reports a type modifier depends on its constant folding.
         for column in answer.columns.iter_mut().flatten() {
             column.modifier = -1;
         }
@@ -278,14 +282,14 @@ fn normal(outcome: Outcome) -> Outcome {
     })
 }
 
-/// Rows in a form in which equal results are equal.
+/// The normalized rows, sorted.
 fn normal_rows(answer: &Answer) -> Vec<Row> {
     let mut rows = normal(Ok(answer.clone())).map(|answer| answer.rows).unwrap_or_default();
     rows.sort();
     rows
 }
 
-/// The memory of a process, now and at most, as the kernel tells it.
+/// The current and peak resident memory of a process.
 pub fn peak_memory(process: u32) -> Option<String> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let field = |name: &str| {

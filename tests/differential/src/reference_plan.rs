@@ -1,7 +1,8 @@
 //! `cargo xtask reference-plan`: generated queries under the normal plan and under `quorate.reference_plan`.
 //!
-//! The reference plan runs a query as it is written, so a difference is a fault of a rewrite, an access path or a join
-//! method. An error that only the normal plan raises counts too. A round depends on nothing but its seed.
+//! The reference plan runs a query as it is written, so a difference is a bug in a rewrite, an
+//! access path or a join method. An error that only the normal plan raises is a difference too. A
+//! round depends only on its seed.
 
 mod queries;
 mod rules;
@@ -30,14 +31,16 @@ const INTERNAL_ERROR: &str = "XX000";
 const QUERIES_PER_ROUND: u32 = 120;
 /// Queries between two changes of the planner's settings.
 const QUERIES_PER_SETTINGS: u32 = 15;
-/// Tables this small would otherwise always get the same methods.
+/// Settings that are toggled at random, because tables this small would otherwise always get the
+/// same plans.
 const METHODS: [&str; 4] =
     ["enable_seqscan", "enable_hashjoin", "enable_hashagg", "enable_material"];
-/// New York has a daylight saving gap among the values.
+/// The generated timestamps include one in New York's daylight saving gap.
 const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
-/// A query that the reference plan refuses checks nothing. More of them than this mean that the generator is broken.
+/// A query that fails under the reference plan checks nothing. A higher share of such queries means
+/// that the generator is broken.
 const MAXIMUM_REFUSED_PERCENT: u64 = 15;
-/// A run of so many rounds fails if the planner never applied one of the rules.
+/// A run of at least this many rounds fails if one of the rules was never applied.
 const ROUNDS_FOR_ALL_RULES: u64 = 10;
 
 #[derive(Args)]
@@ -45,10 +48,10 @@ pub struct Options {
     /// The seed of the first round; the next rounds have the following numbers.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// End after so many rounds.
+    /// Stop after this many rounds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
-    /// End after the round that reaches so many findings.
+    /// Stop after the round that reaches this many findings.
     #[arg(long, default_value_t = 20)]
     findings: u64,
     /// The quorate program; otherwise it is built.
@@ -60,7 +63,7 @@ pub struct Options {
     /// Start Quorate with tiny thresholds for spilling, batches and caches, drawn from this seed.
     #[arg(long, value_name = "SEED")]
     tiny_thresholds: Option<NonZeroU64>,
-    /// Print the queries that the reference plan refuses.
+    /// Print the queries that fail under the reference plan.
     #[arg(long)]
     refused: bool,
 }
@@ -305,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_determines_its_queries() {
+    fn queries_are_deterministic_for_a_seed() {
         let queries = |seed| {
             let schema = Schema::draw(seed, &mut StdRng::seed_from_u64(seed));
             let mut generator = Generator::new(&schema, StdRng::seed_from_u64(seed));

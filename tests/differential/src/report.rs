@@ -1,4 +1,4 @@
-//! What a comparison found, for people and as JSON.
+//! The results of a corpus comparison, as text and as JSON.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub struct Finding {
     pub place: String,
     pub sql: String,
     pub differences: Vec<Difference>,
-    /// Why it is meant, if it is listed.
+    /// The reason from `known.toml`, if the difference is listed.
     pub reason: Option<String>,
 }
 
@@ -29,14 +29,14 @@ pub struct Count {
     pub statements: usize,
     /// Statements that differ in more than text.
     pub differing: usize,
-    /// Of those, the listed ones.
+    /// The differing statements that `known.toml` lists.
     pub listed: usize,
     /// Statements that differ in the text of a message and in nothing else.
     pub texts: usize,
 }
 
 impl Count {
-    /// Percent that is equal, text aside.
+    /// The percentage of statements that are equal apart from message texts.
     pub fn rate(self) -> f64 {
         percent(self.statements - self.differing, self.statements)
     }
@@ -76,7 +76,7 @@ impl Report {
         })
     }
 
-    /// Every difference, and below them the table of areas.
+    /// Prints every difference, followed by the table of areas.
     pub fn print(&self, with_listed: bool) {
         for finding in &self.findings {
             if finding.reason.is_some() && !with_listed {

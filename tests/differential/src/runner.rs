@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_is_in_one_share_and_shares_are_balanced() {
+    fn divide_assigns_each_file_once_and_balances_costs() {
         assert_eq!(divide(&[1, 6, 2, 3], 2), [vec![1], vec![0, 2, 3]]);
         assert_eq!(divide(&[1, 6, 2, 3], 1), [vec![0, 1, 2, 3]]);
     }

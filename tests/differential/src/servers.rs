@@ -1,4 +1,4 @@
-//! The servers that are compared: those given by their addresses, or ones of our own.
+//! The servers that are compared: existing ones given by URL, or child processes.
 //!
 //! `tests/setup` finds PostgreSQL 16, or installs it once. PostgreSQL refuses to run as root, so root starts it as
 //! another user.
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use super::random::peak_memory;
 use super::wire::{Address, Connection};
 
-/// How long a server may take to answer for the first time.
+/// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// One server of each kind.
@@ -28,10 +28,10 @@ pub struct Servers {
     pub quorate: Instance,
 }
 
-/// A server that answers. One that was started here stops when this is dropped.
+/// A running server. One that was started here stops when this is dropped.
 pub struct Instance {
     pub address: Address,
-    // The process ends before its folder goes away: a tuple is dropped in order.
+    // A tuple drops in order, so the process stops before its folder is removed.
     started: Option<(Server, TempDir)>,
 }
 
@@ -142,7 +142,7 @@ fn distinct_ports() -> Result<[u16; 3], String> {
 /// The folder of PostgreSQL's programs, installed on first use.
 fn programs() -> Result<PathBuf, String> {
     let mut find = Command::new(workspace::root().join("tests/setup"));
-    // What it says while it installs is for the person who waits.
+    // Show the installer's progress.
     find.args(["--path", "postgres-16"]).stderr(Stdio::inherit());
     let answer = output(&mut find, "tests/setup")?;
     Ok(PathBuf::from(answer.trim()))

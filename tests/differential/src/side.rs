@@ -3,7 +3,7 @@
 use super::compare::Outcome;
 use super::wire::{Address, Answer, Connection};
 
-/// One connection, opened again when it is lost.
+/// One connection, which is reopened after it is lost.
 pub struct Side {
     address: Address,
     schema: String,
@@ -27,7 +27,8 @@ impl Side {
             "set timezone = 'UTC'".to_owned(),
             "set datestyle = 'ISO, MDY'".to_owned(),
             "set intervalstyle = 'postgres'".to_owned(),
-            // PostgreSQL 16 keeps rows of a lateral subquery under fewer columns than they depend on, and then drops rows.
+            // PostgreSQL 16's Memoize omits parameters of some lateral subqueries from its cache
+            // key, and then loses rows.
             "set enable_memoize = off".to_owned(),
             "set statement_timeout = '30s'".to_owned(),
             format!("set search_path = {schema}"),
@@ -66,7 +67,8 @@ impl Side {
 
     pub fn clean(&mut self) {
         if let Some(connection) = &mut self.connection {
-            // Leftovers are in nobody's way; the next run removes them too.
+            // Errors are ignored: leftover objects do no harm, and the next run drops the schema
+            // too.
             let _ = connection.simple("rollback", None);
             // Temporary tables would otherwise outlive the connection for a moment.
             let _ = connection.simple("discard all", None);

@@ -1,4 +1,4 @@
-//! `--tiny-thresholds`: starts Quorate so that a few rows take the paths of large data.
+//! `--tiny-thresholds`: starts Quorate so that a few rows exercise the code paths for large data.
 
 use std::num::NonZeroU64;
 
@@ -26,7 +26,7 @@ impl Options {
         ]
     }
 
-    /// Adds to a failure what its replay needs.
+    /// Adds the flag that replays the run to a failure message.
     pub fn explain(&self, failure: String) -> String {
         match self.tiny_thresholds {
             Some(seed) => format!("{failure}\nreplay with --tiny-thresholds {seed}"),

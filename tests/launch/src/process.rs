@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-/// How long a server may take to end when asked to; then it is killed.
+/// How long a server may take to stop after its signal, before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// A process of ours, ended when dropped.
+/// A child process that receives the signal `stop` when this is dropped.
 pub struct Server {
     child: Child,
     stop: Signal,
@@ -28,7 +28,6 @@ impl Server {
         Ok(Server { child, stop })
     }
 
-    /// The process's number.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -38,7 +37,7 @@ impl Server {
         self.child.try_wait().ok().flatten()
     }
 
-    /// SIGKILL; returns when the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -47,7 +46,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The number of a process that is gone may be another's by now.
+        // The id of an exited process may have been reused, so it must not be signalled.
         if !matches!(self.child.try_wait(), Ok(None)) {
             return;
         }
@@ -63,17 +62,17 @@ impl Drop for Server {
     }
 }
 
-/// Runs a program to its end; its trimmed output, or its complaint.
-pub fn output(command: &mut Command, who: &str) -> Result<String, String> {
-    let output = command.output().map_err(|error| format!("{who}: {error}"))?;
+/// Runs a command and returns its trimmed stdout. An error starts with `name` and includes stderr.
+pub fn output(command: &mut Command, name: &str) -> Result<String, String> {
+    let output = command.output().map_err(|error| format!("{name}: {error}"))?;
     let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if output.status.success() {
         return Ok(text);
     }
-    // sysbench complains on its standard output.
-    let complaint = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
-    let complaint = String::from_utf8_lossy(complaint);
-    Err(format!("{who}: {}: {}", output.status, complaint.trim()))
+    // sysbench prints its errors to stdout.
+    let message = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
+    let message = String::from_utf8_lossy(message);
+    Err(format!("{name}: {}: {}", output.status, message.trim()))
 }
 
 /// A port that was free a moment ago.
@@ -82,12 +81,12 @@ pub fn free_port() -> Result<u16, String> {
     Ok(listener.local_addr().map_err(|error| format!("port: {error}"))?.port())
 }
 
-/// User and group `postgres`, if we are root.
+/// The ids of the user `postgres` and its group, if this process is root.
 pub fn server_user() -> Result<Option<(u32, u32)>, String> {
     instead_of_root("postgres")
 }
 
-/// That user and its group, if we are root.
+/// The ids of the user `name` and its group, if this process is root.
 pub fn instead_of_root(name: &str) -> Result<Option<(u32, u32)>, String> {
     if !geteuid().is_root() {
         return Ok(None);

@@ -14,8 +14,8 @@ pub fn root() -> PathBuf {
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
-    // What cargo says about this program to this program is no business of a cargo below it: build scripts that ask for
-    // such a variable would run again whenever a person and this program build in turn.
+    // Remove the variables that cargo set for this program. Build scripts watch some of them, and
+    // would run again whenever builds from a shell and from here alternate.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
@@ -55,9 +55,9 @@ pub fn test_program(package: &str, options: &[&str]) -> Result<PathBuf, String> 
     Ok(target_folder().join("debug").join(package))
 }
 
-/// Where cargo puts what it builds.
+/// Cargo's target directory.
 pub fn target_folder() -> PathBuf {
-    // A relative target folder means relative to where cargo was called, which was the root.
+    // A relative `CARGO_TARGET_DIR` is relative to the root, where [`cargo`] runs.
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 

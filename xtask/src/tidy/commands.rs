@@ -1,6 +1,6 @@
-//! Commands of documents that run tests find tests: `cargo test -p PACKAGE [--test FILE] [NAME]`.
+//! Every `cargo test -p PACKAGE [--test FILE] [NAME]` in a document must match a test.
 //!
-//! A command that finds nothing succeeds, and its document claims what nobody checks.
+//! Cargo succeeds when a filter matches nothing, so an outdated command would seem to pass.
 
 use super::{Finding, SourceFile};
 
@@ -11,7 +11,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.has_ending("md")) {
         for (line, text) in file.lines() {
-            // A command ends with its code, with a comment, or where its program's own arguments begin.
+            // A command ends at a backtick or at a shell comment.
             let commands = text.split(BEGINS).skip(1);
             for command in commands.filter_map(|rest| rest.split(['`', '#']).next()) {
                 if let Err(why) = find(command, files) {
@@ -28,7 +28,7 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     let mut words = command.split_whitespace().take_while(|word| *word != "--");
     let package = words.next().unwrap_or_default();
     if package.chars().all(char::is_uppercase) {
-        // A place to be filled in.
+        // An upper-case name is a placeholder.
         return Ok(());
     }
     let line = format!("name = \"{package}\"");
@@ -62,7 +62,7 @@ fn find(command: &str, files: &[SourceFile]) -> Result<(), String> {
     }
 }
 
-/// A test's name is that of its module and of its function; a part of it is enough.
+/// Like cargo's filter, matches a substring of a module path or of a function name.
 fn has_test(source: &SourceFile, name: &str) -> bool {
     let is_test = |line: &str| {
         let rest = line.trim_start().trim_start_matches("async ").strip_prefix("fn ");
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_find_tests_pass() {
+    fn commands_that_match_tests_pass() {
         let text = "`cargo test -p role`, `SEED=1 cargo test -p role crash`, `cargo test -p CRATE`\n\
                     cargo test -p role --test wire w1_   # why\n\
                     `cargo test -p role --test many w2 -- --nocapture whatever`\n";
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_find_nothing_are_found() {
+    fn commands_that_match_no_test_are_reported() {
         for (command, why) in [
             ("cargo test -p rolle", "no package rolle"),
             ("cargo test -p role --test wires", "role/tests/wires has no tests"),

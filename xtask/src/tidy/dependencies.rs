@@ -1,4 +1,5 @@
-//! Who may import whom, and that every library from outside has its line in the decision log.
+//! The allowed dependencies between crates. Every external crate also needs a row in the decision
+//! record.
 //!
 //! ```text
 //! libs ◀── sql ◀── query processor ─┐
@@ -7,8 +8,8 @@
 //!                       archive
 //! ```
 //!
-//! A role never imports another role; they meet through the types and traits of `libs/protocol`. What a crate imports only
-//! for its tests is held to the same directions.
+//! A role never imports another role; roles communicate through the types and traits of
+//! `libs/protocol`. The same rules apply to dev-dependencies.
 
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ use super::{Finding, SourceFile};
 const RULE: &str = "dependency";
 const DECISION: &str = "docs/internals/decisions/dependencies.md";
 
-/// What a crate is, by its folder.
+/// The architectural layer of a crate, determined by its folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Layer {
     Library,
@@ -32,12 +33,12 @@ enum Layer {
     Client,
     /// Subcommands of the binary that use the types of the server.
     Command,
-    /// Published by itself, so it imports nothing of ours.
+    /// Published separately, so it imports no workspace crate.
     Driver,
     Node,
     Simulation,
     BlackBox,
-    /// Black-box runs whose histories the simulation's checkers judge.
+    /// Black-box runs, whose histories the simulation's checkers validate.
     Consistency,
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
@@ -72,12 +73,12 @@ fn layer(folder: &str) -> Option<Layer> {
     })
 }
 
-/// The whole rule, as a table: what may import what.
+/// Whether a crate in the layer `importer` may depend on one in `imported`.
 fn may_import(importer: Layer, imported: Layer) -> bool {
     match importer {
         Layer::Library | Layer::Role => imported == Layer::Library,
         Layer::BlackBox => matches!(imported, Layer::Library | Layer::Driver),
-        // One way to connect serves all of them.
+        // Clients may share code with each other.
         Layer::Client => matches!(imported, Layer::Library | Layer::Client),
         Layer::Engine => matches!(imported, Layer::Library | Layer::Engine),
         Layer::Cluster => matches!(imported, Layer::Library | Layer::Role),
@@ -136,7 +137,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
                 Some(path) => {
                     let imported = within(path).and_then(|folder| layer(&folder));
                     if !imported.is_some_and(|imported| may_import(importer, imported)) {
-                        let message = format!("a crate in {folder} must not know `{name}`");
+                        let message = format!("a crate in {folder} must not depend on `{name}`");
                         findings.push(Finding::new(&manifest, line, RULE, message));
                     }
                 }
@@ -151,7 +152,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Where a manifest names a dependency; its first line if it is not found.
+/// The line on which a manifest names a dependency, or 1 if it is not found.
 fn line_of(files: &[SourceFile], manifest: &str, name: &str) -> usize {
     let file = files.iter().find(|file| file.path == manifest);
     let mut lines = file.into_iter().flat_map(SourceFile::lines);
@@ -181,10 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn roles_meet_only_in_libraries() {
+    fn roles_may_import_only_libraries() {
         assert!(import("storage", "libs/protocol").is_empty());
         assert!(import("adjudicator", "libs/coordinator").is_empty());
-        assert_eq!(import("storage", "journal"), ["a crate in storage must not know `it`"]);
+        assert_eq!(import("storage", "journal"), ["a crate in storage must not depend on `it`"]);
         assert_eq!(import("gateway", "query-processor").len(), 1);
         assert_eq!(import("storage", "sql/planner").len(), 1);
         assert_eq!(import("libs/types", "sql/catalog").len(), 1);
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn node_and_simulation_link_everything_but_each_other() {
+    fn node_and_simulation_may_import_roles_but_not_each_other() {
         assert!(import("node", "journal").is_empty());
         assert!(import("tests/simulation/model", "adjudicator").is_empty());
         assert_eq!(import("node", "tests/simulation/model").len(), 1);
@@ -200,14 +201,14 @@ mod tests {
     }
 
     #[test]
-    fn a_library_from_outside_needs_its_line() {
+    fn external_crate_needs_a_row_in_the_decision_record() {
         assert!(findings("storage", serde_json::json!({ "name": "bytes" })).is_empty());
         let found = findings("storage", serde_json::json!({ "name": "leftpad" }));
         assert_eq!(found, [format!("`leftpad` has no line in {DECISION}")]);
     }
 
     #[test]
-    fn a_new_folder_needs_a_layer() {
+    fn crate_in_unknown_folder_is_reported() {
         assert_eq!(import("cellar", "libs/types"), ["this folder has no layer in the rules"]);
     }
 }

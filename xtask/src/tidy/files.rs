@@ -1,16 +1,16 @@
-//! The texts that the rules look at.
+//! Reads the source files that the rules check.
 
 use std::fs;
 use std::path::Path;
 
-/// Folders that hold nothing written by hand.
+/// Folders of generated or third-party files.
 const SKIPPED_FOLDERS: &[&str] =
     &["target", ".git", "node_modules", "__pycache__", ".venv", "venv", "quorate-data"];
-/// Endings of the files that are read.
+/// The extensions of the files that are read.
 const ENDINGS: &[&str] = &["rs", "md", "py", "sh", "toml"];
-/// A larger file is data, not text that somebody wrote.
+/// A larger file is data, not source text.
 const LARGEST_FILE_BYTES: u64 = 4 << 20;
-/// Deeper folders than this are a loop of links.
+/// Deeper nesting indicates a cycle.
 const DEEPEST_FOLDER: usize = 32;
 
 /// A file's path relative to the root, with `/`, and its text.
@@ -35,7 +35,7 @@ impl SourceFile {
         self.text.lines().enumerate().map(|(index, line)| (index + 1, line))
     }
 
-    /// Whether the whole file is tests, by where it lies or what it is called.
+    /// Whether the whole file is test code, judging by its path.
     pub fn is_test(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or(&self.path);
         self.path.starts_with("tests/") && !self.path.starts_with("tests/simulation/")
@@ -48,7 +48,7 @@ impl SourceFile {
     }
 }
 
-/// Reads everything below `root` that the rules look at, in order of path.
+/// Reads all source files below `root`, in order of path.
 pub fn read(root: &Path) -> Result<Vec<SourceFile>, String> {
     let mut files = Vec::new();
     walk(root, "", 0, &mut files)?;
@@ -78,7 +78,7 @@ fn walk(
             && name.rsplit_once('.').is_some_and(|(_, ending)| ENDINGS.contains(&ending))
             && entry.metadata().is_ok_and(|metadata| metadata.len() <= LARGEST_FILE_BYTES)
         {
-            // A file that goes away while we look, or is no text, is nobody's offence.
+            // Skip a file that was removed meanwhile or is not UTF-8.
             if let Ok(text) = fs::read_to_string(entry.path()) {
                 files.push(SourceFile { path, text });
             }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_found_and_folders_of_products_are_not() {
+    fn walk_skips_build_output_and_unknown_extensions() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         for (path, text) in [("a/b.rs", "x"), ("target/c.rs", "x"), ("d.bin", "x"), ("e.md", "x")] {
             let path = folder.path().join(path);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_are_told_by_place_and_name() {
+    fn test_files_are_recognized_by_path() {
         for path in ["tests/src/lib.rs", "a/tests/b.rs", "a/src/b/tests.rs", "a/src/b_tests.rs"] {
             assert!(SourceFile::new(path, "").is_test(), "{path}");
         }

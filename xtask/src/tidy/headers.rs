@@ -1,4 +1,4 @@
-//! Every Rust file opens with `//!`: what it is.
+//! Every Rust file starts with a `//!` comment that says what it contains.
 
 use super::{Finding, SourceFile};
 

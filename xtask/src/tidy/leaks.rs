@@ -1,6 +1,7 @@
-//! Product code gives every allocation an owner.
+//! Product code must not leak memory on purpose.
 //!
-//! What is leaked to get a `'static` reference stays until the process ends, however often a user's input asks for more.
+//! Memory that is leaked to get a `'static` reference stays until the process ends, and user input
+//! could repeat that without limit.
 
 use super::{Finding, SourceFile};
 
@@ -14,7 +15,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for file in files.iter().filter(is_product) {
-        // Unit tests stand at the end of their file.
+        // Unit tests are at the end of their file.
         for (line, text) in file.lines().take_while(|(_, text)| text.trim() != "#[cfg(test)]") {
             let code = text.split("//").next().unwrap_or_default();
             if LEAKS.iter().any(|leak| code.contains(leak)) {

@@ -1,10 +1,10 @@
-//! Relative links of documents lead somewhere.
+//! Every relative link in a Markdown document must resolve, including its anchor.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "link";
 
-/// `exists` answers for a path relative to the root.
+/// `exists` takes a path relative to the root.
 pub fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.has_ending("md")) {
@@ -36,7 +36,7 @@ pub fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<Finding
     findings
 }
 
-/// Targets of links within the project, outside of code.
+/// The line numbers and targets of the relative links outside code.
 fn targets(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut in_code = false;
@@ -47,7 +47,7 @@ fn targets(text: &str) -> Vec<(usize, String)> {
         if in_code {
             continue;
         }
-        // What stands between backquotes is code: every second piece.
+        // Every second piece is inline code, which is skipped.
         let prose: String = line.split('`').step_by(2).collect::<Vec<_>>().join("x");
         for piece in prose.split("](").skip(1) {
             let Some((target, _)) = piece.split_once(')') else { continue };
@@ -64,14 +64,14 @@ fn headings(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_matches(['#', ' ']))
 }
 
-/// The anchor that a heading gets when the document is shown.
+/// The anchor that Markdown renderers generate for a heading.
 fn slug(heading: &str) -> String {
     let kept =
         heading.chars().filter(|c| c.is_alphanumeric() || *c == ' ' || *c == '-' || *c == '_');
     kept.flat_map(char::to_lowercase).map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-/// `None` when the way leads above the root.
+/// Resolves a relative path; `None` if it leaves the root.
 fn join(folder: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in path.split('/') {

@@ -1,4 +1,4 @@
-//! Properties are paired: what code says it upholds, a test says it checks.
+//! Every property must be both upheld by code and checked by a test.
 //!
 //! `docs/internals/properties.md` defines them in rows that begin `| **D1** |`. Code carries `Upholds: D1`, tests `Checks: D1`. A row
 //! that says `not built yet` needs neither.
@@ -10,10 +10,10 @@ use super::{Finding, SourceFile};
 const RULE: &str = "property";
 const DEFINITIONS: &str = "docs/internals/properties.md";
 const EXEMPT: &str = "not built yet";
-/// This folder has to spell the tags that it looks for.
+/// Skipped, because this rule's own source contains the tags.
 const OWN_FOLDER: &str = "xtask/";
 
-/// Where something was said first.
+/// The file and line of each property's first tag.
 type Places = BTreeMap<String, (String, usize)>;
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -84,7 +84,7 @@ fn is_name(word: &str) -> bool {
         && characters.all(|c| c.is_ascii_digit())
 }
 
-/// Lines with the tag in a comment, and the properties that the sentence behind it names.
+/// The comment lines with `tag`, each with the properties that the following sentence names.
 fn tags(text: &str, tag: &str) -> Vec<(usize, Vec<String>)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut found = Vec::new();
@@ -105,7 +105,7 @@ fn tags(text: &str, tag: &str) -> Vec<(usize, Vec<String>)> {
             }
             sentence.push(' ');
             sentence.push_str(next);
-            // The sentence ends somewhere in the next few lines, or it is no list.
+            // A list of properties is never this long.
             if sentence.len() > 600 {
                 break;
             }
@@ -129,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn pairs_pass() {
+    fn upheld_and_checked_property_passes() {
         assert!(messages(&[("a.rs", "//! Upholds: D1"), ("t.rs", "/// Checks: D1")]).is_empty());
     }
 
     #[test]
-    fn halves_are_found() {
+    fn property_missing_either_tag_is_reported() {
         let upheld = messages(&[("a.rs", "//! Upholds: D1 (why)")]);
         assert_eq!(upheld, ["D1 is upheld here, but no test says that it checks it"]);
         let checked = messages(&[("a.rs", "// Checks: D1.")]);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_may_go_over_lines_and_ends_with_its_sentence() {
+    fn tag_list_spans_lines_and_ends_with_its_sentence() {
         let text = "//! Upholds: D1 (an append is\n//! there or not), F1 (one). Not: I2.\n";
         assert_eq!(tags(text, "Upholds:"), [(1, vec!["D1".to_owned(), "F1".to_owned()])]);
         assert_eq!(tags("//! Checks: I2 — a\nfn f() { F1 }", "Checks:")[0].1, ["I2"]);

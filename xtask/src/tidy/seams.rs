@@ -1,12 +1,13 @@
-//! Clocks, threads' sleep and the end of the process stay in the crates that they belong to.
+//! Only the listed paths may read a clock, sleep on a thread or exit the process.
 //!
-//! `clippy.toml` bans a path for the whole workspace; what only some crates may use is here.
+//! `clippy.toml` bans calls for the whole workspace; this rule covers those that some crates may
+//! use.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "seam";
 
-/// A piece of code, the places that may hold it, and what to do instead.
+/// A call, the path prefixes that may contain it, and the advice for other code.
 const SEAMS: &[(&str, &[&str], &str)] = &[
     (
         "SystemTime::now(",
@@ -21,9 +22,10 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "supervisor/",
             "gateway/",
             "journal/src/log/",
-            // How long the thread has rested.
+            // Measures the thread's idle time.
             "crossbar/src/driver.rs",
-            // How long appends and notices take; the state machine beside them is given the time.
+            // Measures the latency of appends and messages; the state machine receives the time as
+            // input.
             "adjudicator/src/task.rs",
             "adjudicator/src/push.rs",
             "libs/transport/",
@@ -40,13 +42,13 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tools/console/",
             "node/",
             "clients/",
-            // How long a campaign took; the simulator itself reads no clock.
+            // Measures the duration of a campaign; the simulation itself reads no clock.
             "tests/simulation/core/src/main.rs",
             "tests/simulation/cluster/src/main.rs",
             // The runtime's simulated time.
             "tests/simulation/cluster/src/clock.rs",
             "tests/simulation/cluster/src/world.rs",
-            // How long a decoder may take is what is asked.
+            // The fuzzer limits the time that a decoder may take.
             "tests/simulation/fuzz/src/lib.rs",
             "xtask/",
         ],
@@ -68,7 +70,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.has_ending("rs") && !file.is_test()) {
         for (line, text) in file.lines() {
-            // Unit tests stand at the end of their file.
+            // Unit tests are at the end of their file.
             if text.trim() == "#[cfg(test)]" {
                 break;
             }
@@ -102,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_and_comments_may_name_it() {
+    fn tests_and_comments_are_exempt() {
         assert!(found("storage/tests/storage/model.rs", "thread::sleep(x);").is_empty());
         assert!(found("storage/src/a.rs", "// process::exit(1)\n").is_empty());
         assert!(found("storage/src/a.rs", "#[cfg(test)]\nmod t { thread::sleep(x); }").is_empty());

@@ -1,11 +1,12 @@
-//! No Rust file above 1,000 lines: beyond that nobody reads it from front to back.
+//! A Rust file has at most 1,000 lines.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "size";
 const MOST_LINES: usize = 1_000;
 
-/// Generated tables that are longer, each with its reason. An entry that is not needed any more is a finding.
+/// Exempt files, such as generated tables, each with its reason. An entry that is no longer needed
+/// is a finding.
 const LONG_FILES: &[(&str, &str)] = &[];
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
@@ -49,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_reasons_is_kept_short() {
+    fn stale_exemptions_are_reported() {
         let listed =
             [("table.rs", "generated"), ("shrunk.rs", "generated"), ("gone.rs", "generated")];
         let findings = check_with(&[file("table.rs", 2_000), file("shrunk.rs", 10)], &listed);

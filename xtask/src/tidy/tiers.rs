@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn an_example_needs_doc_tests() {
+    fn doc_example_without_doctests_is_reported() {
         let found = |text| paths("storage", "lib", &[("a/main.rs", text)]).len();
         assert_eq!(found("//! ```text\n//! picture\n//! ```\n"), 0);
         assert_eq!(found("/// ```\n/// assert!(true);\n/// ```\n"), 1);

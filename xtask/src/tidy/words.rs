@@ -1,10 +1,10 @@
-//! Words that promise, blur or say nothing, each with what to write instead; and names of files that name nothing.
+//! Banned words and identifiers, each with its replacement, and meaningless file names.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "word";
 
-/// What is looked for, in lower case and as whole words, and what to write instead.
+/// Banned phrases, in lower case and matched as whole words, and what to write instead.
 const BANNED: &[(&str, &str)] = &[
     ("fixme", "fix it, or say in a sentence what does not work"),
     ("xxx", "fix it, or say in a sentence what does not work"),
@@ -27,9 +27,8 @@ const BANNED: &[(&str, &str)] = &[
     ("meta data", "metadata"),
 ];
 
-/// In code only: what must not stand before a test.
-const BANNED_CODE: &[(&str, &str)] =
-    &[("#[ignore", "a test that does not run is no test: repair or remove it")];
+/// Attributes that must not start a line of Rust code.
+const BANNED_CODE: &[(&str, &str)] = &[("#[ignore", "repair or remove the test")];
 
 /// Rust identifiers that must be written with the glossary's term.
 const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
@@ -43,17 +42,18 @@ const BANNED_IDENTIFIERS: &[(&str, &str)] = &[
     ("mischief", "fault_injection"),
 ];
 
-/// Names of files and folders that name nothing.
+/// File and folder names that say nothing about their contents.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "stuff"];
 
-/// This list has to spell what it bans.
+/// Skipped, because it contains the banned words.
 const OWN_FILE: &str = "xtask/src/tidy/words.rs";
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.path != OWN_FILE) {
         if let Some(name) = empty_name(&file.path) {
-            let message = format!("`{name}` names nothing: name the file after what it holds");
+            let message =
+                format!("`{name}` is a meaningless name: name the file after its contents");
             findings.push(Finding::new(&file.path, 1, RULE, message));
         }
         let is_code = file.has_ending("rs");
@@ -85,7 +85,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// What stands behind `//`; code may name things as others named them.
+/// The comment of a line. Code is exempt, because it must use the names of external APIs.
 fn comment(line: &str) -> &str {
     line.find("//").map_or("", |start| &line[start..])
 }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_name_nothing_are_found() {
+    fn meaningless_file_names_are_found() {
         assert_eq!(count("storage/src/utils.rs", ""), 1);
         assert_eq!(count("storage/src/common/mod.rs", ""), 1);
         assert_eq!(count("storage/src/commons.rs", ""), 0);

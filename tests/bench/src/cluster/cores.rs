@@ -1,13 +1,15 @@
-//! Throughput with more cores than this machine has: a simulation of queues, with the costs that were measured here.
+//! A queueing model of throughput on more cores than this machine has, using the costs measured
+//! here.
 //!
 //! ```text
 //!  clients ──▶ SQL ──▶ adjudicator and journal ──▶ log ──▶ crossbar and storage ──▶ clients
 //!              └── a core each, for each shard ──┘  └── a core each, for all shards ──┘
 //! ```
 //!
-//! Assumed: a commit costs each stage what its threads took here with as many shards, exponentially distributed; cores do not
-//! slow each other; clients are many enough to hide the disk. Batches do not grow with the load, as they would, so the two stages
-//! that all shards share are judged too harshly.
+//! Assumptions: a commit's cost in each stage is exponentially distributed around the CPU time
+//! measured with the same number of shards; cores do not slow each other; there are enough clients
+//! to hide disk latency. Batches do not grow with the load as real ones would, so the model
+//! underestimates the two shared stages.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,7 +19,7 @@ use rand::{Rng, SeedableRng};
 
 use super::Result;
 
-/// Each stage, and how the names of its threads begin.
+/// Each stage, and the prefix of its threads' names.
 pub const STAGES: [(&str, &str); 4] = [
     ("SQL", "connections"),
     ("adjudicator and journal", "tokio"),
@@ -28,12 +30,12 @@ const FIRST_SHARED: usize = 2;
 const CLIENTS_PER_SHARD: usize = 32;
 const COMMITS: u32 = 100_000;
 
-/// Processor time of a node's threads so far, by stage.
+/// The CPU time of a node's threads so far, by stage.
 pub fn used_nanos(process: u32) -> Result<[f64; 4]> {
     let mut used = [0.0; 4];
     for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
         let path = thread?.path();
-        // It may have ended meanwhile.
+        // The thread may have exited since it was listed.
         let [Ok(name), Ok(times)] =
             ["comm", "schedstat"].map(|file| std::fs::read_to_string(path.join(file)))
         else {
@@ -46,7 +48,7 @@ pub fn used_nanos(process: u32) -> Result<[f64; 4]> {
     Ok(used)
 }
 
-/// Commits a second.
+/// Returns the simulated commits per second.
 pub fn simulate(shards: usize, cost_nanos: [f64; 4]) -> f64 {
     let mut random = StdRng::seed_from_u64(0);
     let mut free_at = vec![[0_u64; 4]; shards];
@@ -72,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn throughput_grows_with_shards_until_a_shared_stage_is_full() {
+    fn model_scales_with_shards_until_a_shared_stage_saturates() {
         let costs = [100e3, 10e3, 10e3, 40e3];
         let thousands = [1, 2, 4].map(|shards| (simulate(shards, costs) / 1e3).round());
         assert_eq!(thousands, [10.0, 20.0, 25.0]);

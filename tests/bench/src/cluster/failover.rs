@@ -1,14 +1,15 @@
-//! How long survivors cannot serve after the node, zone or region that leads is lost.
+//! Measures the downtime after the leading node, zone or region fails.
 //!
 //! ```text
-//!  calm leaders ── a writer on every node ──┬── kill ── clients of one survivor try ── verify ── restart
+//!  stable leaders ── writers on all nodes ──┬── kill ── clients of one survivor try ── verify ── restart
 //!                                           └── the clock starts before the signal is sent
 //! ```
 //!
-//! The timed clients are connected before and begin when the victims are gone. There is a writer for each shard that the
-//! victims led, since a write to another shard shows nothing. The reader asks for the last row that was acknowledged. A first
-//! read may still be covered by what the old leader promised, so it goes on until all shards write, and notes its longest
-//! wait. After each round the survivor must have every row that any node ever acknowledged; at the end all nodes must.
+//! The timed clients connect in advance and start once the victims are dead. There is one writer
+//! for each shard that the victims led, because writes to other shards need no failover. The reader
+//! queries the last acknowledged row. Its first read may still be covered by the old leader's
+//! closed timestamp, so it continues until all shards accept writes, and records its longest wait.
+//! After each round the survivor must have every acknowledged row, and at the end all nodes must.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -22,20 +23,21 @@ use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use tokio::time::sleep;
 
 use super::Result;
-use super::nodes::{Cluster, REGIONS, Ways, ZONES};
+use super::nodes::{Cluster, Connectivity, REGIONS, ZONES};
 use super::report::{Goal, Report, millis_since, quantile};
 use super::table::{ANSWER_LIMIT, STRIPE_KEYS, STRIPES_TRIED, Table, bounded};
 
 const MEDIAN_GOAL: Goal = Goal::AtMost(1_000.0);
 const WORST_GOAL: Goal = Goal::AtMost(3_000.0);
-/// A client asks again so soon.
+/// The pause before a client retries.
 const RETRY: Duration = Duration::from_millis(5);
 const LOAD_PAUSE: Duration = Duration::from_millis(20);
-/// How long the load runs before the kill; by chance, so that kills do not keep step with heartbeats.
+/// How long the load runs before the kill. It is random, so that kills are not in phase with
+/// heartbeats.
 const LOAD_MILLIS: Range<u64> = 300..600;
-/// Each round has a key of its own in each shard's stripe.
+/// Each round uses its own key in each shard's stripe.
 const ROUNDS_MAX: i64 = STRIPE_KEYS - 1;
-/// What a round measures.
+/// The names of the figures that a round measures.
 const FIGURES: [&str; 4] =
     ["first write", "a write on every lost shard", "first strong read", "longest wait of reads"];
 
@@ -71,23 +73,23 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         options.rounds
     ));
     for loss in &options.only {
-        let (name, seats, ways) = match loss {
-            Loss::Node => ("node", ZONES.to_vec(), Ways::Direct),
-            Loss::Zone => ("zone", ZONES.repeat(2), Ways::Direct),
-            Loss::Region => ("region", REGIONS.to_vec(), Ways::Delayed),
+        let (name, specs, connectivity) = match loss {
+            Loss::Node => ("node", ZONES.to_vec(), Connectivity::Direct),
+            Loss::Zone => ("zone", ZONES.repeat(2), Connectivity::Direct),
+            Loss::Region => ("region", REGIONS.to_vec(), Connectivity::Delayed),
         };
-        let mut cluster = Cluster::start(&seats, ways, &[], folder)?;
+        let mut cluster = Cluster::start(&specs, connectivity, &[], folder)?;
         let stripes = Table::create(&cluster.nodes[0], "t", None).await?.stripes(&cluster).await?;
         let ledger = Ledger { acknowledged: RefCell::new(stripes.clone()) };
         let mut rounds = Vec::new();
         for number in 1..=options.rounds {
             let keys: Vec<i64> = stripes.iter().map(|first| first + number).collect();
             let millis = round(&mut cluster, &ledger, &keys, signal).await?;
-            let told = FIGURES.iter().zip(millis).map(|(what, ms)| format!("{what} {ms:.0} ms"));
-            eprintln!("{name}, round {number}: {}", told.collect::<Vec<_>>().join(", "));
+            let shown = FIGURES.iter().zip(millis).map(|(what, ms)| format!("{what} {ms:.0} ms"));
+            eprintln!("{name}, round {number}: {}", shown.collect::<Vec<_>>().join(", "));
             rounds.push(millis);
         }
-        cluster.calm_leaders().await?;
+        cluster.stable_leaders().await?;
         try_join_all(cluster.serving().map(|node| ledger.verify(node))).await?;
         for (index, what) in FIGURES.iter().enumerate() {
             let millis: Vec<f64> = rounds.iter().map(|round| round[index]).collect();
@@ -100,19 +102,20 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     Ok(report)
 }
 
-/// Loses the zone that leads the first shard and brings it back; the [`FIGURES`] in milliseconds. `keys` has one for each shard.
+/// Kills the zone that leads the first shard, and restarts it. Returns the [`FIGURES`] in
+/// milliseconds. `keys` has one key per shard.
 async fn round(
     cluster: &mut Cluster,
     ledger: &Ledger,
     keys: &[i64],
     signal: Signal,
 ) -> Result<[f64; 4]> {
-    let leaders = cluster.calm_leaders().await?;
-    let zone = |index: usize| (cluster.seats[index].region, cluster.seats[index].zone);
+    let leaders = cluster.stable_leaders().await?;
+    let zone = |index: usize| (cluster.specs[index].region, cluster.specs[index].zone);
     let (victims, survivors): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len())
-        .filter(|index| cluster.seats[*index].serves_sql())
+        .filter(|index| cluster.specs[*index].serves_sql())
         .partition(|index| zone(*index) == zone(leaders[0]));
-    // By chance: clients do not know who will lead next.
+    // Random, because a real client does not know the next leader.
     let survivor = survivors[rand::random_range(0..survivors.len())];
     let reader = Table::open(&cluster.nodes[survivor], "t").await?;
     let mut writers = Vec::new();
@@ -122,9 +125,9 @@ async fn round(
     let load = try_join_all(cluster.serving().map(|node| Table::open(node, "t"))).await?;
     let outage = async {
         sleep(Duration::from_millis(rand::random_range(LOAD_MILLIS))).await;
-        let struck = Instant::now();
-        strike(&mut cluster.nodes, &victims, signal)?;
-        bounded(RETRY, recovery(struck, ledger, &writers, &reader)).await
+        let stopped_at = Instant::now();
+        stop_victims(&mut cluster.nodes, &victims, signal)?;
+        bounded(RETRY, recovery(stopped_at, ledger, &writers, &reader)).await
     };
     let millis = tokio::select! {
         millis = outage => millis,
@@ -138,8 +141,8 @@ async fn round(
     Ok(millis)
 }
 
-/// Signals all victims at once, and returns when none of them can answer any more.
-fn strike(nodes: &mut [Server], victims: &[usize], signal: Signal) -> Result<()> {
+/// Signals all victims at once, and returns when none of them can respond.
+fn stop_victims(nodes: &mut [Server], victims: &[usize], signal: Signal) -> Result<()> {
     victims.iter().for_each(|victim| nodes[*victim].signal(signal));
     for victim in victims {
         let node = &mut nodes[*victim];
@@ -153,7 +156,7 @@ fn strike(nodes: &mut [Server], victims: &[usize], signal: Signal) -> Result<()>
 }
 
 async fn recovery(
-    struck: Instant,
+    stopped_at: Instant,
     ledger: &Ledger,
     writers: &[(Table, i64)],
     reader: &Table,
@@ -162,10 +165,10 @@ async fn recovery(
     let writes = try_join_all(writers.iter().map(async |(table, key)| {
         retried(|| ledger.write(table, *key)).await?;
         waiting.set(waiting.get() - 1);
-        Result::Ok(millis_since(struck))
+        Result::Ok(millis_since(stopped_at))
     }));
     let reads = async {
-        let (mut waits, mut since) = (Vec::new(), struck);
+        let (mut waits, mut since) = (Vec::new(), stopped_at);
         while waits.is_empty() || waiting.get() > 0 {
             let key = ledger.newest();
             if !retried(|| reader.has(key)).await? {
@@ -191,7 +194,7 @@ async fn retried<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> R
     }
 }
 
-/// The rows that must never be missed.
+/// The acknowledged rows, which must never be lost.
 struct Ledger {
     acknowledged: RefCell<Vec<i64>>,
 }
@@ -204,14 +207,14 @@ impl Ledger {
     }
 
     fn newest(&self) -> i64 {
-        *self.acknowledged.borrow().last().expect("it begins with a row of each shard")
+        *self.acknowledged.borrow().last().expect("the ledger starts with a row of each shard")
     }
 
-    /// New rows on all shards, until it is dropped.
+    /// Inserts new rows on all shards until the future is dropped.
     async fn load(&self, table: &Table) {
         loop {
             let key = rand::random_range(STRIPES_TRIED * STRIPE_KEYS..i64::MAX);
-            // What fails was not acknowledged, and may or may not be there.
+            // A failed write is not acknowledged, so its row may or may not exist.
             let _ = self.write(table, key).await;
             sleep(LOAD_PAUSE).await;
         }
@@ -235,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ledger_allows_unacknowledged_rows_and_notices_a_lost_one() {
+    fn ledger_allows_unacknowledged_rows_and_reports_lost_ones() {
         let ledger = Ledger { acknowledged: RefCell::new(vec![1, 2]) };
         assert!(ledger.expect_among(&HashSet::from([1, 2, 3])).is_ok());
         assert!(ledger.expect_among(&HashSet::from([1, 3])).is_err());

@@ -1,8 +1,8 @@
-//! How long one client waits for a commit and for a read, when nodes are zones and regions apart.
+//! Measures one client's commit and read latency across zones and regions.
 //!
-//! Goals are made of an fsync and of round trips as they are [measured](super::floors) in the same run. Readers pause between
-//! reads: otherwise thousands of quick reads between two that wait would make a median which nobody feels. They read the
-//! very rows that are written.
+//! The report includes the cost of an fsync and of the [round trips](super::round_trip), measured in
+//! the same run. Readers query the rows that are being written. They pause between reads, because
+//! thousands of fast reads between two slow ones would otherwise hide the slow ones in the median.
 
 use std::ops::Range;
 use std::path::Path;
@@ -12,20 +12,22 @@ use futures::future::try_join_all;
 use tests::Server;
 use tests::wait::poll;
 
+use super::Result;
 use super::nodes::{
-    Cluster, REGION_ROUND_TRIP, REGIONS, WITNESS_ROUND_TRIP, Ways, ZONE_ROUND_TRIP, ZONES,
+    Cluster, Connectivity, REGION_ROUND_TRIP, REGIONS, WITNESS_ROUND_TRIP, ZONE_ROUND_TRIP, ZONES,
 };
 use super::report::{Goal, Report, median};
+use super::round_trip::round_trip_millis;
 use super::table::{ANSWER_LIMIT, Operation, Table};
-use super::{Result, floors};
+use crate::disk::fsync_millis;
 
 const KEYS: Range<i64> = 0..1_000;
 const READ_PAUSE: Duration = Duration::from_millis(10);
-/// Not counted: nodes adapt to who reads and writes where.
+/// Not measured, because nodes first adapt to where clients read and write.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// The regions of the first two nodes; each is the home of a table of its name.
+/// The regions of the first two nodes. Each is the home region of a table with the same name.
 const HOMES: [&str; 2] = [REGIONS[0].region, REGIONS[1].region];
-/// The client's region, the table's home, and what its keys are to that client.
+/// The client's region, the table's home region, and the label for that pair.
 const CASES: [(usize, usize, &str); 4] =
     [(0, 0, "home"), (0, 1, "foreign"), (1, 1, "home"), (1, 0, "foreign")];
 
@@ -48,11 +50,9 @@ enum Part {
 pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     let length = Duration::from_secs(options.seconds);
     let mut report = Report::new(format!(
-        "Medians of {length:?} each; one client, one row, prepared statements. Goals for COMMIT: in three zones \
-         1 fsync + 2 round trips + 1 ms; in two regions with a witness {WITNESS_ROUND_TRIP:?} away, 1 round trip for \
-         home keys and 2 for foreign keys. For reads: a single node's + 1 ms."
+        "Medians of {length:?} each; one client, one row, prepared statements. The witness is {WITNESS_ROUND_TRIP:?} away."
     ));
-    let fsyncs = floors::fsync_millis(folder)?;
+    let fsyncs = fsync_millis(folder)?;
     report.add_median("write + fdatasync", &fsyncs, "ms", Goal::None);
     for part in &options.only {
         match part {
@@ -64,7 +64,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
 }
 
 async fn round_trip(report: &mut Report, injected: Duration) -> Result<f64> {
-    let millis = floors::round_trip_millis(injected).await?;
+    let millis = round_trip_millis(injected).await?;
     report.add(&format!("round trip, {injected:?} injected"), millis, "ms", Goal::None);
     Ok(millis)
 }
@@ -84,13 +84,13 @@ async fn sample(
 
 async fn zones(report: &mut Report, fsync: f64, length: Duration, folder: &Path) -> Result<()> {
     let goal = Goal::AtMost(fsync + 2.0 * round_trip(report, ZONE_ROUND_TRIP).await? + 1.0);
-    let cluster = Cluster::start(&ZONES, Ways::Delayed, &[], folder)?;
+    let cluster = Cluster::start(&ZONES, Connectivity::Delayed, &[], folder)?;
     let table = Table::create(&cluster.nodes[0], "t", None).await?;
     let first = table.stripes(&cluster).await?[0];
     let keys = first..first + KEYS.end;
     table.fill(keys.clone()).await?;
     for (offset, place) in ["the leader's node", "another node"].into_iter().enumerate() {
-        let leader = cluster.calm_leaders().await?[0];
+        let leader = cluster.stable_leaders().await?[0];
         let node = &cluster.nodes[(leader + offset) % ZONES.len()];
         let millis = sample(node, "t", Operation::Commit, keys.clone(), length).await?;
         report.add_median(&format!("zones, {place}: COMMIT"), &millis, "ms", goal);
@@ -137,19 +137,19 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
 }
 
 async fn reads_of_single_node(length: Duration, folder: &Path) -> Result<Vec<f64>> {
-    let single = Cluster::start(&ZONES[..1], Ways::Direct, &[], folder)?;
+    let single = Cluster::start(&ZONES[..1], Connectivity::Direct, &[], folder)?;
     Table::create(&single.nodes[0], "t", None).await?.fill(KEYS).await?;
     sample(&single.nodes[0], "t", Operation::Read, KEYS, length).await
 }
 
-/// Two regions, each of which leads the journal of its table, and a witness.
+/// Starts two regions, each of which leads the journal of its table, and a witness.
 async fn with_homes(folder: &Path) -> Result<Cluster> {
     let founding = ["--home-regions", &HOMES.join(",")];
-    let cluster = Cluster::start(&REGIONS, Ways::Delayed, &founding, folder)?;
-    // The shards of homes are the last ones.
+    let cluster = Cluster::start(&REGIONS, Connectivity::Delayed, &founding, folder)?;
+    // The shards of home regions are numbered last.
     let at_home = || tests::forming::leaders(&cluster.nodes[0]).ends_with(&[1, 2]).then_some(());
     poll(ANSWER_LIMIT, at_home).ok_or("the journals are not led from their homes")?;
-    cluster.calm_leaders().await?;
+    cluster.stable_leaders().await?;
     for home in HOMES {
         Table::create(&cluster.nodes[0], home, Some(home)).await?.fill(KEYS).await?;
     }

@@ -1,10 +1,10 @@
-//! Nodes in zones and regions, all of which vote; and who leads among them.
+//! A cluster across zones and regions in which every node votes, and the discovery of its leaders.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use consistency::layout::Seat;
+use consistency::layout::NodeSpec;
 use consistency::network::Network;
 use tests::server::program;
 use tests::wait::poll_async;
@@ -15,98 +15,106 @@ use super::Result;
 pub const ZONE_ROUND_TRIP: Duration = Duration::from_millis(1);
 pub const REGION_ROUND_TRIP: Duration = Duration::from_millis(30);
 pub const WITNESS_ROUND_TRIP: Duration = Duration::from_millis(60);
-/// Leaders that have stayed so long are taken to stay.
-const CALM: Duration = Duration::from_secs(1);
-const CALM_LIMIT: Duration = Duration::from_secs(60);
-/// Journals have so many voters unless they are told otherwise.
-const USUAL_VOTERS: usize = 3;
+/// Leaders count as stable once they are unchanged for this long.
+const STABLE_TIME: Duration = Duration::from_secs(1);
+const STABLE_LIMIT: Duration = Duration::from_secs(60);
+/// The default number of voters per journal.
+const DEFAULT_VOTERS: usize = 3;
 
-const fn seat(region: &'static str, zone: &'static str) -> Seat {
-    Seat { region, zone, role: "full", share: None }
+const fn spec(region: &'static str, zone: &'static str) -> NodeSpec {
+    NodeSpec { region, zone, role: "full", share: None }
 }
 
-pub const ZONES: [Seat; 3] = [seat("here", "a"), seat("here", "b"), seat("here", "c")];
-pub const REGIONS: [Seat; 3] =
-    [seat("east", "a"), seat("west", "a"), Seat { role: "witness", ..seat("north", "a") }];
+pub const ZONES: [NodeSpec; 3] = [spec("here", "a"), spec("here", "b"), spec("here", "c")];
+pub const REGIONS: [NodeSpec; 3] =
+    [spec("east", "a"), spec("west", "a"), NodeSpec { role: "witness", ..spec("north", "a") }];
 
-/// What is between the nodes.
+/// The network between the nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Ways {
+pub enum Connectivity {
     Direct,
     /// A relay with the round trips above.
     Delayed,
 }
 
-/// Nodes are ended and their directories removed when it is dropped.
+/// Dropping it stops the nodes and removes their directories.
 pub struct Cluster {
-    /// In the order of their numbers.
+    /// In order of node id.
     pub nodes: Vec<Server>,
-    pub seats: Vec<Seat>,
+    pub specs: Vec<NodeSpec>,
     _network: Option<Network>,
 }
 
 impl Cluster {
-    /// Starts the nodes, the first one with `founding` among its options, and waits until all vote.
-    pub fn start(seats: &[Seat], ways: Ways, founding: &[&str], folder: &Path) -> Result<Cluster> {
-        eprintln!("starting a cluster of {}", seats.len());
-        // Before any node starts: it tunes its elections by the round trips that it finds then.
-        let network = (ways == Ways::Delayed).then(|| delayed(seats));
-        let options = |(index, seat): (usize, &Seat)| {
+    /// Starts the nodes, the first with the extra options `founding`, and waits until all are
+    /// voters.
+    pub fn start(
+        specs: &[NodeSpec],
+        connectivity: Connectivity,
+        founding: &[&str],
+        folder: &Path,
+    ) -> Result<Cluster> {
+        eprintln!("starting a cluster of {}", specs.len());
+        // The delays must be set before any node starts, because a node tunes its election timeout
+        // to the round trips at startup.
+        let network = (connectivity == Connectivity::Delayed).then(|| delayed(specs));
+        let options = |(index, spec): (usize, &NodeSpec)| {
             let folder = Some(folder.to_owned());
-            let mut options = Options { folder, more: seat.options(), ..Options::default() };
+            let mut options = Options { folder, more: spec.options(), ..Options::default() };
             if let Some(network) = &network {
                 let place = network.places[index];
                 options.node = Some(place.node);
-                options = options.with(&["--advertise-host", &place.told.ip().to_string()]);
+                options = options.with(&["--advertise-host", &place.advertised.ip().to_string()]);
             }
             if index == 0 { options.with(founding) } else { options }
         };
-        let founder = network.as_ref().map(|network| network.places[0].told);
-        let nodes = forming::nodes_of(seats.iter().enumerate().map(options).collect(), founder);
-        if nodes.len() > USUAL_VOTERS {
+        let founder = network.as_ref().map(|network| network.places[0].advertised);
+        let nodes = forming::nodes_of(specs.iter().enumerate().map(options).collect(), founder);
+        if nodes.len() > DEFAULT_VOTERS {
             set_voters(&nodes[0], nodes.len())?;
         }
-        Ok(Cluster { nodes, seats: seats.to_vec(), _network: network })
+        Ok(Cluster { nodes, specs: specs.to_vec(), _network: network })
     }
 
-    /// For each shard the index of the node that leads it, once all nodes have agreed on that for a while.
-    pub async fn calm_leaders(&self) -> Result<Vec<usize>> {
+    /// Waits until all nodes agree on stable leaders. Returns the index of each shard's leader.
+    pub async fn stable_leaders(&self) -> Result<Vec<usize>> {
         let (mut known, mut since) = (None, Instant::now());
-        let calm = poll_async(CALM_LIMIT, || {
+        let stable = poll_async(STABLE_LIMIT, || {
             let leaders = self.leaders();
             if leaders != known {
                 (known, since) = (leaders.clone(), Instant::now());
             }
-            std::future::ready(leaders.filter(|_| since.elapsed() >= CALM))
+            std::future::ready(leaders.filter(|_| since.elapsed() >= STABLE_TIME))
         });
-        calm.await.ok_or_else(|| {
+        stable.await.ok_or_else(|| {
             let views: Vec<_> = self.nodes.iter().map(forming::leaders).collect();
-            format!("no steady leaders in {CALM_LIMIT:?}; the nodes see {views:?}").into()
+            format!("no steady leaders in {STABLE_LIMIT:?}; the nodes see {views:?}").into()
         })
     }
 
-    /// None while nodes disagree, or a shard is led by nobody or by a witness, which hands over.
+    /// `None` while the nodes disagree, or a shard has no leader or is led by a witness, which is
+    /// about to transfer leadership.
     fn leaders(&self) -> Option<Vec<usize>> {
         let mut views = self.nodes.iter().map(forming::leaders);
         let first = views.next().filter(|first| !first.is_empty())?;
         let index = |number: &u64| {
             let index = usize::try_from(number.checked_sub(1)?).ok()?;
-            self.seats.get(index)?.serves_sql().then_some(index)
+            self.specs.get(index)?.serves_sql().then_some(index)
         };
         views.all(|view| view == first).then(|| first.iter().map(index).collect())?
     }
 
-    /// The nodes that have rows and serve SQL.
+    /// The nodes that store rows and serve SQL.
     pub fn serving(&self) -> impl Iterator<Item = &Server> {
-        let all = self.nodes.iter().zip(&self.seats);
-        all.filter(|(_, seat)| seat.serves_sql()).map(|(node, _)| node)
+        let all = self.nodes.iter().zip(&self.specs);
+        all.filter(|(_, spec)| spec.serves_sql()).map(|(node, _)| node)
     }
 }
 
-fn delayed(seats: &[Seat]) -> Network {
-    let network = Network::start(seats.len());
-    for (from, one) in seats.iter().enumerate() {
-        for (to, other) in seats[..from].iter().enumerate() {
+fn delayed(specs: &[NodeSpec]) -> Network {
+    let network = Network::start(specs.len());
+    for (from, one) in specs.iter().enumerate() {
+        for (to, other) in specs[..from].iter().enumerate() {
             let round_trip = if !one.serves_sql() || !other.serves_sql() {
                 WITNESS_ROUND_TRIP
             } else if one.region == other.region {
@@ -114,7 +122,7 @@ fn delayed(seats: &[Seat]) -> Network {
             } else {
                 REGION_ROUND_TRIP
             };
-            network.ways.set_usual(from, to, round_trip / 2);
+            network.links.set_base_latency(from, to, round_trip / 2);
         }
     }
     network
@@ -122,12 +130,12 @@ fn delayed(seats: &[Seat]) -> Network {
 
 fn set_voters(node: &Server, voters: usize) -> Result<()> {
     let mut command = Command::new("timeout");
-    command.arg(CALM_LIMIT.as_secs().to_string()).arg(program());
+    command.arg(STABLE_LIMIT.as_secs().to_string()).arg(program());
     command.args(["cluster", "set", "--journal-replicas", &voters.to_string(), "--data-dir"]);
     let output = command.arg(node.data_directory()).output()?;
     if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("quorate cluster set: {}: {complaint}", output.status).into());
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("quorate cluster set: {}: {message}", output.status).into());
     }
     forming::wait_formed(node, voters);
     Ok(())

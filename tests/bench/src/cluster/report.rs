@@ -1,10 +1,10 @@
-//! Figures beside their goals, as a Markdown table or as JSON.
+//! The figures of a measurement, as a Markdown table or as JSON. Only the JSON includes goals.
 
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
-/// In the unit of its figure.
+/// A bound in the unit of its figure.
 #[derive(Clone, Copy)]
 pub enum Goal {
     None,
@@ -17,35 +17,28 @@ struct Figure {
     value: f64,
     unit: &'static str,
     goal: Goal,
-    /// What it is the median of, if it is one.
+    /// The samples, if the value is a median.
     samples: Vec<f64>,
 }
 
 impl Figure {
-    /// The goal's sign and bound, and by how much it is missed: not above zero if it is reached.
-    fn verdict(&self) -> Option<(char, f64, f64)> {
+    /// The goal's bound, and whether the value is within it.
+    fn verdict(&self) -> Option<(f64, bool)> {
         match self.goal {
             Goal::None => None,
-            Goal::AtMost(bound) => Some(('≤', bound, self.value - bound)),
-            Goal::AtLeast(bound) => Some(('≥', bound, bound - self.value)),
+            Goal::AtMost(bound) => Some((bound, self.value <= bound)),
+            Goal::AtLeast(bound) => Some((bound, self.value >= bound)),
         }
     }
 
     fn to_row(&self) -> String {
-        let with_unit = |value| format!("{} {}", rounded(value), self.unit).trim_end().to_owned();
-        let verdict = match self.verdict() {
-            None => "|".to_owned(),
-            Some((sign, bound, ..=0.0)) => format!("{sign} {} | yes", with_unit(bound)),
-            Some((sign, bound, miss)) => {
-                format!("{sign} {} | **no**, by {}", with_unit(bound), with_unit(miss))
-            }
-        };
+        let value = format!("{} {}", rounded(self.value), self.unit);
         let [low, high] = [0.05, 0.95].map(|part| rounded(quantile(&self.samples, part)));
         let spread = match self.samples.len() {
             0 => String::new(),
             count => format!("{low} to {high} ({count}) "),
         };
-        format!("| {} | {} | {verdict} | {spread}|", self.what, with_unit(self.value))
+        format!("| {} | {} | {spread}|", self.what, value.trim_end())
     }
 
     fn to_json(&self) -> Value {
@@ -53,8 +46,8 @@ impl Figure {
             "what": self.what,
             "value": self.value,
             "unit": self.unit,
-            "goal": self.verdict().map(|(_, bound, _)| bound),
-            "reached": self.verdict().map(|(_, _, miss)| miss <= 0.0),
+            "goal": self.verdict().map(|(bound, _)| bound),
+            "reached": self.verdict().map(|(_, is_reached)| is_reached),
             "samples": self.samples.len(),
             "p5": quantile(&self.samples, 0.05),
             "p95": quantile(&self.samples, 0.95),
@@ -62,7 +55,7 @@ impl Figure {
     }
 }
 
-/// Figures in the order in which they were taken; each is also told on stderr at once.
+/// Figures in the order of measurement. Each is also printed to stderr when it is added.
 pub struct Report {
     method: String,
     figures: Vec<Figure>,
@@ -88,8 +81,7 @@ impl Report {
     }
 
     pub fn to_table(&self) -> String {
-        let head =
-            "| | figure | goal | reached | p5 to p95 (samples) |\n| --- | --- | --- | --- | --- |";
+        let head = "| | figure | p5 to p95 (samples) |\n| --- | --- | --- |";
         let rows: Vec<String> = self.figures.iter().map(Figure::to_row).collect();
         format!("{}\n\n{head}\n{}", self.method, rows.join("\n"))
     }
@@ -113,7 +105,7 @@ pub fn median(samples: &[f64]) -> f64 {
     quantile(samples, 0.5)
 }
 
-/// What that part (0 to 1) of the samples is below, interpolated. Of no samples it is NaN, which reaches no goal.
+/// The interpolated quantile, for a `part` from 0 to 1. NaN without samples, which reaches no goal.
 pub fn quantile(samples: &[f64], part: f64) -> f64 {
     let Some(last) = samples.len().checked_sub(1) else { return f64::NAN };
     let mut sorted = samples.to_vec();
@@ -128,13 +120,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_lie_between_their_neighbours() {
+    fn quantiles_are_interpolated() {
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
         assert_eq!(quantile(&[4.0, 1.0, 2.0], 1.0), 4.0);
     }
 
     #[test]
-    fn a_goal_is_reached_at_its_bound_and_never_without_samples() {
+    fn goal_is_reached_at_its_bound_and_shown_only_in_json() {
         let mut report = Report::new(String::new());
         report.add("even", 3.0, "ms", Goal::AtMost(3.0));
         report.add("slow", 3.5, "ms", Goal::AtMost(3.0));
@@ -142,9 +134,8 @@ mod tests {
         report.add_median("nothing", &[], "ms", Goal::AtMost(3.0));
         for (figure, is_reached) in report.figures.iter().zip([true, false, false, false]) {
             assert_eq!(figure.to_json()["reached"], is_reached);
-            assert_eq!(figure.to_row().contains("yes"), is_reached);
         }
-        let row = "| slow | 3.50 ms | ≤ 3.00 ms | **no**, by 0.50 ms | |";
+        let row = "| slow | 3.50 ms | |";
         assert_eq!(report.figures[1].to_row(), row);
     }
 }

@@ -1,9 +1,11 @@
-//! Whether more adjudicator shards cost more for each commit: disjoint one-row updates with 1, 2 and 4 of them.
+//! Measures the CPU cost per commit with 1, 2 and 4 adjudicator shards, on disjoint one-row
+//! updates.
 //!
-//! A small machine cannot show that throughput grows, but it can show what that takes: that a second of processor time makes
-//! about as many commits with four shards as with one. More clients make larger batches, which flatters, so there are two
-//! loads: the same clients for each shard, and the same in all. Every client has rows of its own, on one shard. Each round
-//! runs all cases, every second one in the other order, and ratios are taken within a round.
+//! A small machine cannot show that throughput scales, but it can show the precondition: one
+//! CPU-second must give about as many commits with four shards as with one. More clients give
+//! larger batches and so lower costs, so there are two loads: constant clients per shard, and
+//! constant clients in total. Every client has its own rows, on one shard. Each round runs all
+//! cases, in alternating order, and ratios are taken within a round.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +15,7 @@ use tests::Server;
 
 use super::Result;
 use super::cores::{self, STAGES};
-use super::nodes::{Cluster, Ways, ZONES};
+use super::nodes::{Cluster, Connectivity, ZONES};
 use super::report::{Goal, Report, quantile};
 use super::table::{Operation, STRIPE_KEYS, Table};
 
@@ -41,14 +43,14 @@ pub struct Options {
     replicated: bool,
 }
 
-/// A number of shards and of clients, and its figure of each round.
+/// A number of shards and of clients, with the figures of each round.
 #[derive(Default)]
 struct Case {
     shards: i64,
     clients: i64,
     per_second: Vec<f64>,
     per_processor_second: Vec<f64>,
-    /// Of a commit on the first node, by stage.
+    /// The CPU time per commit on the first node, by stage.
     cost_nanos: [Vec<f64>; 4],
 }
 
@@ -92,11 +94,12 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     Ok(report)
 }
 
-/// Runs cases of one number of shards. The cluster is new and alone, so no run pays for another's leftovers.
+/// Runs the cases for one number of shards on a new cluster, so that no run pays for another's
+/// background work.
 async fn on_new_cluster(cases: [&mut Case; 2], options: &Options, folder: &Path) -> Result<()> {
-    let seats = if options.replicated { &ZONES[..] } else { &ZONES[..1] };
+    let specs = if options.replicated { &ZONES[..] } else { &ZONES[..1] };
     let founding = ["--adjudicators", &cases[0].shards.to_string()];
-    let cluster = Cluster::start(seats, Ways::Direct, &founding, folder)?;
+    let cluster = Cluster::start(specs, Connectivity::Direct, &founding, folder)?;
     let stripes = Table::create(&cluster.nodes[0], "t", None).await?.stripes(&cluster).await?;
     for case in cases {
         case.measure(&cluster, &stripes, Duration::from_secs(options.seconds)).await?;

@@ -33,7 +33,7 @@ const LOAD_CLIENTS: u32 = 20;
 const LATENCY_LENGTH: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_millis(5);
-/// Acknowledged before and after each change of roles.
+/// The writes that must be acknowledged before and after each change of roles.
 const WRITES_AROUND: usize = 20;
 
 #[derive(clap::Args)]
@@ -53,12 +53,12 @@ fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1_000.0
 }
 
-/// Node `own` reaches the other through the relay.
+/// Starts the node with index `own`, which reaches the other node through the relay.
 fn start(network: &Network, own: usize, folder: &Path) -> Server {
     let other = network.places[1 - own];
     let (folder, node) = (Some(folder.to_owned()), Some(network.places[own].node));
     let options = tests::Options { folder, node, ..tests::Options::default() };
-    let options = options.with(&["--reach", &format!("{}={}", other.node, other.told)]);
+    let options = options.with(&["--reach", &format!("{}={}", other.node, other.advertised)]);
     Server::start(if own == 0 {
         options
     } else {
@@ -75,7 +75,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         options.rounds
     ));
     let network = Network::start(2);
-    network.ways.set_usual(0, 1, ROUND_TRIP / 2);
+    network.links.set_base_latency(0, 1, ROUND_TRIP / 2);
     let primary = start(&network, 0, folder);
     let table = Table::create(&primary, "t", None).await?;
     table.fill(0..i64::from(LOAD_CLIENTS) + 2).await?;
@@ -128,7 +128,7 @@ async fn lag([primary, standby]: &[Server; 2], options: &Options) -> Result<(Vec
     let length = Duration::from_secs(options.seconds);
     let clients = try_join_all((0..=LOAD_CLIENTS).map(|_| try_connect(primary))).await?;
     let (reader, begun) = (try_connect(standby).await?, Instant::now());
-    // Row 0 is the probe's, and counts its writes.
+    // Row 0 belongs to the probe, and counts its writes.
     let write = async |client: &Client, key: i64, period: Duration| -> Result<Vec<Instant>> {
         let update = client.prepare("update t set n = n + 1 where id = $1").await?;
         sleep(period * key as u32 / LOAD_CLIENTS).await;
@@ -248,7 +248,7 @@ async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> R
     let is_lost = |(id, _): &(i64, Instant)| present.binary_search(id).is_err();
     let lost = match (acknowledged.iter().position(is_lost), acknowledged.iter().rposition(is_lost))
     {
-        // From the last write that survived.
+        // Measured from the last write that survived.
         (Some(first), Some(last)) => {
             (acknowledged[last].1 - acknowledged[first.saturating_sub(1)].1).max(RETRY)
         }

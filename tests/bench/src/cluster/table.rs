@@ -1,7 +1,7 @@
-//! The rows that measurements write and read, and keys that a chosen shard decides on.
+//! The table that measurements write and read, and the search for keys on a given shard.
 //!
-//! Stripes of neighbouring keys are dealt to shards by a hash. Which shard got which is not computed here but observed: a
-//! row of the stripe is written, and the nodes' metrics say who committed it.
+//! Stripes of adjacent keys are hashed to shards. The mapping is observed rather than computed: a
+//! row of the stripe is written, and the nodes' metrics show which shard committed it.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -15,27 +15,27 @@ use super::Result;
 use super::nodes::Cluster;
 use super::report::millis_since;
 
-/// So many consecutive integers belong to one shard.
+/// The number of consecutive integer keys in a stripe.
 pub const STRIPE_KEYS: i64 = 4_096;
-/// Stripes from this one on are never chosen for a shard.
+/// [`Table::stripes`] tries only this many stripes, so later ones are free for other load.
 pub const STRIPES_TRIED: i64 = 100;
-/// Enough to stand out from what nodes commit of their own accord.
+/// Enough commits to stand out from the nodes' background commits.
 const PROBE_COMMITS: u64 = 3;
-/// A cluster that leaves a client waiting for so long is broken.
+/// A cluster that does not respond within this time counts as broken.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Gives up on work that has waited for an answer beyond the time that it was meant to take.
-pub async fn bounded<T>(meant: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let done = tokio::time::timeout(meant + ANSWER_LIMIT, work).await;
+/// Fails if `work` exceeds its `expected` duration by [`ANSWER_LIMIT`].
+pub async fn bounded<T>(expected: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let done = tokio::time::timeout(expected + ANSWER_LIMIT, work).await;
     done.map_err(|_| format!("no answer in {ANSWER_LIMIT:?}"))?
 }
 
-/// What is timed, on one row, with a prepared statement.
+/// The timed operation, on one row with a prepared statement.
 #[derive(Clone, Copy)]
 pub enum Operation {
     /// The COMMIT after BEGIN and UPDATE.
     Commit,
-    /// An UPDATE that commits by itself.
+    /// An UPDATE in autocommit mode.
     Update,
     Read,
 }
@@ -70,7 +70,7 @@ impl Table {
         })
     }
 
-    /// Writes these rows with `n` zero, whether they were there or not.
+    /// Upserts these rows with `n` = 0.
     pub async fn fill(&self, keys: Range<i64>) -> Result<()> {
         self.client.execute(&self.fill, &[&keys.start, &(keys.end - 1)]).await?;
         Ok(())
@@ -80,7 +80,8 @@ impl Table {
         Ok(self.client.execute(&self.read, &[&key]).await? == 1)
     }
 
-    /// Goes round the keys until the time is over; how many milliseconds each operation took. Any refusal is an error.
+    /// Cycles through the keys for `length`, and returns each operation's latency in milliseconds.
+    /// Any error ends the run.
     pub async fn repeat(
         &self,
         operation: Operation,
@@ -117,9 +118,10 @@ impl Table {
         if rows == 1 { Ok(millis_since(begun)) } else { Err(format!("row {key} is lost").into()) }
     }
 
-    /// For each shard the first key of one of its stripes. Nobody else may write meanwhile, and there are no homes.
+    /// The first key of one stripe of each shard. Requires that no other client writes, and that
+    /// there are no home regions.
     pub async fn stripes(&self, cluster: &Cluster) -> Result<Vec<i64>> {
-        let mut found = vec![None; cluster.calm_leaders().await?.len()];
+        let mut found = vec![None; cluster.stable_leaders().await?.len()];
         for key in (0..STRIPES_TRIED).map(|stripe| stripe * STRIPE_KEYS) {
             let before = metrics(cluster)?;
             for _ in 0..PROBE_COMMITS {

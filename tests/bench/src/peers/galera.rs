@@ -1,4 +1,4 @@
-//! Three nodes of MariaDB Galera on loopback, durable, and tuned to notice a dead node soon.
+//! Three durable MariaDB Galera nodes on loopback, tuned for fast failure detection.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -10,12 +10,12 @@ use launch::process::{Server, free_port, instead_of_root, output};
 use rustix::process::Signal;
 
 use super::installed;
-use super::systems::{Electing, System, bounded};
+use super::systems::{AutomaticFailover, System, bounded};
 use crate::replicas::await_answer;
-use crate::versus_postgres::progress;
 
 const NODES: usize = 3;
-/// With one applier, the default, the other nodes would make an fsync for each commit and hold the writer back.
+/// With the default of one applier thread, the other nodes would fsync each commit and throttle the
+/// writer.
 const SETTINGS: [&str; 5] = [
     "innodb_flush_log_at_trx_commit=1",
     "innodb_autoinc_lock_mode=2",
@@ -31,7 +31,7 @@ const STATUS: &str = "select group_concat(variable_value order by variable_name)
     where variable_name in ('wsrep_cluster_size', 'wsrep_local_state_comment')";
 const LOG_LINES_SHOWN: usize = 20;
 
-/// Where MariaDB's programs are, and whom they run as.
+/// The paths of MariaDB's programs, and the user that runs them.
 pub struct Installation {
     server: PathBuf,
     client: PathBuf,
@@ -54,7 +54,8 @@ impl Installation {
         })
     }
 
-    /// A program that works on a node's files. It ends with us: the server ignores Ctrl-C.
+    /// A command that works on a node's files. It is killed when this process exits, because the
+    /// server ignores Ctrl-C.
     fn command(&self, program: &Path, node: &Node) -> Command {
         let mut command = Command::new(&self.setpriv);
         command.args(["--pdeathsig", "KILL"]).arg(program).current_dir(&node.directory);
@@ -69,7 +70,7 @@ impl Installation {
 struct Node {
     directory: PathBuf,
     sql_port: u16,
-    /// Where the other nodes reach it.
+    /// The address for replication.
     address: String,
     server: Option<Server>,
 }
@@ -86,7 +87,7 @@ fn free_address() -> Result<String, String> {
 
 impl Galera {
     pub fn start(installation: Installation, folder: &Path) -> Result<Galera, String> {
-        progress("starting three nodes of Galera");
+        eprintln!("starting three nodes of Galera");
         let node = |index| {
             let directory = folder.join(format!("galera-{index}"));
             let (user, group) = installation.user.unzip();
@@ -99,11 +100,12 @@ impl Galera {
         let mut install = installation.command(&installation.installer, &nodes[0]);
         output(install.arg("--auth-root-authentication-method=normal"), "mariadb-install-db")?;
         let mut galera = Galera { installation, nodes, written: 0 };
-        galera.make_whole()?;
+        galera.restore_nodes()?;
         Ok(galera)
     }
 
-    /// Starts a node, which joins those that run or else founds the cluster, and waits until it has their rows.
+    /// Starts a node, which joins the running nodes or bootstraps the cluster, and waits until it
+    /// is synced.
     fn launch(&mut self, index: usize) -> Result<(), String> {
         let running = self.nodes.iter().filter(|node| node.server.is_some());
         let others: Vec<&str> = running.map(|node| node.address.as_str()).collect();
@@ -126,11 +128,11 @@ impl Galera {
         let log = node.directory.with_extension("log");
         let server = Server::spawn(&mut command, &log, Signal::KILL)?;
         let synced = format!("{},Synced", others.len() + 1);
-        await_answer(|sql| self.ask(node, sql), STATUS, &synced).map_err(|complaint| {
+        await_answer(|sql| self.ask(node, sql), STATUS, &synced).map_err(|message| {
             let log = fs::read_to_string(&log).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let end = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
-            format!("{complaint}; the log ends with:\n{end}")
+            format!("{message}; the log ends with:\n{end}")
         })?;
         self.nodes[index].server = Some(server);
         Ok(())
@@ -172,15 +174,15 @@ impl System for Galera {
     }
 }
 
-impl Electing for Galera {
-    fn make_whole(&mut self) -> Result<(), String> {
+impl AutomaticFailover for Galera {
+    fn restore_nodes(&mut self) -> Result<(), String> {
         while let Some(index) = self.nodes.iter().position(|node| node.server.is_none()) {
             self.launch(index)?;
         }
         Ok(())
     }
 
-    fn kill_and_move_on(&mut self) {
+    fn kill_write_target(&mut self) {
         if let Some(mut server) = self.nodes[self.written].server.take() {
             server.kill();
         }

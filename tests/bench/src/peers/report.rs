@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::sysbench::Run;
 use crate::versus_postgres::report::median;
 
-/// All that was measured of one system.
+/// The measurements of one system.
 #[derive(Default, serde::Serialize)]
 pub struct Figures {
     pub name: &'static str,
@@ -16,7 +16,7 @@ pub struct Figures {
 
 pub struct Report {
     pub method: String,
-    /// Quorate's first.
+    /// Quorate is first.
     pub figures: [Figures; 3],
 }
 
@@ -58,11 +58,8 @@ impl Row {
         let cell = |value: Option<f64>, digits: usize| {
             value.map_or_else(|| "none".to_owned(), |value| format!("{value:.digits$}"))
         };
-        let medians = self.medians.map(|median| cell(median, 0)).join(" | ");
-        let sign = if matches!(self.better, Better::More) { '≥' } else { '≤' };
-        let goal = self.goal.map(|goal| format!("{sign} {goal:.1}")).unwrap_or_default();
-        let reached = self.reached.map_or("", |reached| if reached { "yes" } else { "**no**" });
-        format!("| {} | {medians} | {} | {goal} | {reached} |", self.what, cell(self.ratio, 2))
+        let medians = self.medians.map(|median| cell(median, 0)).join(" |");
+        format!("| {} | {medians} | {} |", self.what, cell(self.ratio, 2))
     }
 }
 
@@ -82,10 +79,10 @@ impl Report {
     pub fn to_table(&self) -> String {
         let all = self.figures.each_ref();
         format!(
-            "{}\n\n| | {} | ratio to the better | goal | reached |\n|{}\n{}\n\n{}",
+            "{}\n\n| | {} | ratio to the better |\n|{}\n{}\n\n{}",
             self.method,
             all.map(|one| one.name).join(" | "),
-            " --- |".repeat(7),
+            " --- |".repeat(5),
             self.rows().map(|row| row.to_line()).join("\n"),
             all.map(|one| format!("- {}: {}", one.name, one.settings)).join("\n"),
         )
@@ -101,10 +98,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorate_is_held_against_the_better_of_those_that_have_a_figure() {
+    fn ratio_is_against_the_better_peer_with_a_figure() {
         let row = Row::new("rate", [Some(6.0), Some(8.0), Some(3.0)], Better::More, Some(1.0));
-        assert_eq!(row.to_line(), "| rate | 6 | 8 | 3 | 0.75 | ≥ 1.0 | **no** |");
+        assert_eq!(row.to_line(), "| rate | 6 | 8 | 3 | 0.75 |");
+        assert_eq!(row.reached, Some(false));
         let row = Row::new("time", [Some(1.0), None, Some(4.0)], Better::Less, Some(0.5));
-        assert_eq!(row.to_line(), "| time | 1 | none | 4 | 0.25 | ≤ 0.5 | yes |");
+        assert_eq!(row.to_line(), "| time | 1 | none | 4 | 0.25 |");
+        assert_eq!(row.reached, Some(true));
     }
 }

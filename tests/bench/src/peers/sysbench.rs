@@ -1,4 +1,4 @@
-//! The load: sysbench speaks both protocols, so that one script asks the same of every system.
+//! The load generator. sysbench speaks both wire protocols, so one script drives every system.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,14 +27,14 @@ function event()
    insert:execute()
 end
 "#;
-/// A run that takes so much longer than it should is ended.
+/// A run that overruns by this long is stopped.
 const GRACE_SECONDS: u32 = 30;
 
 #[derive(serde::Serialize)]
 pub struct Run {
     pub commits: u64,
     pub per_second: f64,
-    /// For one commit, of all three servers.
+    /// The CPU time per commit, summed over the three servers.
     pub processor_micros: f64,
 }
 
@@ -72,7 +72,7 @@ impl Sysbench {
     }
 }
 
-/// How many there were, and how many a second.
+/// Parses the number of transactions and their rate per second.
 fn transactions(text: &str) -> Option<(u64, f64)> {
     let mut words = text.split_once("transactions:")?.1.split_whitespace();
     let count = words.next()?.parse().ok().filter(|count| *count > 0)?;
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_commits_is_no_measurement() {
+    fn summary_without_commits_is_rejected() {
         assert_eq!(transactions("  transactions:   900  (449.50 per sec.)"), Some((900, 449.5)));
         assert_eq!(transactions("  transactions:   0  (0.00 per sec.)"), None);
     }

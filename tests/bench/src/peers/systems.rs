@@ -1,4 +1,5 @@
-//! What the comparison asks of a system with three copies; Quorate and PostgreSQL as such.
+//! The interface of a system with three replicas, and its implementations for Quorate and
+//! PostgreSQL.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,28 +10,29 @@ use super::FAILOVER_LIMIT;
 use crate::replicas;
 use crate::servers::{Binaries, PostgresServer, QuorateServer, Target};
 
-/// Three servers, one of which clients write to. They end when it is dropped.
+/// Three servers, one of which receives the writes. They stop when this is dropped.
 pub trait System {
     fn name(&self) -> &'static str;
-    /// What decides the cost of a commit and the time of a failover.
+    /// The settings that determine commit cost and failover time.
     fn settings(&self) -> Result<String, String>;
-    /// The answer of the server that is written to, on a new connection, within [`FAILOVER_LIMIT`].
+    /// Runs `sql` on the server that receives the writes, on a new connection, within
+    /// [`FAILOVER_LIMIT`].
     fn query(&self, sql: &str) -> Result<String, String>;
-    /// The options that lead sysbench to that server, with blanks between them.
+    /// sysbench's connection options for that server, separated by spaces.
     fn sysbench_options(&self) -> String;
-    /// Of all three servers.
+    /// The process ids of all three servers.
     fn processes(&self) -> Vec<u32>;
 }
 
-/// A system that goes on by itself when a server dies.
-pub trait Electing: System {
-    /// Starts the server that was killed, if any. If there is a leader, that is written to afterwards.
-    fn make_whole(&mut self) -> Result<(), String>;
-    /// Kills the server that is written to; another one is from then on.
-    fn kill_and_move_on(&mut self);
+/// A system with automatic failover.
+pub trait AutomaticFailover: System {
+    /// Restarts the killed server, if any. If the system has a leader, writes go to it afterwards.
+    fn restore_nodes(&mut self) -> Result<(), String>;
+    /// Kills the server that receives the writes, and directs them to another.
+    fn kill_write_target(&mut self);
 }
 
-/// A client program that is ended when it waits for too long.
+/// A command for a client program that is killed after [`FAILOVER_LIMIT`].
 pub fn bounded(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg(FAILOVER_LIMIT.as_secs().to_string()).arg(program);
@@ -89,7 +91,7 @@ impl System for Postgres<'_> {
 
 pub struct Quorate<'a> {
     binaries: &'a Binaries,
-    /// In the order of their numbers.
+    /// In order of node id.
     nodes: Vec<QuorateServer>,
     written: usize,
     killed: Option<usize>,
@@ -132,19 +134,19 @@ impl System for Quorate<'_> {
     }
 }
 
-impl Electing for Quorate<'_> {
-    fn make_whole(&mut self) -> Result<(), String> {
+impl AutomaticFailover for Quorate<'_> {
+    fn restore_nodes(&mut self) -> Result<(), String> {
         if let Some(killed) = self.killed.take() {
             self.nodes[killed].restart(self.binaries)?;
-            // Leaders may move when a node is back.
+            // Leaders may move after a node has returned.
             std::thread::sleep(2 * super::REST);
         }
         let index = self.query("select leader - 1 from sys.shards order by shard_id limit 1")?;
-        self.written = index.parse().map_err(|_| "nobody leads Quorate's first shard")?;
+        self.written = index.parse().map_err(|_| "Quorate's first shard has no leader")?;
         Ok(())
     }
 
-    fn kill_and_move_on(&mut self) {
+    fn kill_write_target(&mut self) {
         self.nodes[self.written].kill();
         self.killed = Some(self.written);
         self.written = (self.written + 1) % self.nodes.len();

@@ -1,8 +1,9 @@
-//! A server that knows one answer: what the exchange of messages costs by itself.
+//! A server that returns one fixed row, to measure the cost of the message exchange alone.
 //!
-//! Receiving a request and sending its answer takes processor time in the kernel that no database can save. To tell it
-//! from what a database does in between, the same pgbench asks this server, which looks at nothing but the kinds of messages,
-//! and answers every select with the same row. One thread for each connection, which is the cheapest way there is.
+//! Receiving a request and sending its response takes CPU time in the kernel that no database can
+//! avoid. To separate that from the database's own work, the same pgbench script runs against this
+//! server, which reads only the message types. It uses one thread per connection, which is the
+//! cheapest design.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,7 +17,7 @@ use rustix::process::Signal;
 
 use crate::servers::{Binaries, Target};
 
-/// Bytes read at once; pgbench's requests are far smaller.
+/// The size of the read buffer; pgbench's requests are far smaller.
 const BUFFER: usize = 64 << 10;
 
 #[derive(Args)]
@@ -32,7 +33,7 @@ const ROW_AND_END: &[u8] = b"D\0\0\0\x0b\0\x01\0\0\0\x010C\0\0\0\x0dSELECT 1\0";
 const READY: &[u8] = b"Z\0\0\0\x05I";
 const PARSED: &[u8] = b"1\0\0\0\x04";
 const BOUND: &[u8] = b"2\0\0\0\x04";
-/// AuthenticationOk, and the parameters without which libpq does not go on.
+/// AuthenticationOk, the parameters that libpq requires, and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0S\0\0\0\x18server_version\x0016.0\0\
     S\0\0\0\x19client_encoding\0UTF8\0S\0\0\0\x23standard_conforming_strings\0on\0Z\0\0\0\x05I";
 
@@ -42,7 +43,7 @@ pub fn serve(options: &Options) -> Result<(), String> {
         .map_err(|error| format!("port {}: {error}", options.port))?;
     for connection in listener.incoming() {
         let connection = connection.map_err(|error| format!("a connection: {error}"))?;
-        // A client that leaves ends its thread, and nobody wants to know how.
+        // A disconnect ends the thread with an error, which is ignored.
         thread::spawn(move || answer_all(connection));
     }
     Ok(())
@@ -74,7 +75,7 @@ fn answer_all(mut connection: TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// The length of the first message, if all of it is there. The first of a connection has no kind.
+/// The length of the first message, if it is complete. The startup message has no type byte.
 fn message(input: &[u8], started: bool) -> Option<usize> {
     let kind = usize::from(started);
     let length = input.get(kind..kind + 4)?.try_into().map(u32::from_be_bytes).ok()?;
@@ -100,7 +101,7 @@ fn answer(message: &[u8], output: &mut Vec<u8>) {
     }
 }
 
-/// The server as a process of its own, whose processor time can be read.
+/// The server in a child process, so that its CPU time can be measured.
 pub struct ExchangeServer {
     target: Target,
     _server: Server,
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn canned_messages_have_the_lengths_they_say() {
+    fn canned_messages_have_correct_length_fields() {
         for bytes in [DESCRIPTION, ROW_AND_END, READY, PARSED, BOUND, WELCOME] {
             let mut rest = bytes;
             while !rest.is_empty() {
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn each_select_of_a_string_gets_a_row() {
+    fn simple_query_returns_a_row_per_select() {
         let mut output = Vec::new();
         answer(b"Q\0\0\0\0SELECT 1; SELECT 2;\0", &mut output);
         assert_eq!(output.len(), 2 * (DESCRIPTION.len() + ROW_AND_END.len()) + READY.len());

@@ -1,4 +1,4 @@
-//! Runs pgbench and reads what it prints.
+//! Runs pgbench and parses its output.
 
 use std::fs;
 use std::path::Path;
@@ -11,20 +11,20 @@ use super::report::median;
 use super::workloads::{Kind, Protocol, Workload};
 use crate::servers::{Binaries, Target};
 
-/// After a run, before the server's processor time is read.
+/// The pause between the end of a run and reading the server's CPU time.
 const SETTLING: Duration = Duration::from_millis(200);
 
-/// One run.
+/// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Measurement {
     pub per_second: f64,
-    /// Processor time of the server, in the kernel too, for each.
+    /// The server's user and system CPU time per operation.
     pub processor_micros: f64,
-    /// Median of whole transactions, in milliseconds; only where it was logged.
+    /// The median transaction latency, if transactions were logged.
     pub median_millis: Option<f64>,
-    /// Average of the COMMIT statement, in milliseconds; only where the script has one.
+    /// The mean latency of COMMIT, if the script has one.
     pub commit_millis: Option<f64>,
-    /// Transactions given up after all tries.
+    /// Transactions that failed after all retries.
     pub failed: u64,
     /// Transactions that needed more than one try.
     pub retried: u64,
@@ -94,7 +94,7 @@ impl<'a> Pgbench<'a> {
             Protocol::Prepared => "prepared",
             Protocol::Simple => "simple",
         };
-        // The same for both: no vacuum before, conflicts retried.
+        // The same options for both systems: no initial VACUUM, and retries on conflicts.
         command.args(["-n", "-M", protocol]).args(script);
         match workload.is_locking {
             true => command.env("PGOPTIONS", "-c quorate.concurrency=locking"),
@@ -112,7 +112,7 @@ impl<'a> Pgbench<'a> {
         }
         let before = target.processor_time()?;
         let text = output(&mut command, &format!("pgbench on {}", target.name))?;
-        // PostgreSQL's processes for the clients have to end to be counted.
+        // The CPU time of PostgreSQL's backends is counted only after they have exited.
         thread::sleep(SETTLING);
         let spent = target.processor_time()?.saturating_sub(before);
         let (mut measurement, transactions) = parse(&text)?;
@@ -140,7 +140,7 @@ fn logged_millis(folder: &Path) -> Result<Vec<f64>, String> {
     Ok(millis)
 }
 
-/// Reads the summary that pgbench prints at its end: with it, how many transactions there were.
+/// Parses pgbench's final summary. Also returns the number of transactions.
 fn parse(text: &str) -> Result<(Measurement, f64), String> {
     let number_after = |label: &str| {
         text.lines().find_map(|line| {
@@ -189,7 +189,7 @@ statement latencies in milliseconds, failures and retries:
 ";
 
     #[test]
-    fn the_summary_is_read() {
+    fn summary_is_parsed() {
         let expected = Measurement {
             per_second: 1_523.451,
             processor_micros: 0.0,
@@ -202,12 +202,12 @@ statement latencies in milliseconds, failures and retries:
     }
 
     #[test]
-    fn a_run_without_result_is_an_error() {
+    fn output_without_tps_is_an_error() {
         assert!(parse("pgbench: error: connection refused").is_err());
     }
 
     #[test]
-    fn logs_give_milliseconds() {
+    fn log_latencies_are_converted_to_milliseconds() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         fs::write(folder.path().join("run.1"), "0 1 1500 0 1700000000 1\n0 2 500 0 1700000000 2\n")
             .expect("written");

@@ -1,4 +1,4 @@
-//! Medians over the rounds, ratios, and how they are shown.
+//! Medians over the rounds and their ratios, as a Markdown table or as JSON.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use super::pgbench::Measurement;
 pub struct Comparison<'a> {
     pub workload: &'a Workload,
     runs: [Vec<Measurement>; 2],
-    /// Processor time of a server that knows one answer; only for selects.
+    /// The CPU time of the exchange server in each round; only for selects.
     pub exchange_micros: Vec<f64>,
 }
 
@@ -24,7 +24,10 @@ impl<'a> Comparison<'a> {
         self.runs[target].push(measurement);
     }
 
-    fn medians(&self, of: impl Fn(&Measurement) -> Option<f64>) -> [Option<f64>; 2] {
+    fn median_handles_empty_odd_and_even_counts(
+        &self,
+        of: impl Fn(&Measurement) -> Option<f64>,
+    ) -> [Option<f64>; 2] {
         [0, 1].map(|target| median(self.runs[target].iter().filter_map(&of).collect()))
     }
 
@@ -32,8 +35,9 @@ impl<'a> Comparison<'a> {
         self.runs[target].iter().map(of).sum()
     }
 
-    /// Processor time on the machine at its quietest: medians over the third of the rounds in which the exchange cost least, as
-    /// neighbours who slow the one slow the others. Chosen by what no database has a part in.
+    /// Median CPU times over the third of the rounds in which the exchange server was cheapest.
+    /// Other load on the machine slows all servers alike, so this selects quiet rounds without
+    /// favouring either database.
     fn quiet(&self) -> Option<Quiet> {
         let mut rounds: Vec<(f64, usize)> = self.exchange_micros.iter().copied().zip(0..).collect();
         rounds.sort_by(|a, b| a.0.total_cmp(&b.0));
@@ -51,14 +55,14 @@ impl<'a> Comparison<'a> {
 
     /// Quorate's median throughput over PostgreSQL's.
     fn ratio(&self) -> Option<f64> {
-        match self.medians(|run| Some(run.per_second)) {
+        match self.median_handles_empty_odd_and_even_counts(|run| Some(run.per_second)) {
             [Some(postgres), Some(quorate)] if postgres > 0.0 => Some(quorate / postgres),
             _ => None,
         }
     }
 }
 
-/// Microseconds of processor time for each statement, in a few of the rounds.
+/// CPU microseconds per statement in the quietest rounds.
 struct Quiet {
     rounds: usize,
     exchange: f64,
@@ -86,21 +90,22 @@ impl Report<'_> {
         let settings: Vec<String> =
             self.postgres_settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
         text += &format!("PostgreSQL: {}\n\n", settings.join(", "));
-        text += "| workload | clients | PostgreSQL/s | Quorate/s | ratio | goal | PostgreSQL µs | Quorate µs \
+        text += "| workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs | Quorate µs \
              | exchange µs | failed | retried |\n";
-        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
+        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
         for comparison in &self.comparisons {
-            let [postgres, quorate] = comparison.medians(|run| Some(run.per_second));
-            let micros = comparison.medians(|run| Some(run.processor_micros));
+            let [postgres, quorate] =
+                comparison.median_handles_empty_odd_and_even_counts(|run| Some(run.per_second));
+            let micros = comparison
+                .median_handles_empty_odd_and_even_counts(|run| Some(run.processor_micros));
             writeln!(
                 text,
-                "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
+                "| {} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
                 comparison.workload.what,
                 comparison.workload.clients,
                 shown_rate(postgres),
                 shown_rate(quorate),
                 shown(comparison.ratio(), 2),
-                shown(comparison.workload.goal, 1),
                 shown(micros[0], 1),
                 shown(micros[1], 1),
                 shown(median(comparison.exchange_micros.clone()), 1),
@@ -120,8 +125,14 @@ impl Report<'_> {
                 );
             }
             for (what, [postgres, quorate]) in [
-                ("median transaction", comparison.medians(|run| run.median_millis)),
-                ("COMMIT", comparison.medians(|run| run.commit_millis)),
+                (
+                    "median transaction",
+                    comparison.median_handles_empty_odd_and_even_counts(|run| run.median_millis),
+                ),
+                (
+                    "COMMIT",
+                    comparison.median_handles_empty_odd_and_even_counts(|run| run.commit_millis),
+                ),
             ] {
                 if postgres.is_some() || quorate.is_some() {
                     let name = comparison.workload.what;
@@ -147,9 +158,9 @@ impl Report<'_> {
             json!({
                 "per_second": median(per_second.clone()),
                 "per_second_of_rounds": per_second,
-                "processor_micros": comparison.medians(|run| Some(run.processor_micros))[target],
-                "transaction_millis": comparison.medians(|run| run.median_millis)[target],
-                "commit_millis": comparison.medians(|run| run.commit_millis)[target],
+                "processor_micros": comparison.median_handles_empty_odd_and_even_counts(|run| Some(run.processor_micros))[target],
+                "transaction_millis": comparison.median_handles_empty_odd_and_even_counts(|run| run.median_millis)[target],
+                "commit_millis": comparison.median_handles_empty_odd_and_even_counts(|run| run.commit_millis)[target],
                 "failed": comparison.sum(target, |run| run.failed),
                 "retried": comparison.sum(target, |run| run.retried),
             })
@@ -194,7 +205,7 @@ fn shown(number: Option<f64>, decimals: usize) -> String {
     number.map_or_else(|| "–".to_owned(), |number| format!("{number:.decimals$}"))
 }
 
-/// The middle; of an even number, the mean of the two in the middle.
+/// For an even count, the mean of the two middle values.
 pub fn median(mut numbers: Vec<f64>) -> Option<f64> {
     numbers.sort_by(f64::total_cmp);
     let middle = numbers.len() / 2;
@@ -223,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn medians() {
+    fn median_handles_empty_odd_and_even_counts() {
         assert_eq!(median(vec![]), None);
         assert_eq!(median(vec![3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(vec![4.0, 1.0, 2.0, 3.0]), Some(2.5));
@@ -232,7 +243,7 @@ mod tests {
     #[test]
     fn quiet_rounds_are_those_with_the_cheapest_exchange() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
-        // The cheapest round of all is not chosen: its exchange was dear.
+        // The round with the lowest database cost is not chosen, because its exchange was slow.
         for (micros, exchange) in [(10.0, 20.0), (30.0, 11.0), (50.0, 19.0), (40.0, 10.0)] {
             comparison.add(0, run(20.0 * micros));
             comparison.add(1, run(10.0 * micros));
@@ -244,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ratio_is_of_medians() {
+    fn ratio_is_computed_from_medians() {
         let mut comparison = Comparison::new(&WORKLOADS[0]);
         for (postgres, quorate) in [(100.0, 90.0), (200.0, 160.0), (900.0, 170.0)] {
             comparison.add(0, run(postgres));
@@ -259,8 +270,7 @@ mod tests {
             comparisons: vec![comparison],
         };
         assert_eq!(report.to_json()["workloads"][0]["ratio"], 0.8);
-        let row =
-            "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 1.5 | 20.0 | 16.0 | – | 3 | 6 |";
+        let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | – | 3 | 6 |";
         assert!(report.to_table().contains(row), "{}", report.to_table());
     }
 }

@@ -1,11 +1,11 @@
-//! The workloads of `cargo xtask bench vs-postgres`, and their targets.
+//! The workloads of `cargo xtask bench vs-postgres`.
 
 pub struct Workload {
     pub name: &'static str,
     pub what: &'static str,
     pub clients: u32,
     pub protocol: Protocol,
-    /// How many of the counted operations one script has.
+    /// The number of counted operations per execution of the script.
     pub per_script: u32,
     pub kind: Kind,
     /// SQL that runs before each measurement, and after it.
@@ -13,7 +13,7 @@ pub struct Workload {
     pub after: &'static str,
     /// Sets `quorate.concurrency = locking`, which PostgreSQL ignores, and allows no retry.
     pub is_locking: bool,
-    /// The ratio of throughputs that the project wants to reach, if it has set one.
+    /// The desired throughput ratio, which only `--json` reports.
     pub goal: Option<f64>,
 }
 
@@ -23,7 +23,7 @@ pub enum Kind {
     Script(&'static str),
     /// A statement that runs once in each round.
     Once(&'static str),
-    /// Ten of `-S` before the first answer is read: the way to the server and back is shared.
+    /// Ten selects of `-S` per round trip.
     TenSelects,
     /// `pgbench -i`.
     Load,
@@ -67,7 +67,7 @@ const TABLE: &str = "\\set n random(10000, 1000000000000)
 
 const MANY_TABLES: &str = "do $$ begin create schema many; for n in 1..2000 loop
     execute format('create table many.t%s (id int primary key, n int)', n); commit; end loop; end $$";
-/// One transaction would need more locks than PostgreSQL has room for.
+/// Commits after each DROP, because one transaction would overflow PostgreSQL's lock table.
 const NO_TABLES: &str = "do $$ declare name text; begin
     for name in select tablename from pg_tables where schemaname = 'many' loop
     execute format('drop table many.%I', name); commit; end loop; drop schema many; end $$";
@@ -163,7 +163,7 @@ impl Workload {
         self.around(table, "drop table bulk")
     }
 
-    /// Whether it selects by key and does nothing else.
+    /// Whether the workload only selects by key.
     pub fn only_selects(&self) -> bool {
         self.kind == SELECT || self.kind == Kind::TenSelects
     }
@@ -180,7 +180,7 @@ impl Workload {
                 let selects = selects.join(";\n");
                 format!("{settings}\\startpipeline\n{selects};\n\\endpipeline\n")
             }
-            // One message: pgbench's way of not splitting there.
+            // pgbench sends statements that are joined by `\;` as one query string.
             Protocol::Simple => format!("{settings}{};\n", selects.join(" \\;\n")),
         }
     }

@@ -1,4 +1,4 @@
-//! What a table under migration must contain, given what its writers were told.
+//! The expected contents of a table under migration, given the outcomes that its writers received.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,8 @@ impl Model {
         let is_update = random.random_bool(0.5) && !self.idle.is_empty();
         if !is_update && self.idle.len() <= ROWS {
             self.last_id += 1;
-            // Both behind and ahead of a job that scans the table.
+            // Negative and positive ids put new rows both behind and ahead of a job that scans the
+            // table.
             let id = if random.random_bool(0.5) { self.last_id } else { -self.last_id };
             return Write { id, before: None, after: Some(0) };
         }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_changed_and_resurrected_rows_are_found_and_unknown_writes_may_go_either_way() {
+    fn model_finds_wrong_rows_and_allows_either_result_of_unknown_writes() {
         let mut model = Model { idle: vec![(1, 5)], unknown: Vec::new(), last_id: 2 };
         model.end(Write { id: 2, before: None, after: Some(0) }, &Outcome::Unknown, &[]);
         let findings = |rows: &[[i64; 2]]| {

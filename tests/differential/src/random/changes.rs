@@ -12,7 +12,8 @@ use crate::wire::Answer;
 
 const GRAMMAR: &str = "tests/differential/changes.grammar";
 const STEPS_PER_ROUND: usize = 120;
-/// PostgreSQL's implementation limits and defects. A step that meets one has no effect there, and is not sent to Quorate.
+/// The SQLSTATEs of PostgreSQL's implementation limits and bugs. A step that fails with one has no
+/// effect there, and is not sent to Quorate.
 const POSTGRES_LIMITS: [&str; 3] = ["0A000", "55006", INTERNAL_ERROR];
 
 #[derive(Default)]
@@ -77,7 +78,7 @@ impl Runner<'_> {
         Ok(summary)
     }
 
-    /// Whether PostgreSQL refused the step, or how the servers differ.
+    /// Returns whether PostgreSQL rejected the step; an error describes how the servers differ.
     fn step(&self, [postgres, quorate]: &mut [Client; 2], sql: &str) -> Result<bool, String> {
         let expected = postgres.step(sql)?;
         if expected.error.as_ref().is_some_and(|error| POSTGRES_LIMITS.contains(&&*error.code)) {
@@ -120,7 +121,8 @@ impl Client {
         Ok(answer)
     }
 
-    /// A step that fails in a transaction block is rolled back alone, and so is a block that it has begun.
+    /// Runs a step. A failure rolls back only that step, including any transaction block that the
+    /// step began.
     fn step(&mut self, sql: &str) -> Result<Answer, String> {
         let was_in_block = self.in_block;
         if was_in_block {
@@ -135,7 +137,7 @@ impl Client {
 }
 
 fn compare(what: &str, postgres: &Answer, quorate: &Answer) -> Result<(), String> {
-    // A random statement often has several faults, and SQL does not say which is reported.
+    // A random statement often has several errors, and SQL does not specify which one is reported.
     let fails =
         |answer: &Answer| answer.error.as_ref().is_some_and(|one| one.code != INTERNAL_ERROR);
     let (expected, actual) = (lines(postgres), lines(quorate));

@@ -1,8 +1,8 @@
 //! Random tables, rows and queries over them.
 //!
-//! Every expression has a value for every row: numbers stay small, nothing is divided, no cast can fail. So whichever
-//! order a planner evaluates things in, a statement that fails on one side only is a mistake. Where SQL leaves a result
-//! open, the query closes it: a limit comes with an order over all columns, and so do windows that look at rows.
+//! No expression can fail: numbers stay small, and there are no divisions or fallible casts. So in
+//! any evaluation order, a statement that fails on only one server is a bug. Results are
+//! deterministic: every LIMIT, and every window that depends on row order, orders by all columns.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -30,8 +30,8 @@ const COLUMNS: [(&str, Kind); 5] = [
     ("e", Kind::Boolean),
 ];
 
-/// Keys of indexes, which queries use as well so that the planner finds them: `{i}` is a column with an integer, and so
-/// on.
+/// Index expressions. Queries use them too, so that the planner can match the indexes. `{i}` stands
+/// for an integer column, and so on; see [`Generator::fill`].
 const INDEX_EXPRESSIONS: [(Kind, &str); 7] = [
     (Kind::Integer, "abs({i})"),
     (Kind::Integer, "({i} + 1)"),
@@ -56,7 +56,7 @@ const INDEX_CONDITIONS: [&str; 10] = [
     "{i} = 1 or {b}",
 ];
 
-/// A column that is in scope, as it is written.
+/// The columns in scope: each one's qualified name and type.
 pub type Scope = Vec<(String, Kind)>;
 
 pub struct Generator {
@@ -93,7 +93,7 @@ impl Generator {
     /// Statements that make three tables with rows and indexes, and two views over them.
     pub fn schema(&mut self) -> Vec<String> {
         let own = COLUMNS.map(|(column, kind)| (column.to_owned(), kind)).to_vec();
-        // Tables this small are read whole unless that is forbidden.
+        // The planner scans tables this small sequentially unless that is disabled.
         let reads = if self.chance(40) { "off" } else { "on" };
         let mut statements = vec![format!("set enable_seqscan = {reads}")];
         let keys = ["a int primary key", "a int", "a int unique"];
@@ -150,7 +150,7 @@ impl Generator {
         format!("({key}, {})", others.join(", "))
     }
 
-    /// A template with columns of the scope for its kinds.
+    /// Replaces each placeholder of a template by a column of that type.
     fn fill(&mut self, template: &str, scope: &Scope) -> String {
         let mut filled = template.to_owned();
         for (mark, kind) in [
@@ -449,7 +449,7 @@ impl Generator {
         }
         let distinct = if shape > 85 { "distinct " } else { "" };
         let tail = match shape {
-            // A constant or a NULL may be the key: position 1 is grouped by all the same.
+            // Grouping by position also works if the key is a constant or NULL.
             0..30 => " group by 1",
             30..40 => " order by 1, 2, 3, 4 limit 3",
             _ => "",
@@ -493,7 +493,7 @@ impl Generator {
                     format!(" on {keys} and {extra}")
                 }
             } else {
-                // PostgreSQL makes full joins over keys that can be merged or hashed only.
+                // PostgreSQL supports full joins only on conditions that it can merge or hash.
                 format!(" on {keys}")
             };
             from = format!("{from} {kind} {other}{on}");
@@ -624,7 +624,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_makes_the_same_statements() {
+    fn generator_is_deterministic_for_a_seed() {
         let make = |seed| {
             let mut generator = Generator::new(seed);
             let mut all = generator.schema();

@@ -33,7 +33,7 @@ impl<'a> Grammar<'a> {
         self.rules.get(rule).map(Vec::as_slice).ok_or_else(|| format!("no grammar rule {rule}"))
     }
 
-    /// Leaves one alternative to each of the rules that `list` names.
+    /// Reduces each rule that the rule `list` names to one random alternative.
     pub fn fix_choices(&mut self, list: &str, random: &mut StdRng) -> Result<(), String> {
         let rules = self.alternatives(list)?.to_vec();
         for rule in rules {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_kept_choice_repeats() {
+    fn equals_suffix_repeats_the_previous_expansion() {
         let grammar = Grammar::parse("x:\n  a // {y}\n", &[("y", "b")]);
         let all = |template| -> BTreeSet<String> {
             let expand = |seed| grammar.expand(template, &mut StdRng::seed_from_u64(seed));

@@ -1,4 +1,5 @@
-//! `cargo xtask diff-postgres --interleavings`: two or three sessions that take turns on a few keys.
+//! `cargo xtask diff-postgres --interleavings`: two or three sessions whose statements interleave
+//! on a few keys.
 //!
 //! A seed gives tables and some short episodes on them, and a round runs those one step at a time.
 //! A finding is therefore replayed by its seed alone.
@@ -15,17 +16,18 @@ use clap::ValueEnum;
 use round::Report;
 use schedule::{Episode, Schedule};
 
-use super::seed_of_the_clock;
+use super::seed_from_clock;
 use crate::diff_postgres::{Options, start_postgres, start_quorate};
 
-/// Settings of the server. They are variables because a release ignores those that it does not know.
+/// Server settings. They are passed as environment variables, because an older release ignores
+/// unknown variables but rejects unknown flags.
 pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_TRANSACTION_MEMORY", "64KiB"),
     // A stall of the machine must not abort a transaction.
     ("QUORATE_LOCK_LEASE", "1min"),
     ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
 ];
-/// Fewer episodes say nothing about the share of those that end early.
+/// The fewest episodes for which the share that ends early is checked.
 const EPISODES_FOR_A_SHARE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,7 +56,7 @@ pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
         true => String::new(),
         false => format!(" --only {}", options.only.join(",")),
     };
-    let first_seed = limits.seed.unwrap_or_else(seed_of_the_clock);
+    let first_seed = limits.seed.unwrap_or_else(seed_from_clock);
     println!("seed {first_seed}");
     let deadline =
         (limits.rounds == u64::MAX).then(|| Instant::now() + Duration::from_secs(limits.seconds));

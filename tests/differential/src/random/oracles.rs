@@ -1,24 +1,30 @@
-//! Ways to notice a wrong result without a second database.
+//! Test oracles that detect a wrong result without a second database.
 //!
-//! After SQLancer: a predicate splits rows in three, so the three parts together are all of them (TLP); a filter finds as
-//! many rows as its condition is true for when it is merely computed (NoREC); a row that a condition holds for is found by
-//! it (pivoted query). Rigger and Su: "Finding Bugs in Database Systems via Query Partitioning" (OOPSLA 2020), "Detecting
-//! Optimization Bugs via Non-optimizing Reference Engine Construction" (FSE 2020), "Testing Database Engines via Pivoted
-//! Query Synthesis" (OSDI 2020).
+//! They follow SQLancer:
+//!
+//! - TLP: the rows for which a predicate is true, false and NULL together are all rows.
+//! - NoREC: a filter returns as many rows as its condition is true for in the select list.
+//! - Pivoted query: a condition that holds for a chosen row returns that row.
+//!
+//! Rigger and Su: "Finding Bugs in Database Systems via Query Partitioning" (OOPSLA 2020),
+//! "Detecting Optimization Bugs via Non-optimizing Reference Engine Construction" (FSE 2020),
+//! "Testing Database Engines via Pivoted Query Synthesis" (OSDI 2020).
 
 use std::io;
+
+use sql_text::quote_literal;
 
 use super::generate::{Generator, Kind, Scope};
 use super::normal_rows;
 use crate::wire::{Answer, Connection};
 
-/// What an oracle has against an answer: the statement, and what is wrong.
+/// A statement that an oracle found wrong, and the reason.
 pub struct Violation {
     pub sql: String,
     pub what: String,
 }
 
-/// Runs one of the oracles; counts its statements.
+/// Runs a random oracle, and adds the number of its statements to `count`.
 pub fn check(
     generator: &mut Generator,
     connection: &mut Connection,
@@ -115,10 +121,7 @@ fn pivoted(
         .iter()
         .zip(types)
         .map(|(field, name)| match field {
-            Some(bytes) => {
-                let text = String::from_utf8_lossy(bytes).replace('\'', "''");
-                format!("'{text}'::{name}")
-            }
+            Some(bytes) => format!("{}::{name}", quote_literal(&String::from_utf8_lossy(bytes))),
             None => format!("null::{name}"),
         })
         .collect();
@@ -133,7 +136,7 @@ fn pivoted(
     if let Some(violation) = failed(evaluate, &value) {
         return Ok(Some(violation));
     }
-    // The condition is bent until it holds for the row, whatever it was.
+    // Negate the predicate or test it for NULL, so that it is true for the pivot row.
     let holds = match value.rows.first().and_then(|row| row.first()) {
         Some(Some(text)) if text == b"t" => predicate,
         Some(Some(_)) => format!("not ({predicate})"),

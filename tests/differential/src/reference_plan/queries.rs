@@ -1,7 +1,8 @@
-//! Whole statements, each of which has only one correct result.
+//! Generates whole statements, each of which has exactly one correct result.
 //!
-//! SQL leaves open which of several equal values a group shows, and the order of rows that tie. So values from a group
-//! and ordered results are printed in a canonical form, and a LIMIT that is not WITH TIES shows only its sort keys.
+//! SQL does not specify which of several equal values represents a group, or the order of tied
+//! rows. So group keys and ordered results are selected in a canonical form, and a query with LIMIT
+//! but not WITH TIES selects only its sort keys.
 
 mod conditions;
 mod sources;
@@ -17,7 +18,7 @@ use super::types::{Group, Type};
 
 /// Levels of subqueries below the statement.
 const DEPTH: u32 = 2;
-/// Fails unless the row is `ok`; see [`tables`].
+/// A cast that fails unless the row's column `ok` is true; see [`tables`].
 const FALLIBLE: &str = "word::int";
 
 pub struct Query {
@@ -26,8 +27,9 @@ pub struct Query {
 }
 
 impl Query {
-    /// A fallible cast is generated only where the rows that it fails for are dropped. The reference plan may compute it
-    /// before they are, so it reads the stored result instead.
+    /// The query for the reference plan. [`FALLIBLE`] is generated only where a filter removes the
+    /// rows for which it fails. The reference plan may evaluate it before that filter, so it reads
+    /// the stored result `number` instead.
     pub fn reference_sql(&self) -> String {
         self.sql.replace(FALLIBLE, "number")
     }
@@ -38,7 +40,7 @@ struct Column {
     sql: String,
     group: &'static Group,
     ty: &'static Type,
-    /// It stands for several equal values, which nothing may tell apart.
+    /// The column represents several equal values, so no expression may distinguish between them.
     is_merged: bool,
 }
 
@@ -63,7 +65,7 @@ pub struct Generator<'a> {
     aliases: u32,
     /// The types and values of the parameters, if the statement is prepared.
     parameters: Option<Vec<(String, String)>>,
-    /// The last sort key. Sorting by it again is what lets the planner leave out a sort.
+    /// The last sort key. Reusing it lets the planner omit a sort.
     sort_key: Option<String>,
 }
 
@@ -186,7 +188,7 @@ impl<'a> Generator<'a> {
         format!("select {} from {from}", ids.join(", "))
     }
 
-    /// A cast that fails only for rows that the query does not ask for.
+    /// A query with a cast that fails only for rows that the query filters out.
     fn dropped_rows(&mut self) -> String {
         let (outer, inner) = (self.table(), self.table());
         let (x, y) = (format!("x{}", self.aliases - 1), format!("x{}", self.aliases));
@@ -271,7 +273,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A window function that gives rows that tie the same result.
+    /// A window function whose result is the same for tied rows.
     fn window(&mut self, source: &Source) -> String {
         let sum = format!("sum({})", self.id(source));
         let function = self.pick(&["rank()", "dense_rank()", "count(*)", sum.as_str()]);

@@ -1,7 +1,8 @@
-//! Queries that aim at one planner rule each, from `tests/differential/plans.grammar`, and the count of the rules applied.
+//! Runs the queries of `tests/differential/plans.grammar`, each of which targets one planner rule,
+//! and counts the rules that were applied.
 //!
-//! Operators stop early under a LIMIT in the reference plan too. So the reference runs without the LIMIT, and the wanted
-//! rows are taken from its result here.
+//! Operators stop early under a LIMIT in the reference plan too. So the reference query runs
+//! without LIMIT and OFFSET, which are applied to its result here.
 
 use launch::workspace;
 use rand::rngs::StdRng;
@@ -13,7 +14,7 @@ use super::types::{self, Type};
 use super::{Counts, Round, require, rows, send};
 
 pub const GRAMMAR: &str = "tests/differential/plans.grammar";
-/// A round draws queries for a rule until the planner applies it, but at most so many.
+/// A round generates queries for a rule until the planner applies it, up to this number.
 const MAXIMUM_QUERIES_PER_RULE: u32 = 5;
 /// Enough for a prepared statement to go from custom plans to a generic one.
 const EXECUTIONS: u32 = 7;
@@ -35,7 +36,8 @@ impl Round<'_> {
         self.take_steps(&steps)?;
         for (list, is_ordered) in [("ordered", true), ("unordered", false)] {
             for rule in grammar.alternatives(list)? {
-                // The number of one rule's queries must not change those of the next.
+                // Each rule has its own generator, so its number of queries does not change the
+                // next rule's queries.
                 let mut own = StdRng::seed_from_u64(random.random());
                 let (mut drawn, mut is_applied) = (0, false);
                 while !is_applied && drawn < MAXIMUM_QUERIES_PER_RULE {
@@ -48,7 +50,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Checks one query, and tells whether its plan shows the rule.
+    /// Checks one query, and returns whether its plan shows the rule.
     fn check_rule(
         &mut self,
         grammar: &Grammar<'_>,
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_must_have_all_signs_and_lack_the_negated_ones() {
+    fn plan_match_requires_all_markers_and_no_negated_one() {
         assert!(shows("Limit Scan", &["Limit", "!Sort"]));
         assert!(!shows("Limit Sort", &["Limit", "!Sort"]));
         assert!(!shows("Scan", &["Limit", "!Sort"]));

@@ -1,7 +1,8 @@
 //! The tables of one round, with their partitions, rows and indexes.
 //!
-//! Every table has `id`; `a` and `b` of one group of types; and `c` of another. In all tables `word` is the text of
-//! `number` exactly where `ok` is true, which depends on `id` alone. Elsewhere it is not a number.
+//! Every table has `id`, the columns `a` and `b` from one group of types, and `c` from another.
+//! `ok` depends only on `id`. Where it is true, `word` is the text of `number`; elsewhere `word` is
+//! not numeric.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -16,13 +17,14 @@ pub const COLUMNS: [&str; 3] = ["a", "b", "c"];
 
 pub struct Step {
     pub sql: String,
-    /// Bounds may overlap, and a type may lack an index method. The tables have the same rows without such a step.
+    /// Set where partition bounds may overlap or a type may lack the index method. The tables have
+    /// the same rows if such a step fails.
     pub may_fail: bool,
 }
 
 pub struct Table {
     pub name: String,
-    /// Of [`COLUMNS`].
+    /// The group and type of each of [`COLUMNS`].
     pub types: [(&'static Group, &'static Type); 3],
 }
 
@@ -41,13 +43,14 @@ pub fn pick_type(random: &mut StdRng, group: &'static Group) -> &'static Type {
 }
 
 impl Schema {
-    /// Consecutive rounds take the groups of types in turn, so that a short run has most of them.
+    /// Consecutive rounds cycle through the groups of types, so that a short run covers most of
+    /// them.
     pub fn draw(round: u64, random: &mut StdRng) -> Schema {
         let in_turn = |count: usize| (round % count as u64) as usize;
         let other = &types::OTHERS[in_turn(types::OTHERS.len())];
         let mixed = types::MIXED[in_turn(types::MIXED.len())];
         let (main, second) = if random.random_bool(0.2) { (other, mixed) } else { (mixed, other) };
-        // With few types in a round, the same ones meet in many combinations.
+        // A round uses few types, so that each pair of them occurs in many combinations.
         let main_types = [(); 3].map(|()| pick_type(random, main));
         let mut schema = Schema::default();
         schema.require(types::DEFINITIONS.to_owned());

@@ -1,11 +1,11 @@
 //! The types of generated columns, in groups that can be compared with each other.
 //!
-//! The values are few, so that joins find partners, and lie where types disagree: trailing blanks, letter case, signed
-//! zero, rounding, the ends of ranges and a daylight saving gap.
+//! There are few values, so that joins find matches. They are edge cases on which types disagree:
+//! trailing blanks, letter case, signed zero, rounding, range limits and a daylight saving gap.
 
 pub struct Type {
     pub name: &'static str,
-    /// An expression of `#` that prints equal values alike.
+    /// An expression that gives equal values the same text; `#` stands for the value.
     pub canonical: &'static str,
     /// In roughly ascending order.
     pub values: &'static [&'static str],
@@ -95,10 +95,11 @@ static DATES: Group = Group {
     ])
 };
 
-/// Which of several equal `citext` values a group shows is left open, so the result is compared only as `citext`.
+/// Which of several equal `citext` values represents a group is unspecified, so the result is
+/// compared only as `citext`.
 pub static CASELESS: Group = group(&[CITEXT]);
 
-/// The groups whose types convert to each other, as often as they are to be drawn.
+/// The groups whose types convert to each other. Repetition sets their weights.
 pub static MIXED: [&Group; 7] = [&STRINGS, &DATES, &NUMBERS, &STRINGS, &DATES, &STRINGS, &NUMBERS];
 
 const CONTAINMENT: &[&str] = &["@>", "<@", "&&"];

@@ -5,7 +5,7 @@ use super::round::Waiter;
 use super::schedule::{Schedule, Step};
 use super::sessions::Status;
 
-/// Marks a statement that may meet its errors and waits in either order.
+/// Marks a statement whose errors and lock waits may occur in any order.
 const ANY_ORDER: &str = "/* any order */";
 
 /// A step on which the servers disagree.
@@ -43,7 +43,8 @@ impl Difference<'_> {
                 || (one_waits && self.hides_conflicts()))
     }
 
-    /// For the same reason, a statement that waits may hold other locks.
+    /// Because that order is unspecified, a waiting statement may hold different locks on each
+    /// server.
     fn is_lock_of_waiting_statement(&self) -> bool {
         self.waiter.map(|waiter| waiter.step.session).is_some_and(|waiter| {
             waiter != self.step.session
@@ -53,7 +54,8 @@ impl Difference<'_> {
         })
     }
 
-    /// A key check waits for those who insert or delete the key. PostgreSQL also waits for others who hold its row.
+    /// Quorate's key checks wait only for sessions that insert or delete the key. PostgreSQL also
+    /// waits for other writers of its row.
     fn is_conflict_reported_without_wait(&self) -> bool {
         let Status::Waiting(blockers) = self.postgres else { return false };
         let holds_row = |session: &usize| {
@@ -96,7 +98,7 @@ impl Difference<'_> {
         self.has("key share") && self.avoids_waits() && self.postgres.is_waiting()
     }
 
-    /// A statement that runs again computes nothing from the outdated rows.
+    /// Quorate restarts a statement after a wait, so it evaluates nothing on the outdated rows.
     fn is_effect_of_restart(&self) -> bool {
         self.own_wait().is_some()
             && self.postgres.sqlstate() == Some("22012")
@@ -136,7 +138,8 @@ impl Difference<'_> {
     }
 }
 
-/// Whether these statements may have moved a row to another primary key, or put a new row in the place of a deleted one.
+/// Whether these statements may have changed a row's primary key, or deleted a row and inserted
+/// another with its key.
 pub fn replaces_rows(statements: &str) -> bool {
     let inserts = statements.split("insert into ").skip(1).any(|rest| !rest.starts_with("filler"));
     statements.contains("set id") || (inserts && statements.contains("delete from"))

@@ -1,4 +1,4 @@
-//! What the sessions of a round have done, according to their answers.
+//! Tracks the transactions of a round's sessions from the server's answers.
 
 use super::schedule::Step;
 use crate::wire::Answer;
@@ -11,7 +11,7 @@ pub struct Transaction {
     pub is_block: bool,
     /// The statements that changed or locked rows, or may have, including those that were rolled back to a savepoint.
     pub statements: String,
-    /// How many commits preceded its latest cursor.
+    /// How many commits preceded the transaction's latest DECLARE.
     pub commits_before_cursor: usize,
     added: i64,
     /// Each with the value of `added` when it was set.
@@ -23,7 +23,7 @@ pub struct History {
     pub open: Vec<Transaction>,
     /// The statements of each acknowledged commit, in order.
     pub commits: Vec<String>,
-    /// What those commits have added to the counters.
+    /// The sum that the acknowledged commits added to the counters.
     pub total: i64,
 }
 
@@ -82,7 +82,7 @@ impl Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Complaint;
+    use crate::wire::Diagnostic;
 
     /// Each step has its tag, or none if it fails, and the transaction's state afterwards.
     fn total(steps: &[(&str, Option<&str>, u8)]) -> i64 {
@@ -90,7 +90,7 @@ mod tests {
         for &(sql, tag, state) in steps {
             let answer = Answer {
                 tags: tag.map(str::to_owned).into_iter().collect(),
-                error: tag.is_none().then(Complaint::default),
+                error: tag.is_none().then(Diagnostic::default),
                 state,
                 ..Answer::default()
             };
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_to_a_savepoint_takes_later_amounts_back() {
+    fn rollback_to_savepoint_discards_later_amounts() {
         let add = ("update /* adds 1 */", Some("UPDATE 1"), b'T');
         let savepoint = ("savepoint a", Some("SAVEPOINT"), b'T');
         let release = ("release a", Some("RELEASE"), b'T');

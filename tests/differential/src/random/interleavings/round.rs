@@ -1,7 +1,8 @@
 //! Runs the steps of a schedule one at a time, and checks each.
 //!
-//! At most one session waits, and its later steps are put off until it goes on. A second statement that waits is cancelled,
-//! since two waiters would race once their locks are free. That also ends every deadlock.
+//! At most one session waits for a lock, and its later steps are deferred until it resumes. A
+//! second statement that waits is cancelled, because two waiters would race when their locks are
+//! released. This also resolves every deadlock.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -21,7 +22,7 @@ pub struct Report {
     pub waits: u64,
     /// How many episodes have begun.
     pub episodes: usize,
-    /// How many of them have ended at an accepted difference.
+    /// How many episodes have ended early at an accepted difference.
     pub diverged: usize,
     /// The steps of the last episode in the order in which they ran, with their results.
     pub log: Vec<String>,
@@ -119,7 +120,8 @@ impl Round<'_> {
         if self.waiter.is_some() {
             return Err(self.finding("a session waits although no other is in a transaction", ""));
         }
-        // Without PostgreSQL they were checked after the last step.
+        // Without PostgreSQL, `check_tables` has already checked the invariants after the last
+        // step.
         if self.postgres.is_some() { self.check_invariants() } else { Ok(()) }
     }
 
@@ -171,7 +173,8 @@ impl Round<'_> {
         Ok(self.finish(&step, &answer))
     }
 
-    /// Lets the waiter go on if it can. Returns its session if its transaction has ended.
+    /// Completes the waiting statement if its lock was released. Returns its session if its
+    /// transaction has ended.
     fn resume(&mut self) -> Result<Option<usize>, Stop> {
         let Some(Waiter { step, commits_before }) = self.waiter.clone() else { return Ok(None) };
         if replaces_rows(&self.history.commits[commits_before..].concat()) {
@@ -182,7 +185,7 @@ impl Round<'_> {
         Ok(self.finish(&step, &answer))
     }
 
-    /// The status of a step that was sent, on which the servers agree.
+    /// Waits until a sent step has finished or blocks on both servers, and compares their statuses.
     fn settle(&mut self, step: &Step, has_waited: bool) -> Result<Status, Stop> {
         let quorate = self.quorate.settle(step.session)?;
         let postgres = self.postgres.as_mut().map(|all| all.settle(step.session)).transpose()?;
@@ -213,7 +216,8 @@ impl Round<'_> {
         self.fail_on_both(step.session, &postgres, quorate)
     }
 
-    /// After an accepted difference the episode can go on if the statement has no effect on either server.
+    /// After an accepted difference, makes the statement fail on both servers so that the episode
+    /// can continue. If it has already succeeded on one, the episode ends.
     fn fail_on_both(
         &mut self,
         session: usize,

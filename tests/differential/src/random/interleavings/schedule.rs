@@ -10,7 +10,7 @@ use crate::random::grammar::Grammar;
 /// The role of the sessions, other than the administrator's.
 pub const ROLE: &str = "diff_interleavings_user";
 const FOLDER: &str = "tests/differential/interleavings";
-/// Consecutive seeds take these in turn.
+/// Consecutive seeds cycle through these topics.
 const TOPICS: [&str; 6] =
     ["foreign-keys", "unique-keys", "counters", "pending-checks", "exclusion", "batches"];
 const EPISODES_PER_ROUND: usize = 10;
@@ -43,7 +43,7 @@ pub struct Client {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub setup: String,
-    /// The administrator's session follows these.
+    /// The administrator's session has the index after the last client.
     pub clients: Vec<Client>,
     pub episodes: Vec<Episode>,
     /// The query for the rows of all tables.
@@ -87,7 +87,7 @@ impl Schedule {
         Ok(Schedule { setup, clients, episodes, contents, violations, total })
     }
 
-    /// What a reader needs besides the steps.
+    /// The schema and the sessions' modes, which a finding prints before its steps.
     pub fn describe(&self) -> String {
         let modes: Vec<&str> = self.clients.iter().map(|one| one.concurrency.as_str()).collect();
         format!("{};\n-- sessions from 0: {}, administrator", self.setup, modes.join(", "))
@@ -130,7 +130,8 @@ fn episode(grammar: &Grammar<'_>, clients: usize, random: &mut StdRng) -> Result
     let mut timed: Vec<(usize, Step)> = Vec::new();
     timed.extend((0..).step_by(100).zip(transaction.into_iter().map(|sql| step(main, sql))));
     for (session, statements) in scripts.into_iter().enumerate() {
-        // Many faults need a whole interference around one statement, which uniform times rarely give.
+        // Many bugs need a whole interference around one statement, which uniform times rarely
+        // give.
         let step_time = random.random_range(1..=end / 100) * 100;
         let span = match random.random_bool(0.5) {
             true => (step_time - 100).max(100)..(step_time + 100).min(end),
@@ -151,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_topic_expands_in_every_mode_and_repeats_with_its_seed() {
+    fn schedules_are_deterministic_for_every_topic_and_mode() {
         for mode in [Mode::Locking, Mode::Mixed] {
             for seed in 0..60 {
                 let schedule =

@@ -1,4 +1,4 @@
-//! The sessions of a round on one server, and an observer that tells who waits for whom.
+//! The sessions of a round on one server, and an observer connection that detects lock waits.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -13,13 +13,13 @@ const SCHEMA: &str = "diff_interleavings";
 /// How often the observer asks whether a running statement waits. No result depends on these.
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const LONGEST_POLL: Duration = Duration::from_millis(500);
-/// A log line shows no more rows.
+/// The most rows that a log line shows.
 const SHOWN_ROWS: usize = 8;
 
-/// What a statement has come to, once the server has nothing more to do for it.
+/// The state of a statement that has finished or is blocked.
 #[derive(Clone, Debug)]
 pub enum Status {
-    /// For these sessions.
+    /// Blocked by these sessions.
     Waiting(BTreeSet<usize>),
     Done(Box<Answer>),
 }
@@ -112,7 +112,7 @@ impl Session {
         Ok(Session { statements, answers, process_id, is_running: false })
     }
 
-    /// The connection's own limit on silence bounds repeated calls.
+    /// The connection's read timeout bounds the total time of repeated calls.
     fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
         let answer = match self.answers.recv_timeout(time) {
             Ok(answer) => answer.map_err(|error| format!("a session has no answer: {error}")),
@@ -145,7 +145,8 @@ impl Sessions {
         all.observer.run(|open| open.simple(&format!("create role {ROLE}"), None))?;
         all.query(&format!("{}; grant usage on schema {SCHEMA} to {ROLE}", schedule.setup))?;
         all.grant_all()?;
-        // The invariants compare index scans with sequential ones. PostgreSQL would compile the latter for their high cost.
+        // The invariants compare index scans with sequential scans. The cost penalty of the latter
+        // would trigger PostgreSQL's JIT.
         all.query("set enable_seqscan = off; set jit = off")?;
         for client in &schedule.clients {
             let settings =
@@ -156,7 +157,7 @@ impl Sessions {
         Ok(all)
     }
 
-    /// The rows that the observer gets, sorted.
+    /// Runs a query on the observer connection, and returns its rows sorted.
     pub fn query(&mut self, sql: &str) -> Result<Vec<String>, String> {
         let answer = self.observer.run(|open| open.simple(sql, None))?;
         answer

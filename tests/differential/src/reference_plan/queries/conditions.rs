@@ -73,7 +73,7 @@ impl Generator<'_> {
         }
     }
 
-    /// A test of the column against constants or parameters.
+    /// A comparison of the column with constants or parameters.
     pub(super) fn comparison(&mut self, column: &Column) -> String {
         let (operand, group) = (self.operand(column), column.group);
         let not = self.pick(&["", "", "", "not "]);

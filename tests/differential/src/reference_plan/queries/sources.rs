@@ -8,7 +8,7 @@ use super::super::tables::COLUMNS;
 use super::super::types::CASELESS;
 use super::{Column, Generator, Source};
 
-/// The column after equal values of it have been combined.
+/// The column as seen above a GROUP BY, DISTINCT or set operation, which merges equal values.
 pub(super) fn merged(column: Column) -> Column {
     let group = if column.ty.name == "citext" { &CASELESS } else { column.group };
     Column { group, is_merged: true, ..column }

@@ -12,61 +12,64 @@ use rand::seq::SliceRandom;
 use tests::forming;
 use tests::wait::poll;
 
-use crate::bad_days::{Survival, probe};
-use crate::cluster::{Cluster, Own};
+use crate::cluster::{Cluster, LocalNode};
 use crate::nemesis::Nemesis;
-use crate::network::Way;
+use crate::network::LinkState;
+use crate::scenarios::{Availability, probe};
 
-/// The link stays cut for this long, and then until the probes at both ends have committed or given up.
+/// The link stays cut for this long, and then until the probes at both ends have committed or timed
+/// out.
 const MINIMUM_CUT: Duration = Duration::from_secs(6);
-/// For leaders to return to their home regions after an earlier fault.
+/// How long leaders may take to return to their home regions after an earlier fault.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One cut, from a healthy cluster to a healed link.
+/// Cuts one link of a healthy cluster, probes both ends, and heals the link.
 pub(crate) fn cut(
     kind: Nemesis,
     random: &mut StdRng,
     cluster: &Cluster,
-    survival: &mut Survival,
+    availability: &mut Availability,
 ) -> Result<(), String> {
-    let ways = cluster.ways().ok_or("there is one node only")?;
-    let serving = cluster.entrances().iter().try_for_each(probe::serves);
+    let links = cluster.links().ok_or("there is one node only")?;
+    let serving = cluster.sql_targets().iter().try_for_each(probe::await_commit);
     serving.map_err(|finding| format!("before a link cut: {finding}"))?;
     let leaders = poll(PLACEMENT_TIMEOUT, || {
-        let leaders: Vec<&Own> = cluster.own.iter().filter(|own| is_serving_leader(own)).collect();
+        let leaders: Vec<&LocalNode> =
+            cluster.nodes.iter().filter(|node| is_serving_leader(node)).collect();
         (leaders.len() >= 2).then_some(leaders)
     });
     let mut leaders = leaders.ok_or("no two nodes lead a journal: there is no link to cut")?;
     leaders.shuffle(random);
     let (from, to) = (leaders[0].place, leaders[1].place);
-    let ends = [0, 1].map(|end| leaders[end].entrance().expect("it serves SQL"));
-    let blocked = Way { blocked: true, ..Way::default() };
-    ways.set(from, to, blocked);
+    let ends = [0, 1].map(|end| leaders[end].sql_target().expect("it serves SQL"));
+    let blocked = LinkState { blocked: true, ..LinkState::default() };
+    links.set(from, to, blocked);
     if kind == Nemesis::Link {
-        ways.set(to, from, blocked);
+        links.set(to, from, blocked);
     }
     let stop = AtomicBool::new(false);
     let results = std::thread::scope(|scope| {
-        let probes = ends.each_ref().map(|end| scope.spawn(|| probe::goes_on(end, &stop)));
+        let probes =
+            ends.each_ref().map(|end| scope.spawn(|| probe::commit_until_stopped(end, &stop)));
         std::thread::sleep(MINIMUM_CUT);
         stop.store(true, Ordering::Relaxed);
         probes.map(|probe| probe.join().expect("a probe does not panic"))
     });
-    // Otherwise what was held back arrives late.
+    // Without a reset, the delayed bytes arrive late.
     if random.random_bool(0.5) {
-        ways.cut(from, to);
+        links.cut(from, to);
     }
-    ways.heal();
-    survival.leaders_hit += 1;
-    survival.longest = survival.longest.max(results.iter().flatten().max().copied());
-    survival.stopped_ends += results.iter().filter(|result| result.is_err()).count() as u64;
+    links.heal();
+    availability.leaders_hit += 1;
+    availability.longest = availability.longest.max(results.iter().flatten().max().copied());
+    availability.stopped_ends += results.iter().filter(|result| result.is_err()).count() as u64;
     match results {
         [Err(one), Err(other)] => Err(format!("{kind:?} stopped both ends: {one}; {other}")),
         _ => Ok(()),
     }
 }
 
-fn is_serving_leader(own: &Own) -> bool {
-    own.seat.serves_sql()
-        && own.number().is_ok_and(|number| forming::leaders(&own.server).contains(&number))
+fn is_serving_leader(node: &LocalNode) -> bool {
+    node.spec.serves_sql()
+        && node.node_id().is_ok_and(|number| forming::leaders(&node.server).contains(&number))
 }

@@ -1,13 +1,14 @@
-//! The bad days of `docs/operating/troubleshooting.md`: faults that last, each with the reaction that an operator is promised.
+//! The failure scenarios of `docs/operating/troubleshooting.md` (`--bad-days`): lasting faults,
+//! each with its documented reaction.
 //!
 //! ```text
 //!  all nodes commit ──▶ fault ──▶ the victim reacts as it should ──▶ remedy ──▶ all nodes commit
 //!                         └── each healthy node commits, again and again ──┘
 //! ```
 //!
-//! A fault is not lifted before the survivors have committed under it, so a cluster cannot pass by sitting it out. The first
-//! victim, and every other one from there, is the node that leads most journals. The workloads run meanwhile and are judged as
-//! under any nemesis.
+//! A fault is repaired only after the survivors have committed during it, so a cluster cannot pass
+//! by waiting. The first fault, and every second one after it, hits the node that leads the most
+//! journals. The workloads run throughout and are checked as under any nemesis.
 
 mod clocks;
 mod identity;
@@ -22,62 +23,66 @@ use rand::rngs::StdRng;
 use tests::wait::poll;
 use tests::{Server, forming};
 
-use crate::cluster::{Cluster, Own};
+use crate::cluster::{Cluster, LocalNode};
 use crate::nemesis::Nemesis;
-use crate::network::Ways;
+use crate::network::Links;
 
 pub(crate) use identity::SURPLUS;
 pub(crate) use outages::NO_QUORUM;
 
-/// A fault that ends nobody lasts so long at least: several elections.
+/// The minimum duration of a fault that stops no node. It spans several elections.
 const LENGTH: Duration = Duration::from_secs(6);
-/// For a node to end or to notice something, on a busy machine.
+/// How long a node may take to exit or to detect a fault, on a busy machine.
 const REACTION_LIMIT: Duration = Duration::from_secs(20);
 
-/// One fault with its remedy; the error is what the nodes did wrong.
-type Course = fn(&mut Day<'_>) -> Result<(), String>;
+/// Injects one fault and repairs it. An error describes how the nodes misbehaved.
+type Procedure = fn(&mut Scenario<'_>) -> Result<(), String>;
 
-/// Each bad day, what it does, and the reaction that it insists on.
-const DAYS: [(Nemesis, Course, &str); 15] = [
+/// Each scenario's nemesis, procedure and required reaction.
+const SCENARIOS: [(Nemesis, Procedure, &str); 15] = [
     (Nemesis::OldData, identity::old_data, "exit 6, `older than`"),
     (Nemesis::Stranger, identity::stranger, "not taken for a member; exit 6, `another cluster`"),
     (Nemesis::WipedDisk, identity::wiped_disk, "it rejoins under a successor id"),
     (Nemesis::Expired, identity::expired, "shut out until renewed; at a start exit 2, `expired`"),
     (Nemesis::OneWay, outages::one_way, "the victim refuses with 57P03 or 08007"),
-    (Nemesis::Bridge, outages::bridge, "the node that hears both commits"),
+    (Nemesis::Bridge, outages::bridge, "the node that reaches both commits"),
     (Nemesis::LongPause, outages::long_pause, "others lead; it catches up"),
     (Nemesis::HeavyLoss, outages::heavy_loss, "it stays up and catches up"),
     (Nemesis::StalledDisk, outages::stalled_disk, "it stays up and catches up"),
     (Nemesis::Clock, clocks::small_jumps, "no client notices"),
     (Nemesis::ClockDrift, clocks::drift, "no client notices"),
-    (Nemesis::ClockJump, clocks::jump, "exit 9, `clock`, also at a start; no time of it spreads"),
+    (
+        Nemesis::ClockJump,
+        clocks::jump,
+        "exit 9, `clock`, also at a start; its time does not spread",
+    ),
     (Nemesis::FullDisk, outages::full_disk, "the victim refuses with 53100; no restart"),
     (Nemesis::Surplus, identity::surplus, "they serve without a vote; decommissioned"),
     (Nemesis::NoQuorum, outages::no_quorum, "57P03 or 08007 only, until a second node is back"),
 ];
 
-/// All of them, in the order of their table.
+/// The nemeses of all scenarios.
 pub fn nemeses() -> Vec<Nemesis> {
-    DAYS.iter().map(|(nemesis, ..)| *nemesis).collect()
+    SCENARIOS.iter().map(|(nemesis, ..)| *nemesis).collect()
 }
 
-/// What a valid run under this nemesis has seen the nodes do; none if it is no bad day.
+/// The reaction that a valid run under `nemesis` has verified; `None` if it has no scenario.
 pub fn reaction(nemesis: Nemesis) -> Option<&'static str> {
-    DAYS.iter().find(|(one, ..)| *one == nemesis).map(|(.., reaction)| *reaction)
+    SCENARIOS.iter().find(|(one, ..)| *one == nemesis).map(|(.., reaction)| *reaction)
 }
 
-/// How the cluster got through the faults of a run.
+/// How well the cluster kept committing during the faults of a run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Survival {
+pub struct Availability {
     /// Faults whose victim led a journal.
     pub leaders_hit: u64,
-    /// The longest that a healthy node took for a commit under a fault; none if none was healthy.
+    /// The longest commit on a healthy node during a fault; `None` if no node was healthy.
     pub longest: Option<Duration>,
     /// Ends of cut links that did not commit during the cut.
     pub stopped_ends: u64,
 }
 
-impl Survival {
+impl Availability {
     /// `None` unless some node committed under a lasting fault.
     pub fn summary(&self) -> Option<String> {
         let resumed = format!("writes resumed within {:.2} s", self.longest?.as_secs_f64());
@@ -88,41 +93,42 @@ impl Survival {
     }
 }
 
-/// One fault at work.
-struct Day<'a> {
+/// The state of one running scenario.
+struct Scenario<'a> {
     cluster: &'a mut Cluster,
     random: &'a mut StdRng,
-    survival: &'a mut Survival,
-    ways: Ways,
-    /// Which of the cluster's nodes, and the number that it has there.
+    availability: &'a mut Availability,
+    links: Links,
+    /// The victim's index in the cluster; `number` is its node id.
     victim: usize,
     number: u64,
-    /// Which of its two forms a fault takes, if it has two.
+    /// Selects the variant, 0 or 1, of a fault that has two.
     form: usize,
 }
 
-/// One fault from a healthy cluster to a healthy cluster. The seed says with which of its forms a run begins.
+/// Runs one scenario, from a healthy cluster to a healthy cluster. `seed` selects the first form.
 pub(crate) fn once(
     nemesis: Nemesis,
     turn: usize,
     seed: u64,
     random: &mut StdRng,
     cluster: &mut Cluster,
-    survival: &mut Survival,
+    availability: &mut Availability,
 ) -> Result<(), String> {
-    let (_, course, _) = DAYS.iter().find(|(one, ..)| *one == nemesis).ok_or("not a bad day")?;
-    let ways = cluster.ways().ok_or("there is one node only")?;
+    let (_, procedure, _) =
+        SCENARIOS.iter().find(|(one, ..)| *one == nemesis).ok_or("not a failure scenario")?;
+    let links = cluster.links().ok_or("there is one node only")?;
     all_serve(cluster).map_err(|finding| format!("before a fault: {finding}"))?;
     let (led, victim, number) = choose_victim(cluster, turn)?;
-    survival.leaders_hit += u64::from(led > 0);
-    // Two turns have both forms, three have both on a leader.
+    availability.leaders_hit += u64::from(led > 0);
+    // Two consecutive turns cover both forms, and three cover both on a leader.
     let form = (turn.div_ceil(2) + usize::from(seed.is_multiple_of(2))) % 2;
-    let mut day = Day { cluster, random, survival, ways, victim, number, form };
-    let outcome = course(&mut day).and_then(|()| match day.cluster.all_run() {
+    let mut scenario = Scenario { cluster, random, availability, links, victim, number, form };
+    let outcome = procedure(&mut scenario).and_then(|()| match scenario.cluster.all_run() {
         true => Ok(()),
-        false => Err("a node ended that should have gone on".to_owned()),
+        false => Err("a node exited unexpectedly".to_owned()),
     });
-    day.mend();
+    scenario.repair();
     let recovered = all_serve(cluster).map_err(|finding| format!("afterwards: {finding}"));
     outcome.and(recovered).map_err(|finding| {
         format!("fault {turn} in form {form} on node {number}, which led {led} journals: {finding}")
@@ -130,105 +136,113 @@ pub(crate) fn once(
 }
 
 fn all_serve(cluster: &Cluster) -> Result<(), String> {
-    cluster.entrances().iter().try_for_each(probe::serves)
+    cluster.sql_targets().iter().try_for_each(probe::await_commit)
 }
 
-/// Who leads most journals or fewest, in turn: how many, its index, its number.
+/// Alternates between the nodes that lead the most and the fewest journals. Returns the number of
+/// journals led, the node's index and its id.
 fn choose_victim(cluster: &Cluster, turn: usize) -> Result<(usize, usize, u64), String> {
     let mut nodes = Vec::new();
-    for (index, own) in cluster.own.iter().enumerate() {
-        let number = own.number()?;
-        let led = forming::leaders(&own.server).into_iter().filter(|leader| *leader == number);
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        let number = node.node_id()?;
+        let led = forming::leaders(&node.server).into_iter().filter(|leader| *leader == number);
         nodes.push((led.count(), index, number));
     }
     nodes.sort_unstable();
     Ok(nodes[if turn.is_multiple_of(2) { nodes.len() - 1 } else { 0 }])
 }
 
-impl Day<'_> {
-    fn victim(&mut self) -> &mut Own {
-        &mut self.cluster.own[self.victim]
+impl Scenario<'_> {
+    fn victim(&mut self) -> &mut LocalNode {
+        &mut self.cluster.nodes[self.victim]
     }
 
-    fn everybody(&self) -> Vec<usize> {
-        (0..self.cluster.own.len()).collect()
+    fn all_nodes(&self) -> Vec<usize> {
+        (0..self.cluster.nodes.len()).collect()
     }
 
-    /// All but the victim, a witness last.
+    /// The indexes of all nodes but the victim, with a witness last.
     fn others(&self) -> Vec<usize> {
-        let mut others = self.everybody();
+        let mut others = self.all_nodes();
         others.remove(self.victim);
-        others.sort_by_key(|index| !self.cluster.own[*index].seat.serves_sql());
+        others.sort_by_key(|index| !self.cluster.nodes[*index].spec.serves_sql());
         others
     }
 
-    /// One of the others, which has clients.
-    fn survivor(&self) -> &Own {
-        &self.cluster.own[self.others()[0]]
+    /// A node other than the victim that serves SQL.
+    fn survivor(&self) -> &LocalNode {
+        &self.cluster.nodes[self.others()[0]]
     }
 
-    /// The places of the victim and of each other node.
+    /// The links from the victim to each other node, as pairs of network places.
     fn pairs(&self) -> Vec<(usize, usize)> {
-        let place = |index: usize| self.cluster.own[index].place;
+        let place = |index: usize| self.cluster.nodes[index].place;
         self.others().into_iter().map(|other| (place(self.victim), place(other))).collect()
     }
 
-    /// These nodes have to commit all through the fault, and once more in the state that it leaves.
-    fn go_on(
+    /// Runs `fault`, and requires the `healthy` nodes to commit throughout and once more
+    /// afterwards.
+    fn expect_commits(
         &mut self,
         healthy: &[usize],
         fault: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        let nodes = healthy.iter().filter_map(|index| self.cluster.own[*index].entrance());
+        let nodes = healthy.iter().filter_map(|index| self.cluster.nodes[*index].sql_target());
         let nodes: Vec<_> = nodes.collect();
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let probes: Vec<_> =
-                nodes.iter().map(|node| scope.spawn(|| probe::goes_on(node, &stop))).collect();
-            // The scope waits for the probes, after a panic too.
+            let probes: Vec<_> = nodes
+                .iter()
+                .map(|node| scope.spawn(|| probe::commit_until_stopped(node, &stop)))
+                .collect();
+            // The scope joins the probes even after a panic, so they must be stopped first.
             let outcome = catch_unwind(AssertUnwindSafe(|| fault(self)));
             stop.store(true, Ordering::Relaxed);
             let outcome = outcome.unwrap_or_else(|panic| resume_unwind(panic));
             let mut findings = Vec::from_iter(outcome.err());
             for probe in probes {
                 match probe.join().expect("a probe does not panic") {
-                    Ok(took) => self.survival.longest = self.survival.longest.max(Some(took)),
-                    Err(finding) => findings.push(format!("a survivor does not go on: {finding}")),
+                    Ok(took) => {
+                        self.availability.longest = self.availability.longest.max(Some(took))
+                    }
+                    Err(finding) => {
+                        findings.push(format!("a survivor stopped committing: {finding}"))
+                    }
                 }
             }
             if findings.is_empty() { Ok(()) } else { Err(findings.join("; ")) }
         })
     }
 
-    /// [`Day::go_on`] for all but the victim.
-    fn others_go_on(
+    /// [`Scenario::expect_commits`] for all nodes but the victim.
+    fn expect_others_commit(
         &mut self,
         fault: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.go_on(&self.others(), fault)
+        self.expect_commits(&self.others(), fault)
     }
 
-    /// Ways, clocks and disks are as they should be, and whoever has ended runs again.
-    fn mend(&mut self) {
-        self.ways.heal();
+    /// Heals links, clocks and disks, and restarts the nodes that have exited.
+    fn repair(&mut self) {
+        self.links.heal();
         self.cluster.heal();
-        for own in &mut self.cluster.own {
-            if !own.server.is_running() {
-                own.server.kill();
-                own.server.restart();
+        for node in &mut self.cluster.nodes {
+            if !node.server.is_running() {
+                node.server.kill();
+                node.server.restart();
             }
         }
     }
 }
 
-/// How a node has to end: its exit code, and what one line of its last words has in it.
+/// The expected exit of a node: its exit code, and words that one new log line must contain.
 struct Exit {
     code: i32,
     words: &'static [&'static str],
 }
 
 impl Exit {
-    /// The cause has to end the node in this way. If it does not end, it is killed.
+    /// Runs `cause` and requires this exit. A node that does not exit is killed.
     fn follows(&self, server: &mut Server, cause: impl FnOnce(&mut Server)) -> Result<(), String> {
         let Exit { code, words } = self;
         let lines_before = server.log().lines().count();
@@ -246,7 +260,7 @@ impl Exit {
         Err(format!("instead of exit {code} with {words:?}, {status}: {last}"))
     }
 
-    /// A start of the node has to end in this way.
+    /// Starts the node and requires this exit.
     fn ends_start(&self, server: &mut Server) -> Result<(), String> {
         self.follows(server, Server::spawn).map_err(|finding| format!("at a start: {finding}"))
     }

@@ -1,8 +1,8 @@
-//! What goals are made of, measured without a database: an fsync of the disk, a round trip through the relay.
+//! The round trip through the network relay without a database, which bounds a replicated commit
+//! from below.
 
-use std::io::{Read, Seek, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use consistency::network::Network;
@@ -12,30 +12,13 @@ use tokio::process::Command;
 use super::Result;
 use super::report::{median, millis_since};
 
-const FSYNCS: usize = 500;
-const RECORD_BYTES: usize = 512;
 const PING_TIME: Duration = Duration::from_secs(1);
 const PING_LIMIT: Duration = Duration::from_secs(10);
 
-/// Small writes with fdatasync, into space that is there already, as in a prepared log segment.
-pub fn fsync_millis(folder: &Path) -> Result<Vec<f64>> {
-    let mut file = tempfile::tempfile_in(folder)?;
-    file.write_all(&vec![0; FSYNCS * RECORD_BYTES])?;
-    file.sync_all()?;
-    file.rewind()?;
-    let one = |_| {
-        let begun = Instant::now();
-        file.write_all(&[7; RECORD_BYTES])?;
-        file.sync_data()?;
-        Ok(millis_since(begun))
-    };
-    (0..FSYNCS).map(one).collect()
-}
-
-/// The median round trip between two processes through a relay that is told to take so long.
+/// The median round trip between two processes, through a relay with the `injected` delay.
 pub async fn round_trip_millis(injected: Duration) -> Result<f64> {
     let network = Network::start(2);
-    network.ways.set_usual(0, 1, injected / 2);
+    network.links.set_base_latency(0, 1, injected / 2);
     let (near, far) = (network.places[0], network.places[1]);
     let listener = TcpListener::bind(far.node).await?;
     let echo = tokio::spawn(async move {
@@ -43,7 +26,13 @@ pub async fn round_trip_millis(injected: Duration) -> Result<f64> {
         tokio::io::copy(&mut from, &mut to).await
     });
     let mut ping = Command::new(std::env::current_exe()?);
-    ping.args(["cluster", "ping", "--node-addr", &near.node.to_string(), &far.told.to_string()]);
+    ping.args([
+        "cluster",
+        "ping",
+        "--node-addr",
+        &near.node.to_string(),
+        &far.advertised.to_string(),
+    ]);
     let output = ping.kill_on_drop(true).output().await?;
     echo.abort();
     if !output.status.success() {
@@ -54,7 +43,7 @@ pub async fn round_trip_millis(injected: Duration) -> Result<f64> {
 
 #[derive(clap::Args)]
 pub struct Ping {
-    /// The relay knows a node by this option on its command line.
+    /// The relay identifies a node by this option on its command line.
     #[arg(long)]
     node_addr: SocketAddr,
     echo: SocketAddr,

@@ -1,0 +1,44 @@
+//! The folder for the servers' data, and the cost of an fsync on its disk.
+
+use std::fs;
+use std::io::{self, Seek, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Instant;
+
+use crate::versus_postgres::report::median;
+
+const FSYNCS: usize = 500;
+const RECORD_BYTES: usize = 512;
+
+/// A folder that other users can access, because PostgreSQL does not run as root.
+pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, String> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("quorate-versus-").permissions(fs::Permissions::from_mode(0o755));
+    let folder = match parent {
+        Some(parent) => builder.tempdir_in(parent),
+        None => builder.tempdir(),
+    };
+    folder.map_err(|error| format!("temporary folder: {error}"))
+}
+
+/// The latencies of small writes with fdatasync, which bound every durable commit from below.
+pub fn fsync_millis(folder: &Path) -> io::Result<Vec<f64>> {
+    let mut file = tempfile::tempfile_in(folder)?;
+    // The space is preallocated, as in a WAL segment, so no metadata has to be synced.
+    file.write_all(&vec![0; FSYNCS * RECORD_BYTES])?;
+    file.sync_all()?;
+    file.rewind()?;
+    let one = |_| {
+        let begun = Instant::now();
+        file.write_all(&[7; RECORD_BYTES])?;
+        file.sync_data()?;
+        Ok(begun.elapsed().as_secs_f64() * 1_000.0)
+    };
+    (0..FSYNCS).map(one).collect()
+}
+
+pub fn median_fsync_millis(folder: &Path) -> Result<f64, String> {
+    let millis = fsync_millis(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    Ok(median(millis).expect("FSYNCS is not zero"))
+}

@@ -1,0 +1,80 @@
+//! Scenarios with wrong wall clocks: within `--max-clock-offset`, which clients must not notice,
+//! and far beyond it.
+
+use std::time::{Duration, SystemTime};
+
+use tests::forming;
+
+use super::{Exit, LENGTH, Scenario};
+use crate::cluster::LocalNode;
+use crate::faults::nanos;
+use crate::nemesis::CLOCK_BOUND;
+
+const WRONG_CLOCK: Exit = Exit { code: 9, words: &["clock"] };
+const JUMP: Duration = Duration::from_secs(3_600);
+/// The watermark of a node that has just committed must be this close to real time.
+const NEAR: Duration = Duration::from_secs(60);
+const SIGNS: [i64; 2] = [1, -1];
+const SMALL_JUMPS: u32 = 12;
+/// The number of steps to the bound; as many lead back.
+const DRIFT_STEPS: u32 = 200;
+
+/// All clocks jump randomly within the bound.
+pub(super) fn small_jumps(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    scenario.expect_commits(&scenario.all_nodes(), |scenario| {
+        for _ in 0..SMALL_JUMPS {
+            scenario.cluster.clocks(scenario.random, CLOCK_BOUND);
+            std::thread::sleep(LENGTH / SMALL_JUMPS);
+        }
+        Ok(())
+    })
+}
+
+/// The victim's clock drifts to one end of the bound and back, those of the others to the other end.
+pub(super) fn drift(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    scenario.expect_commits(&scenario.all_nodes(), |scenario| {
+        for step in (1..=DRIFT_STEPS).chain((0..DRIFT_STEPS).rev()) {
+            let offset = SIGNS[scenario.form] * nanos(CLOCK_BOUND * step / DRIFT_STEPS);
+            for (index, node) in scenario.cluster.nodes.iter().enumerate() {
+                node.faults.clock(if index == scenario.victim { offset } else { -offset });
+            }
+            std::thread::sleep(LENGTH / (2 * DRIFT_STEPS));
+        }
+        Ok(())
+    })
+}
+
+/// The victim's clock jumps an hour ahead, or back.
+pub(super) fn jump(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let offset = SIGNS[scenario.form] * nanos(JUMP);
+    scenario.expect_others_commit(|scenario| {
+        let LocalNode { server, faults, .. } = scenario.victim();
+        WRONG_CLOCK.follows(server, |_| faults.clock(offset))?;
+        WRONG_CLOCK.ends_start(server)
+    })?;
+    expect_correct_time(scenario.survivor())?;
+    scenario.expect_others_commit(|scenario| {
+        scenario.victim().faults.heal();
+        scenario.victim().server.restart();
+        Ok(())
+    })?;
+    // A wrong timestamp that the victim has stored could spread only after its restart.
+    scenario
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| node.spec.serves_sql())
+        .try_for_each(expect_correct_time)
+}
+
+fn expect_correct_time(node: &LocalNode) -> Result<(), String> {
+    let watermark = forming::status(&node.server)["storage"]["watermark"].as_u64();
+    let watermark = Duration::from_nanos(watermark.ok_or("the status has no watermark")?);
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is later than 1970");
+    match watermark.abs_diff(now) {
+        off if off > NEAR => {
+            Err(format!("the watermark of node {} is {off:?} off", node.node_id()?))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,120 @@
+//! Scenarios about outages: partitions, pauses, stalled or full disks, and the loss of a quorum.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use tests::forming;
+use tests::server::metric;
+use tests::wait::poll;
+
+use super::{LENGTH, REACTION_LIMIT, Scenario, probe};
+use crate::cluster::{LocalNode, SPACE_LEFT};
+use crate::network::LinkState;
+
+/// The only SQLSTATEs that a node without a quorum may return.
+pub(crate) const NO_QUORUM: [&str; 2] = ["57P03", "08007"];
+const DISK_FULL: [&str; 1] = ["53100"];
+const BLOCKED: LinkState = LinkState { blocked: true, delay: Duration::ZERO, lost_per_mille: 0 };
+const LOSSY: LinkState = LinkState { blocked: false, delay: Duration::ZERO, lost_per_mille: 900 };
+
+/// Blocks all traffic from the victim, or all traffic to it.
+pub(super) fn one_way(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    scenario.expect_others_commit(|scenario| {
+        for (victim, other) in scenario.pairs() {
+            let (from, to) = [(victim, other), (other, victim)][scenario.form];
+            scenario.links.set(from, to, BLOCKED);
+        }
+        let begun = Instant::now();
+        expect_rejection(scenario.victim(), &NO_QUORUM)?;
+        std::thread::sleep(LENGTH.saturating_sub(begun.elapsed()));
+        Ok(())
+    })
+}
+
+/// The victim reaches only one node, which reaches all.
+pub(super) fn bridge(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let (middle, pairs) = (scenario.others()[0], scenario.pairs());
+    scenario.expect_commits(
+        &[middle],
+        lasting(|scenario| set_both_ways(scenario, &pairs[1..], BLOCKED)),
+    )
+}
+
+pub(super) fn heavy_loss(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    scenario
+        .expect_others_commit(lasting(|scenario| set_both_ways(scenario, &scenario.pairs(), LOSSY)))
+}
+
+/// Every fsync of the victim hangs. Its metrics must show the stall afterwards.
+pub(super) fn stalled_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let waited = |node: &LocalNode| metric(&node.server, "quorate_journal_fsync_seconds_sum");
+    let least = waited(scenario.victim()).unwrap_or_default() + (LENGTH / 2).as_secs_f64();
+    scenario.expect_others_commit(lasting(|scenario| {
+        scenario.victim().faults.slow_disk(Duration::MAX)
+    }))?;
+    scenario.victim().faults.heal();
+    let shown =
+        poll(REACTION_LIMIT, || waited(scenario.victim()).filter(|seconds| *seconds > least));
+    shown.map(drop).ok_or_else(|| "no sync of its journals was seen to stall".to_owned())
+}
+
+pub(super) fn long_pause(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let outcome = scenario
+        .expect_others_commit(lasting(|scenario| scenario.victim().server.signal(Signal::STOP)));
+    let still_leads = forming::leaders(&scenario.survivor().server).contains(&scenario.number);
+    scenario.victim().server.signal(Signal::CONT);
+    outcome?;
+    if still_leads { Err("a suspended node is still a leader".to_owned()) } else { Ok(()) }
+}
+
+/// A foreign file fills the victim's disk, into its reserve or completely.
+pub(super) fn full_disk(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let left = SPACE_LEFT[scenario.form];
+    let filler =
+        scenario.victim().disk.as_ref().ok_or("the node has no disk of its own")?.fill(left);
+    let outcome = scenario.expect_others_commit(|scenario| {
+        std::thread::sleep(LENGTH);
+        expect_rejection(scenario.victim(), &DISK_FULL)
+    });
+    std::fs::remove_file(filler).expect("our own file can be removed");
+    outcome
+}
+
+/// All nodes but one are killed. Restarting the victim must be enough for that node to commit
+/// again.
+pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let others = scenario.others();
+    let (last, lost) = others.split_at(1);
+    scenario.victim().server.kill();
+    lost.iter().for_each(|index| scenario.cluster.nodes[*index].server.kill());
+    expect_rejection(scenario.survivor(), &NO_QUORUM)?;
+    scenario.expect_commits(last, |scenario| {
+        scenario.victim().server.restart();
+        Ok(())
+    })?;
+    lost.iter().for_each(|index| scenario.cluster.nodes[*index].server.restart());
+    Ok(())
+}
+
+/// A fault that is started by `begin` and then lasts for [`LENGTH`].
+fn lasting(
+    begin: impl FnOnce(&mut Scenario<'_>),
+) -> impl FnOnce(&mut Scenario<'_>) -> Result<(), String> {
+    |scenario| {
+        begin(scenario);
+        std::thread::sleep(LENGTH);
+        Ok(())
+    }
+}
+
+fn set_both_ways(scenario: &Scenario<'_>, pairs: &[(usize, usize)], link: LinkState) {
+    for (one, other) in pairs {
+        scenario.links.set(*one, *other, link);
+        scenario.links.set(*other, *one, link);
+    }
+}
+
+/// A witness serves no SQL, and so passes.
+fn expect_rejection(node: &LocalNode, sqlstates: &[&str]) -> Result<(), String> {
+    node.sql_target().map_or(Ok(()), |node| probe::expect_rejection(&node, sqlstates))
+}
