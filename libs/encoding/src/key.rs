@@ -278,30 +278,8 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
             out.extend_from_slice(&span.to_be_bytes());
         }
         Datum::Jsonb(value) => encode_json(value, out),
-        Datum::Array(array) => {
-            for element in &array.elements {
-                encode_member(element, array.element, out)?;
-            }
-            out.push(MEMBERS_END);
-            out.push(array.dimensions.len() as u8);
-            for dimension in &array.dimensions {
-                out.extend_from_slice(&flip32(dimension.length));
-            }
-            for dimension in &array.dimensions {
-                out.extend_from_slice(&flip32(dimension.lower));
-            }
-            out.extend_from_slice(&oid::to_stored(array.element).to_be_bytes());
-        }
-        Datum::Record(fields) => {
-            for (field_type, field) in fields.iter() {
-                out.push(if field.is_null() { MEMBER_NULL } else { MEMBER_VALUE });
-                out.extend_from_slice(&oid::to_stored(*field_type).to_be_bytes());
-                if !field.is_null() {
-                    encode_value(field, *field_type, out)?;
-                }
-            }
-            out.push(MEMBERS_END);
-        }
+        Datum::Array(array) => encode_array(array, out)?,
+        Datum::Record(fields) => encode_record(fields, out)?,
         Datum::Unsigned(value) => out.extend_from_slice(&value.to_be_bytes()),
         Datum::Money(value) => out.extend_from_slice(&flip64(*value)),
         Datum::Enum(value) => encode_float((*value).into(), out),
@@ -327,6 +305,35 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
             out.push(MEMBERS_END);
         }
     }
+    Ok(())
+}
+
+/// The elements come before the shape, because arrays compare by their elements first.
+fn encode_array(array: &Array, out: &mut Vec<u8>) -> Result<(), EncodingError> {
+    for element in &array.elements {
+        encode_member(element, array.element, out)?;
+    }
+    out.push(MEMBERS_END);
+    out.push(array.dimensions.len() as u8);
+    for dimension in &array.dimensions {
+        out.extend_from_slice(&flip32(dimension.length));
+    }
+    for dimension in &array.dimensions {
+        out.extend_from_slice(&flip32(dimension.lower));
+    }
+    out.extend_from_slice(&oid::to_stored(array.element).to_be_bytes());
+    Ok(())
+}
+
+fn encode_record(fields: &[(Oid, Datum)], out: &mut Vec<u8>) -> Result<(), EncodingError> {
+    for (field_type, field) in fields {
+        out.push(if field.is_null() { MEMBER_NULL } else { MEMBER_VALUE });
+        out.extend_from_slice(&oid::to_stored(*field_type).to_be_bytes());
+        if !field.is_null() {
+            encode_value(field, *field_type, out)?;
+        }
+    }
+    out.push(MEMBERS_END);
     Ok(())
 }
 

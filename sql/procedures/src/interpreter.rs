@@ -350,33 +350,14 @@ impl<'a> Interpreter<'a> {
             }
             Kind::ForInteger { .. } => return self.for_integer(&statement.kind),
             Kind::ForQuery { label, targets, source, body } => {
-                let rows = self.source(source)?;
-                let any = !rows.rows.is_empty();
-                for row in rows.rows {
-                    self.assign_row(targets, &rows.columns, Some(row))?;
-                    if let Some(flow) = self.turn(label.as_ref(), body)? {
-                        self.found = true;
-                        return Ok(flow);
-                    }
-                }
-                self.found = any;
+                return self.for_query(label.as_ref(), targets, source, body);
             }
             Kind::ForCursor { .. } => return self.for_cursor(&statement.kind),
             Kind::Open { cursor, what } => self.open(cursor, what)?,
             Kind::Fetch { cursor, step, into } => self.fetch(cursor, step, into.as_deref())?,
             Kind::Close { cursor } => self.close(cursor)?,
             Kind::Foreach { label, targets, slice, array, body } => {
-                let given = self.evaluate(array)?;
-                let (values, element) = self.slices(&targets[0], *slice, given)?;
-                let any = !values.is_empty();
-                for value in values {
-                    self.assign_element(targets, value, element)?;
-                    if let Some(flow) = self.turn(label.as_ref(), body)? {
-                        self.found = true;
-                        return Ok(flow);
-                    }
-                }
-                self.found = any;
+                return self.foreach(label.as_ref(), targets, *slice, array, body);
             }
             Kind::Leave { again, label, condition } => {
                 let leaves = match condition {
@@ -408,21 +389,63 @@ impl<'a> Interpreter<'a> {
             Kind::Sql { text, into } => self.sql_statement(text, into.as_ref())?,
             Kind::Call(text) => self.call(text)?,
             Kind::Raise(raise) => self.raise(raise)?,
-            Kind::Assert { condition, message } => {
-                if self.checks_asserts() && !self.condition(condition)? {
-                    let message = match message {
-                        Some(message) => self.text_of(message)?,
-                        None => None,
-                    };
-                    return Err(error(
-                        "P0004",
-                        message.unwrap_or_else(|| "assertion failed".to_owned()),
-                    ));
-                }
-            }
+            Kind::Assert { condition, message } => self.assert(condition, message.as_deref())?,
             Kind::Diagnostics { stacked, items } => self.diagnostics(*stacked, items)?,
         }
         Ok(Flow::Next)
+    }
+
+    fn for_query(
+        &mut self,
+        label: Option<&String>,
+        targets: &[Vec<String>],
+        source: &Source,
+        body: &[Statement],
+    ) -> SqlResult<Flow> {
+        let rows = self.source(source)?;
+        let any = !rows.rows.is_empty();
+        for row in rows.rows {
+            self.assign_row(targets, &rows.columns, Some(row))?;
+            if let Some(flow) = self.turn(label, body)? {
+                self.found = true;
+                return Ok(flow);
+            }
+        }
+        self.found = any;
+        Ok(Flow::Next)
+    }
+
+    fn foreach(
+        &mut self,
+        label: Option<&String>,
+        targets: &[Vec<String>],
+        slice: usize,
+        array: &str,
+        body: &[Statement],
+    ) -> SqlResult<Flow> {
+        let given = self.evaluate(array)?;
+        let (values, element) = self.slices(&targets[0], slice, given)?;
+        let any = !values.is_empty();
+        for value in values {
+            self.assign_element(targets, value, element)?;
+            if let Some(flow) = self.turn(label, body)? {
+                self.found = true;
+                return Ok(flow);
+            }
+        }
+        self.found = any;
+        Ok(Flow::Next)
+    }
+
+    fn assert(&self, condition: &str, message: Option<&str>) -> SqlResult<()> {
+        if self.checks_asserts() && !self.condition(condition)? {
+            let message = match message {
+                Some(message) => self.text_of(message)?,
+                None => None,
+            };
+            return Err(error("P0004", message.unwrap_or_else(|| "assertion failed".to_owned())));
+        }
+        Ok(())
     }
 
     fn case_branch<'s>(

@@ -265,103 +265,117 @@ type Visit<'v, E> = &'v mut dyn FnMut(Text<'_>, u32) -> Result<(), E>;
 
 fn each<E>(statements: &[Statement], visit: Visit<'_, E>) -> Result<(), E> {
     for statement in statements {
-        let line = statement.line;
-        let mut expressions: Vec<&String> = Vec::new();
-        let mut bodies: Vec<&[Statement]> = Vec::new();
-        let dynamic = |source: &Source| match source {
-            Source::Sql(_) => Vec::new(),
-            Source::Dynamic(dynamic) => {
-                [&dynamic.text].into_iter().chain(&dynamic.using).cloned().collect()
-            }
-        };
-        let mut used: Vec<String> = Vec::new();
-        match &statement.kind {
-            Kind::Block(block) => block.each_text(visit)?,
-            Kind::Null | Kind::Diagnostics { .. } | Kind::Close { .. } => {}
-            Kind::Assign { value, parts, .. } => {
-                expressions.push(value);
-                for part in parts {
-                    match part {
-                        Part::Field(_) => {}
-                        Part::Index(index) => expressions.push(index),
-                        Part::Slice(lower, upper) => expressions.extend(lower.iter().chain(upper)),
-                    }
-                }
-            }
-            Kind::Perform(value) => expressions.push(value),
-            Kind::If { branches, otherwise } => {
-                expressions.extend(branches.iter().map(|branch| &branch.0));
-                bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
-                bodies.push(otherwise);
-            }
-            Kind::Case { operand, branches, otherwise } => {
-                expressions.extend(operand);
-                expressions.extend(branches.iter().map(|branch| &branch.0));
-                bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
-                bodies.extend(otherwise.as_deref());
-            }
-            Kind::Loop { body, .. } => bodies.push(body),
-            Kind::While { condition, body, .. } => {
-                expressions.push(condition);
-                bodies.push(body);
-            }
-            Kind::ForInteger { from, to, step, body, .. } => {
-                expressions.extend([from, to].into_iter().chain(step));
-                bodies.push(body);
-            }
-            Kind::ForQuery { source, body, .. } => {
-                if let Source::Sql(text) = source {
-                    visit(Text::Statement(text), line)?;
-                }
-                used = dynamic(source);
-                bodies.push(body);
-            }
-            Kind::ForCursor { arguments, body, .. } => {
-                expressions.extend(arguments.iter().map(|argument| &argument.1));
-                bodies.push(body);
-            }
-            Kind::Open { what: Opened::Bound(arguments), .. } => {
-                expressions.extend(arguments.iter().map(|argument| &argument.1));
-            }
-            Kind::Open { what: Opened::Query { source, .. }, .. } => {
-                if let Source::Sql(text) = source {
-                    visit(Text::Statement(text), line)?;
-                }
-                used = dynamic(source);
-            }
-            Kind::Fetch { step, .. } => expressions.extend(&step.count),
-            Kind::Foreach { array, body, .. } => {
-                expressions.push(array);
-                bodies.push(body);
-            }
-            Kind::Leave { condition, .. } => expressions.extend(condition),
-            Kind::Return(value) | Kind::ReturnNext(value) => expressions.extend(value),
-            Kind::ReturnQuery(source) => {
-                if let Source::Sql(text) = source {
-                    visit(Text::Statement(text), line)?;
-                }
-                used = dynamic(source);
-            }
-            Kind::Execute { source, .. } => {
-                expressions.push(&source.text);
-                expressions.extend(&source.using);
-            }
-            Kind::Sql { text, .. } | Kind::Call(text) => visit(Text::Statement(text), line)?,
-            Kind::Raise(raise) => {
-                expressions.extend(&raise.arguments);
-                expressions.extend(raise.options.iter().map(|option| &option.1));
-            }
-            Kind::Assert { condition, message } => {
-                expressions.push(condition);
-                expressions.extend(message);
-            }
+        if let Kind::Block(block) = &statement.kind {
+            block.each_text(visit)?;
         }
-        for text in expressions.into_iter().chain(&used) {
-            visit(Text::Expression(text), line)?;
+        let Children { query, expressions, bodies } = children(&statement.kind);
+        if let Some(query) = query {
+            visit(Text::Statement(query), statement.line)?;
+        }
+        for text in expressions {
+            visit(Text::Expression(text), statement.line)?;
         }
         for body in bodies {
             each(body, visit)?;
         }
     }
     Ok(())
+}
+
+/// The SQL and the nested statements directly inside one statement.
+struct Children<'a> {
+    query: Option<&'a str>,
+    expressions: Vec<&'a String>,
+    bodies: Vec<&'a [Statement]>,
+}
+
+/// Returns the text of a static query. For a dynamic query, adds its expressions instead.
+fn source_text<'a>(source: &'a Source, expressions: &mut Vec<&'a String>) -> Option<&'a str> {
+    match source {
+        Source::Sql(text) => Some(text.as_str()),
+        Source::Dynamic(dynamic) => {
+            expressions.push(&dynamic.text);
+            expressions.extend(&dynamic.using);
+            None
+        }
+    }
+}
+
+/// A nested block yields nothing here: [`Block::each_text`] visits it.
+fn children(kind: &Kind) -> Children<'_> {
+    let mut query = None;
+    let mut expressions: Vec<&String> = Vec::new();
+    let mut bodies: Vec<&[Statement]> = Vec::new();
+    match kind {
+        Kind::Block(_) | Kind::Null | Kind::Diagnostics { .. } | Kind::Close { .. } => {}
+        Kind::Assign { value, parts, .. } => {
+            expressions.push(value);
+            for part in parts {
+                match part {
+                    Part::Field(_) => {}
+                    Part::Index(index) => expressions.push(index),
+                    Part::Slice(lower, upper) => expressions.extend(lower.iter().chain(upper)),
+                }
+            }
+        }
+        Kind::Perform(value) => expressions.push(value),
+        Kind::If { branches, otherwise } => {
+            expressions.extend(branches.iter().map(|branch| &branch.0));
+            bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
+            bodies.push(otherwise);
+        }
+        Kind::Case { operand, branches, otherwise } => {
+            expressions.extend(operand);
+            expressions.extend(branches.iter().map(|branch| &branch.0));
+            bodies.extend(branches.iter().map(|branch| branch.1.as_slice()));
+            bodies.extend(otherwise.as_deref());
+        }
+        Kind::Loop { body, .. } => bodies.push(body),
+        Kind::While { condition, body, .. } => {
+            expressions.push(condition);
+            bodies.push(body);
+        }
+        Kind::ForInteger { from, to, step, body, .. } => {
+            expressions.extend([from, to].into_iter().chain(step));
+            bodies.push(body);
+        }
+        Kind::ForQuery { source, body, .. } => {
+            query = source_text(source, &mut expressions);
+            bodies.push(body);
+        }
+        Kind::ForCursor { arguments, body, .. } => {
+            expressions.extend(arguments.iter().map(|argument| &argument.1));
+            bodies.push(body);
+        }
+        Kind::Open { what: Opened::Bound(arguments), .. } => {
+            expressions.extend(arguments.iter().map(|argument| &argument.1));
+        }
+        Kind::Open { what: Opened::Query { source, .. }, .. } => {
+            query = source_text(source, &mut expressions);
+        }
+        Kind::Fetch { step, .. } => expressions.extend(&step.count),
+        Kind::Foreach { array, body, .. } => {
+            expressions.push(array);
+            bodies.push(body);
+        }
+        Kind::Leave { condition, .. } => expressions.extend(condition),
+        Kind::Return(value) | Kind::ReturnNext(value) => expressions.extend(value),
+        Kind::ReturnQuery(source) => {
+            query = source_text(source, &mut expressions);
+        }
+        Kind::Execute { source, .. } => {
+            expressions.push(&source.text);
+            expressions.extend(&source.using);
+        }
+        Kind::Sql { text, .. } | Kind::Call(text) => query = Some(text.as_str()),
+        Kind::Raise(raise) => {
+            expressions.extend(&raise.arguments);
+            expressions.extend(raise.options.iter().map(|option| &option.1));
+        }
+        Kind::Assert { condition, message } => {
+            expressions.push(condition);
+            expressions.extend(message);
+        }
+    }
+    Children { query, expressions, bodies }
 }

@@ -95,32 +95,8 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
             out.put_u8(JSONB_VERSION);
             out.put_slice(text.as_bytes());
         }
-        Datum::Array(array) => {
-            let nulls = array.elements.iter().any(Datum::is_null);
-            out.put_i32(array.dimensions.len() as i32);
-            out.put_i32(nulls.into());
-            out.put_u32(match array.element {
-                oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
-                element => element,
-            });
-            for dimension in &array.dimensions {
-                out.put_i32(dimension.length);
-                out.put_i32(dimension.lower);
-            }
-            for element in &array.elements {
-                send_field(array.element, element, formats, out)?;
-            }
-        }
-        Datum::Record(fields) => {
-            out.put_i32(fields.len() as i32);
-            for (field_type, field) in fields.iter() {
-                out.put_u32(match *field_type {
-                    oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
-                    field_type => field_type,
-                });
-                send_field(*field_type, field, formats, out)?;
-            }
-        }
+        Datum::Array(array) => send_array(array, formats, out)?,
+        Datum::Record(fields) => send_record(fields, formats, out)?,
         Datum::Unsigned(value) if type_oid == oid::MACADDR => {
             out.put_slice(&value.to_be_bytes()[2..]);
         }
@@ -157,6 +133,36 @@ pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut)
                 out.put_slice(&bytes);
             }
         }
+    }
+    Ok(())
+}
+
+fn send_array(array: &Array, formats: &Formats, out: &mut BytesMut) -> SqlResult<()> {
+    let nulls = array.elements.iter().any(Datum::is_null);
+    out.put_i32(array.dimensions.len() as i32);
+    out.put_i32(nulls.into());
+    out.put_u32(match array.element {
+        oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
+        element => element,
+    });
+    for dimension in &array.dimensions {
+        out.put_i32(dimension.length);
+        out.put_i32(dimension.lower);
+    }
+    for element in &array.elements {
+        send_field(array.element, element, formats, out)?;
+    }
+    Ok(())
+}
+
+fn send_record(fields: &[(Oid, Datum)], formats: &Formats, out: &mut BytesMut) -> SqlResult<()> {
+    out.put_i32(fields.len() as i32);
+    for (field_type, field) in fields {
+        out.put_u32(match *field_type {
+            oid::FIRST_RECORD_SHAPE.. => oid::RECORD,
+            field_type => field_type,
+        });
+        send_field(*field_type, field, formats, out)?;
     }
     Ok(())
 }
@@ -358,27 +364,8 @@ fn receive_value(
             json::validate(text)?;
             Datum::text(text)
         }
-        oid::JSONB => {
-            let version = reader.array::<1>()?[0];
-            if version != JSONB_VERSION {
-                return Err(SqlError::new(
-                    sqlstate::INTERNAL_ERROR,
-                    format!("unsupported jsonb version number {version}"),
-                ));
-            }
-            Datum::Jsonb(Arc::new(Json::parse(reader.text()?)?))
-        }
-        oid::JSONPATH => {
-            let version = reader.array::<1>()?[0];
-            if version != structured::TEXT_VERSION {
-                return Err(SqlError::new(
-                    sqlstate::INTERNAL_ERROR,
-                    format!("unsupported jsonpath version number {version}"),
-                ));
-            }
-            let path = crate::jsonpath::JsonPath::parse(reader.text()?)?;
-            Datum::text(path.to_string())
-        }
+        oid::JSONB => receive_jsonb(reader)?,
+        oid::JSONPATH => receive_jsonpath(reader)?,
         oid::BYTEA => Datum::Bytea(std::mem::take(&mut reader.0).into()),
         oid::CHAR => Datum::Char(reader.array::<1>()?[0]),
         oid::TID => {
@@ -401,25 +388,9 @@ fn receive_value(
         | oid::REGCONFIG
         | oid::REGDICTIONARY
         | oid::REGCOLLATION => Datum::Oid(u32::from_be_bytes(reader.array()?)),
-        oid::DATE => {
-            let date = reader.i32()?;
-            if !datetime::is_valid_date(date) {
-                return Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "date out of range"));
-            }
-            Datum::Date(date)
-        }
+        oid::DATE => Datum::Date(receive_date(reader)?),
         oid::TIME => Datum::Time(receive_time(reader)?),
-        oid::TIMETZ => {
-            let time = receive_time(reader)?;
-            let west = reader.i32()?;
-            if !(-datetime::MAX_ZONE_SECONDS..=datetime::MAX_ZONE_SECONDS).contains(&west) {
-                return Err(SqlError::new(
-                    sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
-                    "time zone displacement out of range",
-                ));
-            }
-            Datum::TimeTz(time, west)
-        }
+        oid::TIMETZ => receive_timetz(reader)?,
         oid::TIMESTAMP => Datum::Timestamp(receive_timestamp(reader)?),
         oid::TIMESTAMPTZ => Datum::TimestampTz(receive_timestamp(reader)?),
         oid::INTERVAL => {
@@ -440,30 +411,8 @@ fn receive_value(
             Datum::Unsigned(u64::from_be_bytes(bytes))
         }
         oid::MONEY => Datum::Money(reader.i64()?),
-        oid::VECTOR => {
-            let count = u16::from_be_bytes(reader.array()?);
-            let unused = i16::from_be_bytes(reader.array()?);
-            if unused != 0 {
-                return Err(vector::data_error(format!("expected unused to be 0, not {unused}")));
-            }
-            vector::check_dimensions(usize::from(count))?;
-            let mut values = Vec::with_capacity(usize::from(count));
-            for _ in 0..count {
-                limits::check();
-                values.push(f32::from_be_bytes(reader.array()?));
-            }
-            let values = vector::checked(values)?;
-            vector::check_modifier(&values, modifier)?;
-            Datum::Vector(values.into())
-        }
-        oid::BIT | oid::VARBIT => {
-            let length = usize::try_from(reader.i32()?)
-                .map_err(|_| malformed("invalid length in external bit string"))?;
-            let bits = BitString::from_bytes(length, reader.take(length.div_ceil(8))?);
-            Datum::Bits(Arc::new(
-                bits.ok_or_else(|| malformed("invalid length in external bit string"))?,
-            ))
-        }
+        oid::VECTOR => receive_vector(reader, modifier)?,
+        oid::BIT | oid::VARBIT => Datum::Bits(Arc::new(receive_bits(reader)?)),
         oid::INET | oid::CIDR => {
             Datum::Inet(Arc::new(receive_inet(reader, type_oid == oid::CIDR)?))
         }
@@ -473,21 +422,74 @@ fn receive_value(
         oid::OIDVECTOR => receive_array(oid::OID, reader, -1, depth)?,
         _ => match element_of(type_oid) {
             Some(element) => receive_array(element, reader, modifier, depth)?,
-            None if range_of(type_oid).is_some() => {
-                let element = range_of(type_oid).unwrap_or(oid::UNKNOWN);
-                let value =
-                    &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
-                Datum::Range(Arc::new(receive_range(element, reader, value)?))
-            }
-            None if multirange_of(type_oid).is_some() => {
-                let element = multirange_of(type_oid).unwrap_or(oid::UNKNOWN);
-                let value =
-                    &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
-                Datum::Multirange(Arc::new(receive_multirange(element, reader, value)?))
-            }
-            None => return Err(unsupported(type_oid, "receive")),
+            None => receive_range_type(type_oid, reader, depth)?,
         },
     })
+}
+
+/// Reads a built-in range or multirange. Fails for any other type.
+fn receive_range_type(type_oid: Oid, reader: &mut Reader<'_>, depth: usize) -> SqlResult<Datum> {
+    if let Some(element) = range_of(type_oid) {
+        let value = &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
+        return Ok(Datum::Range(Arc::new(receive_range(element, reader, value)?)));
+    }
+    let element = multirange_of(type_oid).ok_or_else(|| unsupported(type_oid, "receive"))?;
+    let value = &mut |reader: &mut Reader<'_>| receive_field(element, reader, -1, depth);
+    Ok(Datum::Multirange(Arc::new(receive_multirange(element, reader, value)?)))
+}
+
+fn receive_jsonb(reader: &mut Reader<'_>) -> SqlResult<Datum> {
+    let version = reader.array::<1>()?[0];
+    if version != JSONB_VERSION {
+        return Err(SqlError::new(
+            sqlstate::INTERNAL_ERROR,
+            format!("unsupported jsonb version number {version}"),
+        ));
+    }
+    Ok(Datum::Jsonb(Arc::new(Json::parse(reader.text()?)?)))
+}
+
+fn receive_jsonpath(reader: &mut Reader<'_>) -> SqlResult<Datum> {
+    let version = reader.array::<1>()?[0];
+    if version != structured::TEXT_VERSION {
+        return Err(SqlError::new(
+            sqlstate::INTERNAL_ERROR,
+            format!("unsupported jsonpath version number {version}"),
+        ));
+    }
+    let path = crate::jsonpath::JsonPath::parse(reader.text()?)?;
+    Ok(Datum::text(path.to_string()))
+}
+
+fn receive_vector(reader: &mut Reader<'_>, modifier: i32) -> SqlResult<Datum> {
+    let count = u16::from_be_bytes(reader.array()?);
+    let unused = i16::from_be_bytes(reader.array()?);
+    if unused != 0 {
+        return Err(vector::data_error(format!("expected unused to be 0, not {unused}")));
+    }
+    vector::check_dimensions(usize::from(count))?;
+    let mut values = Vec::with_capacity(usize::from(count));
+    for _ in 0..count {
+        limits::check();
+        values.push(f32::from_be_bytes(reader.array()?));
+    }
+    let values = vector::checked(values)?;
+    vector::check_modifier(&values, modifier)?;
+    Ok(Datum::Vector(values.into()))
+}
+
+fn receive_bits(reader: &mut Reader<'_>) -> SqlResult<BitString> {
+    let invalid = || malformed("invalid length in external bit string");
+    let length = usize::try_from(reader.i32()?).map_err(|_| invalid())?;
+    BitString::from_bytes(length, reader.take(length.div_ceil(8))?).ok_or_else(invalid)
+}
+
+fn receive_date(reader: &mut Reader<'_>) -> SqlResult<i32> {
+    let date = reader.i32()?;
+    if !datetime::is_valid_date(date) {
+        return Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "date out of range"));
+    }
+    Ok(date)
 }
 
 fn receive_time(reader: &mut Reader<'_>) -> SqlResult<i64> {
@@ -496,6 +498,18 @@ fn receive_time(reader: &mut Reader<'_>) -> SqlResult<i64> {
         return Err(SqlError::new(sqlstate::DATETIME_FIELD_OVERFLOW, "time out of range"));
     }
     Ok(time)
+}
+
+fn receive_timetz(reader: &mut Reader<'_>) -> SqlResult<Datum> {
+    let time = receive_time(reader)?;
+    let west = reader.i32()?;
+    if !(-datetime::MAX_ZONE_SECONDS..=datetime::MAX_ZONE_SECONDS).contains(&west) {
+        return Err(SqlError::new(
+            sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+            "time zone displacement out of range",
+        ));
+    }
+    Ok(Datum::TimeTz(time, west))
 }
 
 fn receive_timestamp(reader: &mut Reader<'_>) -> SqlResult<i64> {

@@ -39,14 +39,8 @@ pub fn input(
     }
     let datum = match type_oid {
         oid::BOOL => Datum::Bool(parse_bool(text)?),
-        oid::INT2 => {
-            let (low, high) = (i16::MIN.into(), i16::MAX.into());
-            Datum::Int2(parse_integer(text, low, high, "smallint")? as i16)
-        }
-        oid::INT4 => {
-            let (low, high) = (i32::MIN.into(), i32::MAX.into());
-            Datum::Int4(parse_integer(text, low, high, "integer")? as i32)
-        }
+        oid::INT2 => Datum::Int2(parse_int2(text)?),
+        oid::INT4 => Datum::Int4(parse_int4(text)?),
         oid::INT8 => Datum::Int8(parse_integer(text, i64::MIN, i64::MAX, "bigint")?),
         oid::FLOAT4 => Datum::Float4(parse_float4(text)?),
         oid::FLOAT8 => Datum::Float8(parse_float8(text)?),
@@ -58,13 +52,7 @@ pub fn input(
         | oid::CSTRING
         | oid::REFCURSOR
         | oid::XML => Datum::text(text),
-        oid::NAME => {
-            let mut end = text.len().min(NAME_BYTES);
-            while !text.is_char_boundary(end) {
-                end -= 1;
-            }
-            Datum::text(&text[..end])
-        }
+        oid::NAME => Datum::text(truncate_name(text)),
         oid::CHAR => Datum::Char(parse_char(text)),
         oid::BYTEA => Datum::Bytea(parse_bytea(text)?.into()),
         oid::TID => crate::tid::parse(text)?,
@@ -122,33 +110,53 @@ pub fn input(
         oid::INET => Datum::Inet(Arc::new(network::Inet::parse(text, false)?)),
         oid::CIDR => Datum::Inet(Arc::new(network::Inet::parse(text, true)?)),
         oid::VOID => Datum::text(""),
-        oid::RECORD => {
-            return Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                "input of anonymous composite types is not implemented",
-            ));
-        }
+        oid::RECORD => return Err(anonymous_record()),
         _ => match element_of(type_oid) {
-            None if range_of(type_oid).is_some() => {
-                let element = range_of(type_oid).unwrap_or(oid::UNKNOWN);
-                let mut read = |text: &str| input(element, text, -1, context);
-                Datum::Range(Arc::new(range::parse_range(element, text, &mut read)?))
-            }
-            None if multirange_of(type_oid).is_some() => {
-                let element = multirange_of(type_oid).unwrap_or(oid::UNKNOWN);
-                let mut read = |text: &str| input(element, text, -1, context);
-                Datum::Multirange(Arc::new(range::parse_multirange(element, text, &mut read)?))
-            }
             Some(element) => {
                 let array = parse_array(element, text, context.formats, &mut |text| {
                     input(element, text, modifier, context)
                 })?;
                 return Ok(Datum::Array(Arc::new(array)));
             }
-            None => return Err(unsupported(type_oid, "accept")),
+            None => parse_range_type(type_oid, text, context)?,
         },
     };
     apply_modifier(type_oid, datum, modifier, false)
+}
+
+/// Parses a built-in range or multirange. Fails for any other type.
+fn parse_range_type(type_oid: Oid, text: &str, context: &InputContext<'_>) -> SqlResult<Datum> {
+    if let Some(element) = range_of(type_oid) {
+        let mut read = |text: &str| input(element, text, -1, context);
+        return Ok(Datum::Range(Arc::new(range::parse_range(element, text, &mut read)?)));
+    }
+    let element = multirange_of(type_oid).ok_or_else(|| unsupported(type_oid, "accept"))?;
+    let mut read = |text: &str| input(element, text, -1, context);
+    Ok(Datum::Multirange(Arc::new(range::parse_multirange(element, text, &mut read)?)))
+}
+
+fn anonymous_record() -> SqlError {
+    SqlError::new(
+        sqlstate::FEATURE_NOT_SUPPORTED,
+        "input of anonymous composite types is not implemented",
+    )
+}
+
+fn parse_int2(text: &str) -> SqlResult<i16> {
+    Ok(parse_integer(text, i16::MIN.into(), i16::MAX.into(), "smallint")? as i16)
+}
+
+fn parse_int4(text: &str) -> SqlResult<i32> {
+    Ok(parse_integer(text, i32::MIN.into(), i32::MAX.into(), "integer")? as i32)
+}
+
+/// The longest prefix of whole characters that fits a `name`.
+fn truncate_name(text: &str) -> &str {
+    let mut end = text.len().min(NAME_BYTES);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    &text[..end]
 }
 
 /// A letter, or `\ooo` for other bytes; more characters are ignored, as PostgreSQL does.
@@ -266,7 +274,7 @@ fn parse_vector(type_oid: Oid, text: &str) -> SqlResult<Datum> {
     for word in text.split_ascii_whitespace() {
         limits::check();
         elements.push(if type_oid == oid::INT2VECTOR {
-            Datum::Int2(parse_integer(word, i16::MIN.into(), i16::MAX.into(), "smallint")? as i16)
+            Datum::Int2(parse_int2(word)?)
         } else {
             Datum::Oid(parse_oid(word, "oid")?)
         });
@@ -308,27 +316,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
         Datum::Char(value) => {
             let _ = write!(out, "\\{value:03o}");
         }
-        Datum::Oid(value) => match type_oid {
-            oid::REGTYPE
-            | oid::REGCLASS
-            | oid::REGPROC
-            | oid::REGPROCEDURE
-            | oid::REGOPER
-            | oid::REGOPERATOR
-                if *value == 0 =>
-            {
-                out.push('-');
-            }
-            oid::REGTYPE => match crate::builtin::format_type(*value, -1) {
-                Some(name) => out.push_str(&name),
-                None => {
-                    let _ = write!(out, "{value}");
-                }
-            },
-            _ => {
-                let _ = write!(out, "{value}");
-            }
-        },
+        Datum::Oid(value) => write_oid(type_oid, *value, out),
         Datum::Uuid(value) => {
             let _ = write!(out, "{}", value.hyphenated());
         }
@@ -378,6 +366,31 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
         Datum::Multirange(value) => range::write_multirange(value, out, &mut |bound, out| {
             output(value.element, bound, formats, out);
         }),
+    }
+}
+
+/// Writes an `oid` or a `reg*` value. Only built-in types have names here; other objects appear as numbers.
+fn write_oid(type_oid: Oid, value: Oid, out: &mut String) {
+    match type_oid {
+        oid::REGTYPE
+        | oid::REGCLASS
+        | oid::REGPROC
+        | oid::REGPROCEDURE
+        | oid::REGOPER
+        | oid::REGOPERATOR
+            if value == 0 =>
+        {
+            out.push('-');
+        }
+        oid::REGTYPE => match crate::builtin::format_type(value, -1) {
+            Some(name) => out.push_str(&name),
+            None => {
+                let _ = write!(out, "{value}");
+            }
+        },
+        _ => {
+            let _ = write!(out, "{value}");
+        }
     }
 }
 

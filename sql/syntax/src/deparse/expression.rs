@@ -118,46 +118,15 @@ impl Printer {
                 self.operand(inner);
             }
             Expr::Is(test) => self.is_test(test),
-            Expr::IsDistinct(test) => {
-                self.operand(&test.left);
-                self.push(if test.negated {
-                    " IS NOT DISTINCT FROM "
-                } else {
-                    " IS DISTINCT FROM "
-                });
-                self.operand(&test.right);
-            }
+            Expr::IsDistinct(test) => self.distinct_test(test),
             Expr::InList(list) => {
                 self.operand(&list.expr);
                 self.push(if list.negated { " NOT IN " } else { " IN " });
                 self.arguments(&list.list);
             }
-            Expr::Between(between) => {
-                self.operand(&between.expr);
-                self.push(if between.negated { " NOT BETWEEN " } else { " BETWEEN " });
-                if between.symmetric {
-                    self.push("SYMMETRIC ");
-                }
-                self.operand(&between.low);
-                self.push(" AND ");
-                self.operand(&between.high);
-            }
+            Expr::Between(between) => self.between(between),
             Expr::Like(like) => self.like(like),
-            Expr::Quantified(quantified) => {
-                self.operand(&quantified.left);
-                self.infix_name(&quantified.schema, &quantified.operator);
-                self.push(quantifier(quantified.quantifier));
-                self.push("(");
-                // A subquery as the array must not become the query form.
-                if matches!(&quantified.array, Expr::Subquery(_)) {
-                    self.push("(");
-                    self.expression(&quantified.array);
-                    self.push(")");
-                } else {
-                    self.expression(&quantified.array);
-                }
-                self.push(")");
-            }
+            Expr::Quantified(quantified) => self.quantified(quantified),
             Expr::Subquery(subquery) => self.subquery(subquery),
             Expr::Array { elements, .. } => {
                 self.push("ARRAY[");
@@ -193,33 +162,7 @@ impl Printer {
                     self.push(&format!("({precision})"));
                 }
             }
-            Expr::Indirection(indirection) => {
-                match &indirection.base {
-                    Expr::ColumnRef(_) | Expr::Parameter { .. } => {
-                        let first_is_index = matches!(
-                            indirection.steps.first(),
-                            Some(IndirectionStep::Index(_) | IndirectionStep::Slice { .. })
-                        );
-                        if first_is_index || !matches!(&indirection.base, Expr::ColumnRef(_)) {
-                            self.expression(&indirection.base);
-                        } else {
-                            self.push("(");
-                            self.expression(&indirection.base);
-                            self.push(")");
-                        }
-                    }
-                    // A query or a row has its own parentheses.
-                    Expr::Subquery(subquery) if matches!(subquery.kind, SubqueryKind::Scalar) => {
-                        self.expression(&indirection.base);
-                    }
-                    base => {
-                        self.push("(");
-                        self.expression(base);
-                        self.push(")");
-                    }
-                }
-                self.steps(&indirection.steps);
-            }
+            Expr::Indirection(indirection) => self.indirection(indirection),
             Expr::Collate(collate) => {
                 self.operand(&collate.expr);
                 self.push(" COLLATE ");
@@ -288,6 +231,67 @@ impl Printer {
             }
             self.operand(&operator.right);
         }
+    }
+
+    fn between(&mut self, between: &BetweenExpr) {
+        self.operand(&between.expr);
+        self.push(if between.negated { " NOT BETWEEN " } else { " BETWEEN " });
+        if between.symmetric {
+            self.push("SYMMETRIC ");
+        }
+        self.operand(&between.low);
+        self.push(" AND ");
+        self.operand(&between.high);
+    }
+
+    fn distinct_test(&mut self, test: &IsDistinctExpr) {
+        self.operand(&test.left);
+        self.push(if test.negated { " IS NOT DISTINCT FROM " } else { " IS DISTINCT FROM " });
+        self.operand(&test.right);
+    }
+
+    fn quantified(&mut self, quantified: &QuantifiedExpr) {
+        self.operand(&quantified.left);
+        self.infix_name(&quantified.schema, &quantified.operator);
+        self.push(quantifier(quantified.quantifier));
+        self.push("(");
+        // A subquery as the array must not become the query form.
+        if matches!(&quantified.array, Expr::Subquery(_)) {
+            self.push("(");
+            self.expression(&quantified.array);
+            self.push(")");
+        } else {
+            self.expression(&quantified.array);
+        }
+        self.push(")");
+    }
+
+    fn indirection(&mut self, indirection: &Indirection) {
+        match &indirection.base {
+            Expr::ColumnRef(_) | Expr::Parameter { .. } => {
+                let first_is_index = matches!(
+                    indirection.steps.first(),
+                    Some(IndirectionStep::Index(_) | IndirectionStep::Slice { .. })
+                );
+                if first_is_index || !matches!(&indirection.base, Expr::ColumnRef(_)) {
+                    self.expression(&indirection.base);
+                } else {
+                    self.push("(");
+                    self.expression(&indirection.base);
+                    self.push(")");
+                }
+            }
+            // A query or a row has its own parentheses.
+            Expr::Subquery(subquery) if matches!(subquery.kind, SubqueryKind::Scalar) => {
+                self.expression(&indirection.base);
+            }
+            base => {
+                self.push("(");
+                self.expression(base);
+                self.push(")");
+            }
+        }
+        self.steps(&indirection.steps);
     }
 
     fn is_test(&mut self, is: &IsExpr) {
