@@ -8,7 +8,6 @@ use session::StopReason;
 use types::formats::Formats;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
-/// A read that failed.
 pub fn from_read(error: ReadError) -> SqlError {
     match error {
         ReadError::Filter(inner) => match inner.downcast::<SqlError>() {
@@ -28,7 +27,7 @@ pub fn from_read(error: ReadError) -> SqlError {
     }
 }
 
-/// Another transaction has changed, or is about to change, what this one writes.
+/// Another transaction has changed, or is about to change, a key that this transaction writes.
 pub fn conflict() -> SqlError {
     SqlError::new(
         sqlstate::SERIALIZATION_FAILURE,
@@ -59,7 +58,8 @@ pub fn no_lock_service() -> SqlError {
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
-/// The failure of an internal commit, for a client whose own transaction has certainly not committed.
+/// Maps the error of an internal commit for the client. Its own transaction has certainly not
+/// committed, so an unknown outcome becomes a retryable error.
 pub fn not_committed(error: SqlError) -> SqlError {
     match error.sqlstate() {
         sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => from_refusal(Refusal::Expired, |_, _| None),
@@ -67,7 +67,7 @@ pub fn not_committed(error: SqlError) -> SqlError {
     }
 }
 
-/// A commit that was refused; `describe` names a table and a key for the DETAIL.
+/// The error for a rejected commit. `describe` formats a table and a key for the DETAIL field.
 pub fn from_refusal(
     refusal: Refusal,
     describe: impl Fn(protocol::TableId, &[u8]) -> Option<String>,
@@ -114,19 +114,20 @@ pub fn from_refusal(
     }
 }
 
-/// The session's database is not there any more, or has another name.
+/// The session's database was dropped or renamed.
 pub fn no_such_database() -> SqlError {
     SqlError::new(sqlstate::INVALID_CATALOG_NAME, "the database of this session does not exist")
         .detail("It seems to have just been dropped or renamed.")
 }
 
-/// Some journal has no leader, so nobody can say what has been committed.
+/// A journal has no leader, so no snapshot is known to include all commits.
 pub fn no_fresh_snapshot() -> SqlError {
     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
 }
 
-/// Versions that a read as of `at` needs are gone; both in microseconds since 2000.
+/// The row versions for a read at `at` were garbage collected. Both arguments are in microseconds
+/// since 2000.
 pub fn snapshot_too_old(at: i64, oldest: i64) -> SqlError {
     let text = |micros| {
         let mut text = String::new();
@@ -140,7 +141,7 @@ pub fn snapshot_too_old(at: i64, oldest: i64) -> SqlError {
     ))
 }
 
-/// The journal cannot say whether the commit survived.
+/// The commit was submitted, but it is unknown whether it became durable.
 pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
     SqlError::new(
         sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
@@ -154,7 +155,8 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
 const FINALIZE_HINT: &str =
     "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
 
-/// `is_configured`: the limit is the operator's, not that of cluster version 1.
+/// `is_configured` is true if the operator set the limit, and false for the fixed limit of cluster
+/// version 1.
 pub fn transaction_too_large(bytes: usize, limit: usize, is_configured: bool) -> SqlError {
     let mebibytes = limit >> 20;
     SqlError::new(
@@ -193,18 +195,18 @@ pub fn too_many_keys(limit: usize) -> SqlError {
         .hint(FINALIZE_HINT)
 }
 
-/// Another node took the session of a large transaction for dead, and aborted it.
+/// Another node aborted a large transaction because its lease had expired.
 pub fn staged_commit_expired() -> SqlError {
     conflict().detail("The commit made no progress for longer than --large-commit-lease.")
 }
 
-/// Rows that the transaction had committed ahead were taken for those of a dead session.
+/// The garbage collector deleted rows that the transaction had committed ahead to a fresh table.
 pub fn rows_reclaimed() -> SqlError {
     conflict()
         .detail("The rows of a new table or index were reclaimed while this node was unreachable.")
 }
 
-/// Somebody has asked the session to end: an administrator, or the node that shuts down.
+/// An administrator or a node shutdown terminates the session.
 pub fn admin_shutdown() -> SqlError {
     SqlError::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
         .severity(types::Severity::Fatal)
@@ -224,7 +226,7 @@ pub fn stopped(reason: StopReason) -> SqlError {
     }
 }
 
-/// What a session hears in a transaction while its node is being drained.
+/// The warning that a session receives inside a transaction while its node is being drained.
 pub fn node_draining() -> SqlError {
     SqlError::new(sqlstate::WARNING, "this node is being drained")
         .severity(types::Severity::Warning)
@@ -241,13 +243,13 @@ pub fn transaction_timed_out() -> SqlError {
     .severity(types::Severity::Fatal)
 }
 
-/// The statement's text is wrong.
+/// Converts a syntax error in the statement `text`.
 pub fn from_syntax(error: syntax::SyntaxError, text: &str) -> SqlError {
     let mut sql = SqlError::new(error.sqlstate, error.message);
     if let Some(hint) = error.hint {
         sql = sql.hint(hint);
     }
-    // Positions come as 1-based characters; errors carry byte offsets.
+    // The parser reports a 1-based character position, but `SqlError` takes a byte offset.
     match error.position {
         0 => sql,
         position => {
@@ -260,7 +262,7 @@ pub fn from_syntax(error: syntax::SyntaxError, text: &str) -> SqlError {
     }
 }
 
-/// DETAIL of a conflict: which table, and the key as text if it can be told.
+/// The DETAIL of a conflict: the table, and the key if it can be decoded.
 pub fn table_detail(name: &str, key: Option<String>) -> String {
     match key {
         Some(key) => format!("Table \"{name}\", key {key}."),
@@ -268,7 +270,7 @@ pub fn table_detail(name: &str, key: Option<String>) -> String {
     }
 }
 
-/// What the client of a session learns that ends by a panic. Each is counted.
+/// The error for a session that panicked. Also increments the panic counter.
 pub fn panicked() -> SqlError {
     metrics::counter!("quorate_session_panics_total").increment(1);
     SqlError::new(sqlstate::INTERNAL_ERROR, "internal error while running the statement")

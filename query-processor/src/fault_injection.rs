@@ -1,12 +1,12 @@
 //! Fault injection for tests: makes one session panic, to show that the others continue. Debug builds only.
 //!
-//! A statement whose text begins with `/* panic site: PLACE */` panics there.
+//! A statement whose text begins with `/* panic site: PLACE */` panics when it reaches that place.
 
-/// Panics if the statement asks for a panic at this place.
+/// Panics if the statement `text` names `place` as its panic site.
 #[cfg(debug_assertions)]
 pub fn reach(text: &str, place: &str) {
-    let asked = text.strip_prefix("/* panic site: ").and_then(|rest| rest.split_once(" */"));
-    assert!(asked.is_none_or(|(asked, _)| asked != place), "the statement asked for a panic");
+    let site = text.strip_prefix("/* panic site: ").and_then(|rest| rest.split_once(" */"));
+    assert!(site.is_none_or(|(site, _)| site != place), "the statement asked for a panic");
 }
 
 #[cfg(not(debug_assertions))]
@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_place_that_is_asked_for_panics() {
+    fn only_the_named_panic_site_panics() {
         let text = "/* panic site: plan */ select 1";
         reach(text, "session");
         reach("select '/* panic site: plan */'", "plan");

@@ -1,7 +1,8 @@
 //! Connects a session to [`limits`]: its memory account, its interrupts, and the thread it shares with other sessions.
 //!
-//! Parsing, planning and short statements run on the connection's thread, because moving them costs more than they do. When
-//! one turns out to be long, it keeps that thread and the other connections move to a new one.
+//! Parsing, planning and short statements run on the connection's thread, because a thread switch
+//! would cost more than the work. A statement that runs long keeps that thread, and the other
+//! connections move to a new one.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -20,22 +21,23 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 
-/// The longest wait for another thread to take over the connections. They are offered only once, and on a busy machine a thread
-/// can take seconds to start.
+/// The longest wait for another thread to take over the other connections. The handoff is attempted
+/// only once, and on a busy machine a thread can take seconds to start.
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
-/// Threads that one session may occupy. A function that runs DDL or fetches from a cursor waits on one for the next.
+/// The most threads that one session may occupy. A function that runs DDL or fetches from a cursor
+/// blocks its thread while that work runs on another.
 const MAXIMUM_THREADS: usize = 64;
 
 thread_local! {
     static IS_IN_SESSION_TASK: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the caller runs on a session's own task, which can do nothing else until the caller returns.
+/// Whether the caller runs on a session's own task, and so blocks that task.
 pub fn is_in_session_task() -> bool {
     IS_IN_SESSION_TASK.get()
 }
 
-/// Marks the thread during one poll of a session's task.
+/// Sets `IS_IN_SESSION_TASK` during one poll of a session's task.
 struct SessionPoll;
 
 impl SessionPoll {
@@ -51,7 +53,7 @@ impl Drop for SessionPoll {
     }
 }
 
-/// When a statement has to stop.
+/// The deadlines of `statement_timeout` and `transaction_timeout`.
 #[derive(Clone, Copy, Default)]
 pub struct Deadlines {
     pub statement: Option<Instant>,
@@ -97,8 +99,9 @@ impl Supervisor for Interrupts {
         if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
             return;
         }
-        // `block_in_place` offers the scheduler to another thread, and takes it back only if no thread has accepted. A
-        // connection runtime has one worker, so a task that runs meanwhile proves that one has.
+        // `block_in_place` offers the scheduler to another thread, and takes it back only if no
+        // thread has accepted. A connection runtime has one worker, so once the spawned task has
+        // run, another thread has the scheduler.
         tokio::task::block_in_place(|| {
             let (ran, wait) = sync_channel(1);
             runtime.spawn(async move { ran.send(()) });
@@ -136,7 +139,8 @@ impl Governor {
         .await
     }
 
-    /// Restarts the memory charge and `statement_timeout`, for a protocol message or a statement of a query string.
+    /// Resets the memory account and restarts `statement_timeout`. Called for each protocol message
+    /// and each statement of a query string.
     pub fn restart(&self, timeout_millis: u64) {
         self.account.reset();
         if timeout_millis == 0 && !self.interrupts.has_deadline.load(Ordering::Relaxed) {
@@ -161,13 +165,14 @@ impl Governor {
         }
     }
 
-    /// Permission to occupy one more thread; 54001 if the session has too many.
+    /// Reserves one more thread for the session. Fails with 54001 if it has too many.
     pub fn reserve_thread(&self) -> SqlResult<OwnedSemaphorePermit> {
         Arc::clone(&self.threads).try_acquire_owned().map_err(|_| Exceeded::Depth.into())
     }
 }
 
-/// Fails if a large, partly received message must not grow. The error is fatal, because the rest of it is never read.
+/// Fails if the node lacks the memory to keep buffering a large, partly received message. The error
+/// is fatal, because the rest of the message is never read.
 pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
     const LARGE_MESSAGE_BYTES: usize = 1 << 20;
     let limit_bytes = limits::Budget::installed().node_bytes;
@@ -177,8 +182,9 @@ pub fn admit_input(buffered_bytes: usize) -> SqlResult<()> {
     Ok(())
 }
 
-/// Takes a commit request off the statement's charge. Other threads free it, so a statement that commits many times would
-/// otherwise stay charged for all that it wrote. The estimate errs on the high side.
+/// Releases the memory of a commit request from the statement's account. Other threads free the
+/// request, so a statement that commits many times would otherwise stay charged for all its writes.
+/// The size is overestimated.
 pub fn release_commit(request: &CommitRequest) {
     const SPARE_CAPACITY_FACTOR: usize = 2;
     const KEY_OVERHEAD_BYTES: usize = 256;

@@ -1,6 +1,7 @@
 //! Checks one stored row against the validated constraints of its table.
 //!
-//! Immediate unique constraints are not here: a duplicate shows when their index is compared with the rows.
+//! Immediate unique constraints are not checked here: comparing their index with the rows finds
+//! duplicates.
 
 use bytes::Bytes;
 use catalog::{ConstraintKind, Generated, quote_identifier};
@@ -15,12 +16,12 @@ use crate::check::{ProblemKind, Reporter};
 
 pub const FIX_ROWS: &str = "update or delete these rows";
 
-/// How a constraint is named in the report.
+/// The name of a constraint in the report.
 pub fn object(constraint: &str, table: &str) -> String {
     format!("constraint {} on {table}", quote_identifier(constraint))
 }
 
-/// `None` if the constraint holds. Otherwise details, which may be empty.
+/// `None` if the constraint holds. Otherwise the details of the violation, which may be empty.
 type Violation = Option<String>;
 
 pub fn check(table: &Table<'_>, key: &Bytes, row: &Row, reporter: &mut Reporter) -> SqlResult<()> {

@@ -16,14 +16,15 @@ use crate::check::{ProblemKind, Reporter, qualified};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 
-/// The domain constraints that one table's values have needed so far.
+/// Checks the values of one table, and caches the domain constraints that it has bound.
 #[derive(Default)]
 pub struct DomainCheck {
-    /// By domain and text, which DDL may change between two snapshots.
+    /// Keyed by domain and constraint text, because DDL may change the text between two snapshots.
     bound: HashMap<(Oid, String), Expr>,
 }
 
-/// The constraints that a value fails, each once: the name in the report, and how it fails.
+/// The constraints that a value fails, by their name in the report: the kind of violation, or an
+/// evaluation error.
 type Failures = HashMap<String, SqlResult<ProblemKind>>;
 
 impl DomainCheck {
@@ -97,7 +98,7 @@ impl DomainCheck {
         bounds.flatten().for_each(|bound| visit(element, bound));
     }
 
-    /// The domain's own constraints, without those of its base type.
+    /// Checks the domain's own constraints, but not those of its base type.
     fn check_value(
         &mut self,
         environment: &StatementEnvironment,

@@ -34,16 +34,17 @@ pub struct IndexCheck {
     /// Hashes of the expected entries minus those of the stored ones.
     sums: Vec<u64>,
     is_vector: bool,
-    /// The lists that a vector index has got in the background, with the state that they were read for.
+    /// A cache of a vector index's generations of lists, with the index state that they belong to.
     generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
 /// How a stored entry relates to the row that it points to, with a description of that row.
-enum Verdict {
+enum EntryStatus {
     Matches(String),
     Stale(String),
     Orphan(String),
-    /// The row is unreadable or the index expression fails on it. The scan of the rows has reported that.
+    /// The row is unreadable or the index expression fails on it. The row scan has already reported
+    /// it.
     Unknown,
 }
 
@@ -95,13 +96,13 @@ impl IndexCheck {
     }
 
     pub fn subtract_entry(&mut self, entry: &StoredRow) {
-        if !self.is_hint(entry) {
+        if !self.is_background_entry(entry) {
             self.accumulate(&entry.key, &entry.value, u64::wrapping_sub);
         }
     }
 
-    /// The entries that a vector index gets in the background may be stale.
-    fn is_hint(&self, entry: &StoredRow) -> bool {
+    /// Whether the entry was written by a vector index's background job. Such entries may be stale.
+    fn is_background_entry(&self, entry: &StoredRow) -> bool {
         self.is_vector && is_background_key(&entry.key)
     }
 
@@ -126,11 +127,12 @@ impl IndexCheck {
         };
         for entry in entries.iter().filter(|entry| self.sums[self.bucket(&entry.key)] != 0) {
             if let Some(value) = table.environment.get(&entry.key)? {
-                // An entry of this row with wrong INCLUDE columns is found from the side of the index.
+                // If the entry belongs to this row but has wrong INCLUDE columns, `look_up_row`
+                // reports it.
                 if row_key(table, &value).is_some_and(|key| key == stored.key) {
                     continue;
                 }
-                if let Verdict::Matches(other) = self.judge(table, &entry.key, &value)? {
+                if let EntryStatus::Matches(other) = self.classify(table, &entry.key, &value)? {
                     let repair = format!("delete or update the duplicates, then {}", self.reindex);
                     let example = format!("{} and {other}", table.describe_row(&row));
                     reporter.violation(
@@ -148,38 +150,38 @@ impl IndexCheck {
         Ok(())
     }
 
-    /// Finds out whether a stored entry is stale or an orphan.
+    /// Reports a stored entry that is stale or an orphan.
     pub fn look_up_row(
         &self,
         table: &Table<'_>,
         entry: &StoredRow,
         reporter: &mut Reporter,
     ) -> SqlResult<()> {
-        if self.sums[self.bucket(&entry.key)] == 0 || self.is_hint(entry) {
+        if self.sums[self.bucket(&entry.key)] == 0 || self.is_background_entry(entry) {
             return Ok(());
         }
-        let (kind, example) = match self.judge(table, &entry.key, &entry.value)? {
-            Verdict::Matches(_) | Verdict::Unknown => return Ok(()),
-            Verdict::Stale(row) => (ProblemKind::StaleIndexEntry, row),
-            Verdict::Orphan(row) => (ProblemKind::OrphanIndexEntry, row),
+        let (kind, example) = match self.classify(table, &entry.key, &entry.value)? {
+            EntryStatus::Matches(_) | EntryStatus::Unknown => return Ok(()),
+            EntryStatus::Stale(row) => (ProblemKind::StaleIndexEntry, row),
+            EntryStatus::Orphan(row) => (ProblemKind::OrphanIndexEntry, row),
         };
         reporter.violation(&self.object, kind, &self.reindex, &example);
         Ok(())
     }
 
-    fn judge(&self, table: &Table<'_>, key: &Bytes, value: &Bytes) -> SqlResult<Verdict> {
+    fn classify(&self, table: &Table<'_>, key: &Bytes, value: &Bytes) -> SqlResult<EntryStatus> {
         let Some(row_key) = row_key(table, value) else {
-            return Ok(Verdict::Orphan("unreadable entry".to_owned()));
+            return Ok(EntryStatus::Orphan("unreadable entry".to_owned()));
         };
         let Some(stored) = table.environment.get(&row_key)? else {
-            return Ok(Verdict::Orphan(table.describe_key(&row_key)));
+            return Ok(EntryStatus::Orphan(table.describe_key(&row_key)));
         };
         let Some((row, entries)) = self.decode(table, &row_key, &stored)? else {
-            return Ok(Verdict::Unknown);
+            return Ok(EntryStatus::Unknown);
         };
         Ok(match entries.iter().any(|entry| entry.key == key && entry.value == value) {
-            true => Verdict::Matches(table.describe_row(&row)),
-            false => Verdict::Stale(table.describe_row(&row)),
+            true => EntryStatus::Matches(table.describe_row(&row)),
+            false => EntryStatus::Stale(table.describe_row(&row)),
         })
     }
 
@@ -215,7 +217,8 @@ impl IndexCheck {
         Ok(entries)
     }
 
-    /// Whether the entry of a vector index has left the pending list for the right list of a generation.
+    /// Whether the background job has moved a vector index entry from the pending list to the
+    /// correct list of a generation.
     fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
         let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
         let Some(class) = table.codec.index(self.position)?.vector else { return Ok(false) };

@@ -33,16 +33,16 @@ use crate::services::Services;
 
 pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Totals};
 
-/// What to check.
+/// The scope and options of a check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     /// All databases if `None`.
     pub database: Option<String>,
     /// `name` or `schema.name`, with its partitions. All tables and the catalog if `None`.
     pub table: Option<String>,
-    /// A snapshot is replaced at this age, so that garbage collection can go on.
+    /// A snapshot is replaced at this age, so that it does not block garbage collection.
     pub snapshot_age: Duration,
-    /// Recreate schemas and roles that are gone but still referenced.
+    /// Whether to recreate schemas and roles that are missing but still referenced.
     pub restore_missing: bool,
 }
 
@@ -120,7 +120,7 @@ fn select(
 
 /// Whether the table, or a table that it is a partition of, has this name.
 fn is_named(catalog: &Catalog, table: &Arc<Relation>, name: &str) -> bool {
-    /// Ends the walk if a damaged catalog has a cycle of partitions.
+    /// Ends the loop if a damaged catalog has a cycle of partitions.
     const MAXIMUM_DEPTH: usize = 1_000;
     std::iter::successors(Some(table), |table| catalog.relation(table.partition.as_ref()?.parent))
         .take(MAXIMUM_DEPTH)
@@ -131,7 +131,7 @@ fn database_name(catalog: &Catalog) -> &str {
     catalog.own_database().map_or("", |database| &database.name)
 }
 
-/// A name quoted for SQL. A missing schema gets the name that it has once it is restored.
+/// A schema-qualified, quoted name. A missing schema appears under the name of its placeholder.
 fn qualified(catalog: &Catalog, schema: Oid, name: &str) -> String {
     match catalog.schema(schema) {
         Some(schema) => catalog::qualified(&schema.name, name),
@@ -139,7 +139,7 @@ fn qualified(catalog: &Catalog, schema: Oid, name: &str) -> String {
     }
 }
 
-/// Whether the error is about the node or the cluster, and says nothing about the object being checked.
+/// Whether the error is caused by the node or the cluster rather than by the object being checked.
 fn is_operational(error: &SqlError) -> bool {
     matches!(error.sqlstate().get(..2), Some("08" | "3D" | "40" | "53" | "57" | "58"))
 }

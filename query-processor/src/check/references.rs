@@ -16,7 +16,7 @@ use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::system_session::SystemSession;
 
-/// Something that a descriptor needs to exist. OID 0 stands for none, or for PUBLIC.
+/// An object that a descriptor refers to. OID 0 means no object, or PUBLIC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reference {
     Schema(Oid),
@@ -113,7 +113,7 @@ pub fn missing(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Reference> {
     parts(catalog, descriptor).iter().flat_map(|part| part.missing(catalog)).collect()
 }
 
-/// An object, or a part of one that can be dropped by itself, such as a trigger.
+/// An object, or a part of an object that can be dropped separately, such as a trigger.
 struct Part {
     object: String,
     repair: String,
@@ -228,7 +228,7 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
 }
 
 fn policy_parts(catalog: &Catalog, security: &catalog::row_security::RowSecurity) -> Vec<Part> {
-    // Nothing reads the policies of a table that is gone.
+    // The policies of a dropped table are never read.
     let Some(table) = catalog.relation(security.table) else { return Vec::new() };
     let table = qualified(catalog, table.schema, &table.name);
     let parts = security.policies.iter().map(|policy| {
@@ -300,7 +300,7 @@ fn relation_parts(catalog: &Catalog, relation: &Relation) -> Vec<Part> {
 
 const RECREATE_TABLE: &str = "copy the rows to a new table and drop this one";
 
-/// Foreign keys and partitions are recorded in both tables.
+/// Checks that both tables of a foreign key or a partition link record it.
 fn check_links(catalog: &Catalog, relation: &Relation, reporter: &mut Reporter) {
     let name = |table: &Relation| qualified(catalog, table.schema, &table.name);
     let kind = ProblemKind::BrokenReference;
@@ -325,14 +325,15 @@ fn check_links(catalog: &Catalog, relation: &Relation, reporter: &mut Reporter) 
     }
 }
 
-/// The SQL of views and defaults must bind. The check of a table binds its other expressions.
+/// Checks that the SQL of views and defaults binds. `table::check` binds a table's other
+/// expressions.
 fn check_stored_sql(
     environment: &StatementEnvironment,
     relation: &Arc<Relation>,
     whole: &Part,
     reporter: &mut Reporter,
 ) -> SqlResult<()> {
-    // Planning evaluates constant calls of user functions.
+    // Runs as the owner, because planning evaluates constant calls of user functions.
     let owner =
         SystemSession::with_role(&environment.services, &environment.catalog, relation.owner)?;
     let tau = environment.transaction.tau_start();
@@ -361,7 +362,8 @@ fn check_stored_sql(
     Ok(())
 }
 
-/// Whether a name or an enum label did not resolve. A missing privilege or a division by zero is not damage.
+/// Whether the SQLSTATE means that a name or an enum label did not resolve. A missing privilege or
+/// a division by zero is not corruption.
 fn is_unresolved(state: &str) -> bool {
     use types::sqlstate::{
         INSUFFICIENT_PRIVILEGE, INVALID_SCHEMA_NAME, INVALID_TEXT_REPRESENTATION,

@@ -30,7 +30,7 @@ pub struct Progress {
     pub expected_tables: u64,
 }
 
-/// How much has been checked.
+/// The number of objects checked so far.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Totals {
     pub storage_bytes: u64,
@@ -92,7 +92,7 @@ pub struct Problem {
     pub repair: String,
 }
 
-/// An object that was left out because it promises nothing, such as a NOT VALID constraint.
+/// An object that was not checked, such as a NOT VALID constraint.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Skipped {
     pub database: Option<String>,
@@ -100,11 +100,11 @@ pub struct Skipped {
     pub reason: String,
 }
 
-/// Collects the results of a check and sends them on.
+/// Collects the results of a check and sends them to the client.
 pub struct Reporter {
     sink: Box<dyn FnMut(Event) -> bool + Send>,
     database: Option<String>,
-    /// By object, kind and repair.
+    /// The count and examples of unsent violations, by object, kind and repair.
     pending: BTreeMap<(String, ProblemKind, String), (u64, Vec<String>)>,
     totals: Totals,
     expected_tables: u64,
@@ -112,7 +112,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// `sink` returns `false` once the client is gone, which cancels the check.
+    /// `sink` returns `false` once the client has disconnected, which cancels the check.
     pub fn new(sink: impl FnMut(Event) -> bool + Send + 'static) -> Reporter {
         Reporter {
             sink: Box::new(sink),
@@ -205,7 +205,7 @@ impl Reporter {
         Ok(())
     }
 
-    /// Forgets the violations since the last flush, and goes back to earlier totals.
+    /// Discards the violations since the last flush, and restores earlier totals.
     pub(super) fn roll_back(&mut self, totals: Totals) {
         self.pending.clear();
         self.totals = totals;

@@ -1,7 +1,8 @@
-//! Recreates schemas and roles that are gone but still referenced.
+//! Recreates schemas and roles that are missing but still referenced.
 //!
-//! SQL cannot name a table whose schema is missing, or revoke from a missing role. A placeholder under the old OID makes them
-//! reachable again. It has no privileges, and a placeholder role cannot log in.
+//! SQL cannot name a table whose schema is missing, or revoke from a missing role. A placeholder
+//! with the old OID makes both possible again. Placeholders have no privileges, and a placeholder
+//! role cannot log in.
 
 use std::collections::BTreeMap;
 

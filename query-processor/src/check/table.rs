@@ -28,14 +28,15 @@ use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::jobs::system_session::SystemSession;
 
-/// Few, because a row can have megabytes.
+/// Small, because one row can be several megabytes.
 const BATCH_ROWS: usize = 16;
-/// A transaction accumulates what foreign key and exclusion lookups read, so each is used only this long.
+/// A transaction accumulates the reads of foreign key and exclusion lookups, so it is replaced
+/// after this time.
 const TRANSACTION_TIME: Duration = Duration::from_millis(200);
-/// How often a table is started over because DDL changed it between two snapshots.
+/// The limit on attempts to check a table that DDL changes between two snapshots.
 const MAXIMUM_ATTEMPTS: usize = 5;
 
-/// Checks a table as it is now. `listed` is its descriptor from when the check began.
+/// Checks the current version of a table. `listed` is its descriptor at the start of the check.
 pub fn check(
     system: &SystemSession,
     listed: &Relation,
@@ -54,7 +55,7 @@ pub fn check(
         let system =
             &SystemSession::with_role(&system.services, &snapshot.catalog, relation.owner)?;
         let mut scanner =
-            Scanner { system, relation, name, snapshot, snapshot_age, has_moved: false };
+            Scanner { system, relation, name, snapshot, snapshot_age, has_new_snapshot: false };
         match guarded(|| scanner.check(reporter)) {
             Ok(()) => {}
             Err(error) if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE => {
@@ -140,8 +141,8 @@ struct Scanner<'a> {
     name: String,
     snapshot: Snapshot,
     snapshot_age: Duration,
-    /// The first snapshot has been replaced.
-    has_moved: bool,
+    /// Whether the first snapshot has been replaced.
+    has_new_snapshot: bool,
 }
 
 impl Scanner<'_> {
@@ -174,7 +175,7 @@ impl Scanner<'_> {
                 index.subtract_entry(entry);
                 Ok(())
             })?;
-            if self.has_moved {
+            if self.has_new_snapshot {
                 index.suspect_all();
             }
             reporter.totals().indexes += 1;
@@ -205,7 +206,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Visits the keys from `first` to the end of the index that it is in.
+    /// Visits the keys from `first` to the end of the index that contains `first`.
     fn scan(
         &mut self,
         first: &[u8],
@@ -244,12 +245,13 @@ impl Scanner<'_> {
         }
     }
 
-    /// The next transaction. Fails with 40001 if it needs a new snapshot in which the table has other storage or another owner.
+    /// Begins the next transaction. Fails with 40001 if the snapshot was replaced and the table's
+    /// storage, owner or indexes have changed.
     fn begin(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
         let before = &self.relation;
         if self.snapshot.taken.elapsed() >= self.snapshot_age {
             self.snapshot = Snapshot::take(self.system)?;
-            self.has_moved = true;
+            self.has_new_snapshot = true;
         }
         let is_same = |now: &Arc<Relation>| {
             (now.table_id, now.owner) == (before.table_id, before.owner)

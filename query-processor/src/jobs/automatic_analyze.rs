@@ -18,17 +18,17 @@ use crate::services::{Services, statistics_cache};
 use crate::statistics::sample::{self, Sample};
 use crate::{errors, settings};
 
-/// After working for so long it rests four times as long.
-const WORK: Duration = Duration::from_millis(20);
-const REST: u32 = 4;
-/// Whoever was analyzed by another node a moment ago is left alone.
-const RECENTLY_MICROSECONDS: i64 = 30_000_000;
-/// Relations without statistics whose size is looked at in one round.
-const UNKNOWN_PER_ROUND: usize = 100;
-/// Leftovers of dropped relations are looked for every so many rounds.
-const CLEANING_ROUNDS: u64 = 60;
+/// Sampling works for this long, then sleeps `REST_FACTOR` times as long as it worked.
+const TIME_SLICE: Duration = Duration::from_millis(20);
+const REST_FACTOR: u32 = 4;
+/// A table that any node has analyzed this recently is skipped.
+const MINIMUM_INTERVAL_MICROSECONDS: i64 = 30_000_000;
+/// The most relations without statistics whose size is checked in one round.
+const SIZE_CHECKS_PER_ROUND: usize = 100;
+/// The statistics of dropped relations are deleted once in this many rounds.
+const CLEANUP_ROUNDS: u64 = 60;
 
-/// Runs until the services are gone.
+/// Starts the job, which runs until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
@@ -45,10 +45,10 @@ pub fn start(services: &Arc<Services>) {
 
 #[derive(Default)]
 struct Job {
-    /// Storage as of the last round.
+    /// The timestamp of the last change to storage, as of the previous round.
     seen: Timestamp,
     rounds: u64,
-    /// Relations without statistics that were found to be small.
+    /// Relations without statistics that are too small to analyze.
     small: HashSet<Oid>,
 }
 
@@ -65,11 +65,11 @@ impl Job {
         }
         let tau = services.storage.watermark();
         let catalogs = services.all_catalogs(tau)?;
-        if self.rounds.is_multiple_of(CLEANING_ROUNDS) {
-            let is_gone = |oid: &Oid| catalogs.iter().all(|one| one.relation(*oid).is_none());
-            let gone: Vec<Oid> = analyzed.into_iter().filter(is_gone).collect();
-            if !gone.is_empty() {
-                services.statistics.remove(services, &gone).await?;
+        if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
+            let is_dropped = |oid: &Oid| catalogs.iter().all(|one| one.relation(*oid).is_none());
+            let dropped: Vec<Oid> = analyzed.into_iter().filter(is_dropped).collect();
+            if !dropped.is_empty() {
+                services.statistics.remove(services, &dropped).await?;
             }
         }
         self.rounds += 1;
@@ -78,7 +78,7 @@ impl Job {
         }
         let threshold = number(services, "autovacuum_analyze_threshold");
         let scale = number(services, "autovacuum_analyze_scale_factor");
-        let mut unknown = 0;
+        let mut size_checks = 0;
         let mut relations: Vec<(&Arc<Catalog>, &Arc<Relation>)> = Vec::new();
         for catalog in &catalogs {
             relations.extend(catalog.relations().map(|relation| (catalog, relation)));
@@ -95,12 +95,16 @@ impl Job {
                 Some(known) => {
                     let last = known.times.last.max(known.times.last_automatic);
                     changes as f64 > threshold + scale * known.statistics.rows
-                        && services.now() - last > RECENTLY_MICROSECONDS.min(last)
+                        && services.now() - last > MINIMUM_INTERVAL_MICROSECONDS.min(last)
                 }
                 None if changes as f64 > threshold => true,
-                None if self.small.contains(&relation.oid) || unknown == UNKNOWN_PER_ROUND => false,
+                None if self.small.contains(&relation.oid)
+                    || size_checks == SIZE_CHECKS_PER_ROUND =>
+                {
+                    false
+                }
                 None => {
-                    unknown += 1;
+                    size_checks += 1;
                     let is_large = has_rows(services, relation, threshold as u64 + 1)?;
                     if !is_large {
                         self.small.insert(relation.oid);
@@ -109,7 +113,7 @@ impl Job {
                 }
             };
             if is_due {
-                analyze_slowly(services, relation, catalog).await?;
+                analyze_throttled(services, relation, catalog).await?;
             }
         }
         Ok(())
@@ -121,7 +125,7 @@ fn turns_autovacuum_off((name, value): &(String, String)) -> bool {
         && ["false", "off", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// A setting of the node.
+/// The node-wide value of a setting.
 fn configured<'a>(services: &'a Services, name: &str) -> &'a str {
     let own = services.config.settings.iter().find(|(setting, _)| setting == name);
     own.map_or_else(
@@ -134,9 +138,9 @@ fn number(services: &Services, setting: &str) -> f64 {
     configured(services, setting).parse().unwrap_or(0.0)
 }
 
-/// Whether a relation has so many rows.
+/// Whether a relation has at least `rows` rows.
 pub fn has_rows(services: &Services, relation: &Relation, rows: u64) -> SqlResult<bool> {
-    let request = whole(relation.table_id, services.storage.watermark(), Some(rows));
+    let request = table_scan(relation.table_id, services.storage.watermark(), Some(rows));
     let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
     let mut found = 0;
     while cursor
@@ -150,41 +154,43 @@ pub fn has_rows(services: &Services, relation: &Relation, rows: u64) -> SqlResul
     Ok(found >= rows)
 }
 
-fn whole(table: TableId, tau: Timestamp, limit: Option<u64>) -> ScanRequest {
+fn table_scan(table: TableId, tau: Timestamp, limit: Option<u64>) -> ScanRequest {
     let (start, end) = sample::rows_of(table);
     ScanRequest { start, end, tau, direction: Direction::Ascending, filter: None, limit }
 }
 
-async fn analyze_slowly(
+async fn analyze_throttled(
     services: &Arc<Services>,
     relation: &Arc<Relation>,
     catalog: &Catalog,
 ) -> SqlResult<()> {
     let changes = services.shared.monitor.changed_rows(relation.table_id);
     let tau = services.storage.watermark();
-    let _hold = services.storage.pin_snapshot(tau);
-    let cursor =
-        services.storage.scan(whole(relation.table_id, tau, None)).map_err(errors::from_read)?;
-    let mut reading = Reading { cursor, sample: Sample::new(RowCodec::new(relation)?) };
+    let _pin = services.storage.pin_snapshot(tau);
+    let cursor = services
+        .storage
+        .scan(table_scan(relation.table_id, tau, None))
+        .map_err(errors::from_read)?;
+    let mut sampler = Sampler { cursor, sample: Sample::new(RowCodec::new(relation)?) };
     loop {
-        let piece = runtime::spawn_blocking(move || {
+        let slice = runtime::spawn_blocking(move || {
             let begun = Instant::now();
-            let more = reading.read_for_a_while()?;
-            Ok((reading, more, begun.elapsed()))
+            let more = sampler.read_time_slice()?;
+            Ok((sampler, more, begun.elapsed()))
         });
-        let read: SqlResult<_> = piece.await.map_err(|error| {
+        let read: SqlResult<_> = slice.await.map_err(|error| {
             SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not sample the table: {error}"))
         })?;
         let (read, more, worked) = read?;
-        reading = read;
+        sampler = read;
         if !more {
             break;
         }
-        tokio::time::sleep(worked * REST).await;
+        tokio::time::sleep(worked * REST_FACTOR).await;
     }
     let before = services.statistics.of(services, relation.oid);
     let before = before.as_ref().map(|before| &*before.statistics);
-    let statistics = reading.sample.statistics(relation, catalog, before);
+    let statistics = sampler.sample.statistics(relation, catalog, before);
     let rows = statistics.rows;
     services.statistics.keep(services, relation.oid, statistics, true).await?;
     services.shared.monitor.forget_changed_rows(relation.table_id, changes);
@@ -192,18 +198,18 @@ async fn analyze_slowly(
     Ok(())
 }
 
-/// A table of which a sample is taken, in pieces with pauses between them.
-struct Reading {
+/// Samples a table in time slices.
+struct Sampler {
     cursor: Box<dyn ScanCursor>,
     sample: Sample,
 }
 
-impl Reading {
-    /// Whether there is more.
-    fn read_for_a_while(&mut self) -> SqlResult<bool> {
+impl Sampler {
+    /// Reads for one time slice. Returns whether rows remain.
+    fn read_time_slice(&mut self) -> SqlResult<bool> {
         let begun = Instant::now();
         while self.sample.read(&mut *self.cursor)? {
-            if begun.elapsed() >= WORK {
+            if begun.elapsed() >= TIME_SLICE {
                 return Ok(true);
             }
         }

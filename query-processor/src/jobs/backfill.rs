@@ -19,47 +19,53 @@ use crate::errors;
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::{could_not_create_unique, while_creating};
 use crate::execution::environment::StatementEnvironment;
-use crate::jobs::schema_change::{Found, PAUSE, index_of};
+use crate::jobs::schema_change::{PAUSE, WorkResult, index_of};
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::CommitFailure;
 
-/// Rows of one transaction: at first, and at most. Twice as many after each that met no conflict, half as many after one.
+/// The initial and the maximum number of rows per transaction. The number doubles after a commit
+/// without conflict, and halves after a failure.
 const STEP_ROWS: (Threshold, Threshold) =
     (Threshold::new(500, 1..=4), Threshold::new(4_000, 4..=32));
 
-/// Writes the entries of all rows.
-pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<Found<()>> {
+/// Writes the index entries of all rows.
+pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<WorkResult<()>> {
     if job.next.is_empty() {
         job.rows = 0;
         let (environment, seen) = (system.begin().await?, job.clone());
         if let Some(rows) = system.run(move || sorted::fill(&environment, seen)).await? {
             job.rows = rows;
-            return Ok(Found::Yes(()));
+            return Ok(WorkResult::Done(()));
         }
     }
     let mut limit = STEP_ROWS.0.get() as u64;
     loop {
         match step(system, job, &mut limit).await? {
-            Found::Yes(true) => {}
-            Found::Yes(false) => return Ok(Found::Yes(())),
-            Found::Over => return Ok(Found::Over),
+            WorkResult::Done(true) => {}
+            WorkResult::Done(false) => return Ok(WorkResult::Done(())),
+            WorkResult::Obsolete => return Ok(WorkResult::Obsolete),
         }
     }
 }
 
-/// Writes the entries of the next rows; whether there are more.
-async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResult<Found<bool>> {
+/// Commits the index entries of the next batch of rows. Returns whether rows remain.
+async fn step(
+    system: &SystemSession,
+    job: &mut Job,
+    limit: &mut u64,
+) -> SqlResult<WorkResult<bool>> {
     let mut contended: Vec<Bytes> = Vec::new();
     loop {
         let environment = system.begin().await?;
-        // Whoever writes these rows waits until this step is committed.
+        // Joins the hot-key queues of the contended rows, so that their writers wait for this
+        // commit.
         environment.refresh_with_permits(&contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
-        let Found::Yes((after, more)) =
+        let WorkResult::Done((after, more)) =
             written.inspect_err(|_| environment.transaction.release_locks())?
         else {
-            return Ok(Found::Over);
+            return Ok(WorkResult::Obsolete);
         };
         match system.commit(&environment).await {
             Ok(_) => {
@@ -67,7 +73,7 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
                 if contended.is_empty() {
                     *limit = (*limit * 2).min(STEP_ROWS.1.after(job.rows as usize) as u64);
                 }
-                return Ok(Found::Yes(more));
+                return Ok(WorkResult::Done(more));
             }
             Err(CommitFailure::Refused(
                 Refusal::Data { key, .. } | Refusal::Fenced { key, .. },
@@ -79,8 +85,9 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
                 }
                 *limit = (*limit / 2).max(1);
             }
-            // Whether it happened or not: the same entries once more change nothing. A shorter step is less likely to
-            // outlast a leader or its conflict history.
+            // A retry is safe even after an unknown outcome, because writing the entries is
+            // idempotent. A smaller batch is less likely to outlast a leader or its conflict
+            // history.
             Err(_) => {
                 *limit = (*limit / 2).max(1);
                 tokio::time::sleep(PAUSE).await;
@@ -89,14 +96,15 @@ async fn step(system: &SystemSession, job: &mut Job, limit: &mut u64) -> SqlResu
     }
 }
 
-/// Puts the entries of up to `limit` rows into the transaction, and how far the job is then.
+/// Buffers the entries of up to `limit` rows and the job's progress in the transaction. Returns the
+/// updated job and whether rows remain.
 fn write_entries(
     environment: &Arc<StatementEnvironment>,
     mut job: Job,
     limit: u64,
-) -> SqlResult<Found<(Job, bool)>> {
+) -> SqlResult<WorkResult<(Job, bool)>> {
     let Some((relation, position)) = index_of(&environment.catalog, &job) else {
-        return Ok(Found::Over);
+        return Ok(WorkResult::Obsolete);
     };
     let first = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
     let end = prefix_end(&first).expect("not the last table");
@@ -121,13 +129,14 @@ fn write_entries(
         .map_err(|error| while_creating(index, error))?;
     for entry in entries {
         if entry.class == Some(ConflictClass::Exclusive)
-            && let Some(there) = environment.get_latest(&entry.key)?
+            && let Some(existing) = environment.get_latest(&entry.key)?
         {
             let own = entry.value.as_deref().unwrap_or_default();
-            if split_entry(&there)?.0 != split_entry(own)?.0 {
+            if split_entry(&existing)?.0 != split_entry(own)?.0 {
                 return Err(could_not_create_unique(&index.name));
             }
-            // Whoever wrote the row since the index is there has written its entry.
+            // A transaction that wrote the row after the index was created has already written this
+            // entry.
             continue;
         }
         environment.write(entry)?;
@@ -144,5 +153,5 @@ fn write_entries(
     }
     job.rows += stored.len() as u64;
     transaction.write(job.write(None)?)?;
-    Ok(Found::Yes((job, more)))
+    Ok(WorkResult::Done((job, more)))
 }

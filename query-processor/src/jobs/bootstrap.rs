@@ -10,7 +10,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::services::{Services, scram};
 
-/// Whether the catalog exists. A catalog from before the template databases gets them now.
+/// Whether the catalog exists. Adds the template databases to an older catalog that lacks them.
 pub async fn is_initialized(services: &Arc<Services>) -> SqlResult<bool> {
     let catalog = services.latest_shared_catalog()?;
     let exists = catalog.roles().next().is_some();
@@ -42,15 +42,16 @@ fn writes_of(rows: Vec<(Bytes, Bytes)>) -> impl Iterator<Item = Write> {
     rows.into_iter().map(move |(key, value)| Write { key, value: Some(value), class })
 }
 
-/// What is in `template1` and `template0`.
+/// The initial contents of `template1` and `template0`.
 fn template_writes() -> Vec<Write> {
     let rows = templates().into_iter().flat_map(|template| first_rows(template.oid));
     writes_of(rows.collect()).collect()
 }
 
-/// Clusters that are older than the templates get them at the next start of a node that can commit.
+/// Creates the template databases if they are missing. After a failure, the next start of a node
+/// retries.
 async fn ensure_templates(services: &Arc<Services>) {
-    let made = services.run_internal_transaction(|tau| {
+    let created = services.run_internal_transaction(|tau| {
         let catalog = services.catalog_at(tau)?;
         if has_templates(&catalog) {
             return Ok((Vec::new(), ()));
@@ -61,7 +62,7 @@ async fn ensure_templates(services: &Arc<Services>) {
         writes.extend(writes_of(rows.collect()));
         Ok((writes, ()))
     });
-    if let Err(error) = made.await {
+    if let Err(error) = created.await {
         tracing::warn!(%error, "could not create the template databases");
     }
 }

@@ -1,7 +1,8 @@
 //! Binds the definitions of cluster version 1 once the upgrade is finalized, and logs the indexes that need REINDEX.
 //!
-//! Every node runs this. Each batch is an ordinary transaction, so of two nodes one wins and the other finds nothing left to
-//! do. Unbound definitions keep working, so it may stop at any point. It takes no table locks.
+//! Every node runs this job. Each batch is an ordinary transaction, so if two nodes race, one
+//! commits and the other finds nothing left to do. Unbound definitions keep working, so the job may
+//! stop at any point. It takes no table locks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +19,14 @@ use crate::execution::ddl::row_work::write_descriptors;
 use crate::services::Services;
 
 const RETRY: Duration = Duration::from_secs(1);
-/// A transaction that began before finalization may still commit text, so the catalog is checked again now and then.
+/// A transaction that began before finalization may still commit unbound definitions, so the
+/// catalog is rechecked at this interval.
 const RECHECK: Duration = Duration::from_secs(600);
 const BATCH_DESCRIPTORS: usize = 100;
-/// The settings that decide what unbound text means.
+/// The settings that affect how a definition is bound.
 const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_path"];
 
-/// Runs until the services are gone.
+/// Starts the job, which runs until `services` is dropped.
 pub(super) fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn(async move {
@@ -59,7 +61,7 @@ impl Migrator {
 
     /// Returns whether nothing was left to do.
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
-        // An online schema change holds a copy of its table's descriptor.
+        // Waits for online schema changes, because each holds a copy of its table's descriptor.
         if !services.allows(ClusterVersion::V2)
             || services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
@@ -115,7 +117,7 @@ impl Migrator {
             ));
         }
         let objects = migration.changes.len();
-        // After a conflict or an unknown outcome, the next round sees what is left.
+        // After a conflict or an unknown outcome, the next round retries the remaining objects.
         if objects > 0 && session.commit(&environment).await.is_ok() {
             tracing::info!(database, objects, "migrated stored definitions");
         }
@@ -123,8 +125,8 @@ impl Migrator {
     }
 }
 
-/// A session of an object's owner, with the settings that a new connection of that role would have. Reading a constant may
-/// run a domain's check, which must not get other privileges.
+/// A session of an object's owner, with the settings that a new connection of that role would have.
+/// Parsing a constant may run a domain's check, which must run with the owner's privileges only.
 async fn owner_session(
     services: &Arc<Services>,
     catalog: &Catalog,

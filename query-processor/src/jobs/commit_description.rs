@@ -1,10 +1,13 @@
 //! Describes the commits that a failover lost, as JSON and as a script for psql.
 //!
-//! The commits are read twice. The survey finds the catalog of the fork and the rows of large transactions, which reach their
-//! tables only after the commit point. The second pass describes each commit under the catalog of its time. Rows that were
-//! committed ahead wait in a file for the commit that defines their table.
+//! The *fork* is the last timestamp that the new primary received. The commits after it are read
+//! twice. The first pass, the survey, finds the catalog at the fork and the rows of large
+//! transactions, which reach their tables only after the commit point. The second pass describes
+//! each commit using the catalog at its timestamp. Rows that were committed ahead to a fresh table
+//! are spooled until the commit that defines the table.
 //!
-//! A commit holds rows as they were afterwards, so an insert and an update look alike. Index entries and statistics are left out.
+//! A commit holds only the new version of a row, so an insert and an update are indistinguishable.
+//! Index entries and statistics are omitted.
 
 mod ddl;
 mod history;
@@ -45,16 +48,17 @@ use crate::services::sequences::counter::{self, Counter};
 use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, is_block};
 
-/// A line of a large transaction ends after this many changes, or this size of their stored rows.
+/// A large transaction's description is split into JSON lines, each with at most this many changes
+/// or about this many bytes of rows.
 const PART_CHANGES: usize = 10_000;
 const PART_BYTES: usize = 1 << 20;
 const UNKNOWN_CATALOG: &str = "the definitions of that time are no longer known";
 
 #[derive(Serialize)]
 pub struct CommitDescription {
-    /// What `pg_current_xact_id()` returned, if the transaction asked.
+    /// The result of `pg_current_xact_id()`, if the transaction called it.
     pub xid: Option<String>,
-    /// The same in all parts of a transaction that did not fit one commit.
+    /// Identifies a transaction that did not fit one commit. All its parts have the same id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_transaction: Option<TransactionId>,
     pub changes: Vec<Change>,
@@ -67,14 +71,15 @@ pub type Columns = BTreeMap<String, Option<String>>;
 pub struct RowName {
     database: String,
     table: String,
-    /// As in an error message, so two keys may look alike.
+    /// Formatted as in an error message, so it may not be unique.
     key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_columns: Option<Columns>,
     /// The previous row, in a table without a primary key.
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Columns>,
-    /// Where the new primary has the previous row, if there was one and its values are unknown.
+    /// The location of the previous row on the new primary, if such a row may exist and its values
+    /// are unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     ctid: Option<String>,
 }
@@ -121,7 +126,7 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The table of a key, if that is the key of a user's row.
+/// The table of `key`, if it is the key of a row in a permanent user table.
 fn row_table(key: &[u8]) -> Option<TableId> {
     table_of(key).filter(|table| {
         table.0 >= FIRST_USER_TABLE
@@ -158,7 +163,7 @@ fn sequence_of(key: &[u8]) -> Option<Oid> {
     (crate::services::sequences::rows::key(oid)[..] == *key).then_some(oid)
 }
 
-/// Where the description of one transaction goes.
+/// The SQL and JSON output for one transaction.
 struct Output<'a, 'e> {
     replay: Replay<'a>,
     emit: &'e mut dyn FnMut(CommitDescription) -> SqlResult<()>,
@@ -198,9 +203,10 @@ struct Commits {
     history: History,
     old_rows: OldRows,
     spool: Spool,
-    /// The moved rows of the large transactions that lost commits published. Moving the rows of an earlier one loses nothing.
+    /// The spooled rows of each large transaction that a lost commit published. A transaction
+    /// published before the fork is not lost, so its rows are ignored.
     moved: HashMap<TransactionId, Vec<Extent>>,
-    /// Rows of tables that are not defined yet, by commit.
+    /// Spooled rows of tables that are not defined yet, with their commit timestamps.
     ahead: HashMap<TableId, Vec<(Timestamp, Extent)>>,
     /// Counters of sequences that are not defined yet.
     early_counters: HashMap<Oid, Counter>,
@@ -224,7 +230,7 @@ impl CommitDescriber {
         Ok(CommitDescriber { script: Script::new(folder)?, commits })
     }
 
-    /// Must see all commits, in order, before any is described.
+    /// The first pass. Must be called for all commits, in order, before `describe`.
     pub fn survey(&mut self, commit: &DecidedTransaction) -> SqlResult<()> {
         let Commits { history, moved, spool, .. } = &mut self.commits;
         history.survey(commit);
@@ -240,7 +246,8 @@ impl CommitDescriber {
     }
 
     /// Writes the commit's transaction to `sql`, under a comment with `title`, and emits one description for each part of it.
-    /// Returns whether it emitted any, which it does not for internal work and for reservations of sequence values.
+    /// Returns whether it emitted any. Internal commits and reservations of sequence values emit
+    /// none.
     pub fn describe(
         &mut self,
         commit: &DecidedTransaction,
@@ -250,8 +257,8 @@ impl CommitDescriber {
     ) -> SqlResult<bool> {
         let commits = &mut self.commits;
         if commits.history.catalogs.is_empty() {
-            let is_kept = commits.old_rows.storage_has_fork();
-            commits.history.rewind(&commits.services, commits.fork, is_kept)?;
+            let is_retained = commits.old_rows.storage_has_fork();
+            commits.history.rewind(&commits.services, commits.fork, is_retained)?;
         }
         if moved_by(commit).is_some() {
             return Ok(false);
@@ -295,7 +302,7 @@ impl Commits {
         }
         let mut last = None;
         if !changes.is_empty() {
-            // The objects of a database that is created or dropped have no catalog on one side.
+            // A database that the commit creates or drops lacks a catalog before or after it.
             let is_usable = |database: &Oid| {
                 *database != BOOTSTRAP_DATABASE
                     && before.contains_key(database)
@@ -338,7 +345,7 @@ impl Commits {
         self.describe_counters(commit, &changes, out)
     }
 
-    /// The rows that were committed before the definition of their table.
+    /// Describes the rows that were committed ahead of the definition of their table.
     fn describe_ahead(
         &mut self,
         table: TableId,
@@ -361,7 +368,8 @@ impl Commits {
         Ok(())
     }
 
-    /// The new primary received these rows, but has no table for them.
+    /// Describes the rows loaded before the fork. The new primary received them, but not their
+    /// table's definition.
     fn describe_loaded_at_fork(
         &mut self,
         table: TableId,
@@ -378,7 +386,7 @@ impl Commits {
         out.replay.flush_rows()
     }
 
-    /// The blocks that no later commit has moved.
+    /// Describes the staged blocks that no later commit has moved to their tables.
     fn describe_unmoved(
         &mut self,
         id: TransactionId,
@@ -446,7 +454,8 @@ impl Commits {
                 let (printer, write) = (self.printer(&catalog)?, (key, change, tau));
                 rows::describe((&printer, &relation), write, &mut self.old_rows, &mut out.replay)?
             }
-            // Garbage collection, a load that never committed, or a table that this commit drops or truncates.
+            // The write belongs to garbage collection, to a load that never committed, or to a
+            // table that this commit drops or truncates.
             None if self.history.is_exact() => None,
             None => match change {
                 RowChange::Write(row) => row.map(hex),
@@ -458,7 +467,8 @@ impl Commits {
         described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
     }
 
-    /// Sequences move only forward, unless they were restarted: the new primary may have given out later values.
+    /// Emits `setval` for the commit's sequences. Unless restarted, a sequence only moves forward,
+    /// because the new primary may have issued later values.
     fn describe_counters(
         &mut self,
         commit: &DecidedTransaction,

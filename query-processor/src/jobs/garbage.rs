@@ -1,13 +1,16 @@
 //! Deletes the rows of dropped or rewritten tables, dropped indexes and rolled-back bulk loads.
 //!
-//! A large range is deleted with one range tombstone, and a small or temporary one row by row. Both wait until no snapshot in the
-//! cluster is older than the drop. After a crash, a scan of the stored tables and indexes and of this node's temporary table ranges
-//! finds what was left.
+//! A large range is deleted with one range tombstone, and a small or temporary one row by row. Both
+//! wait until no snapshot in the cluster is older than the drop. After a crash, a scan of the
+//! stored tables and indexes and of this node's temporary table ranges finds the remaining garbage.
 //!
-//! That scan also finds rows that a live transaction on another node has committed ahead, and its snapshot protects them. If that
-//! node is unreachable for so long that its snapshot is forgotten, the deletion's lock makes its commit fail.
+//! The scan also finds rows that a live transaction on another node has committed ahead to a fresh
+//! table. That transaction's snapshot delays their deletion. If its node is unreachable until the
+//! snapshot expires, the transaction's commit fails, because it conflicts with the deletion on
+//! [`reclaim_key`].
 //!
-//! A standby deletes only its own temporary rows. The rest is the primary's to judge, and is scanned for after a promotion.
+//! A standby deletes only its own temporary rows, and leaves the rest to the primary. It runs the
+//! scan when it is promoted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,45 +34,50 @@ use crate::services::{Services, reclaim_key, temporary_tables};
 
 /// How often the cluster's role and its oldest snapshot are checked.
 const POLL: Duration = Duration::from_secs(1);
-/// The least delay. The snapshots of other nodes are known after a heartbeat.
+/// The minimum delay before a deletion. It takes a heartbeat to learn the snapshots of other nodes.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The longest delay, in milliseconds. Reads of the past do not need one, because they see old versions of the deleted rows.
+/// The maximum delay, in milliseconds. Historical reads need no delay, because they see old
+/// versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// Keys removed by one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 
 /// A prefix whose rows are garbage.
-struct Waiting {
+struct GarbageRange {
     prefix: Vec<u8>,
     since: Instant,
-    /// The watermark when the collector first saw it. Only older snapshots can belong to its writer.
+    /// The watermark when the collector first saw the prefix. A transaction that wrote the rows has
+    /// an older snapshot.
     seen_at: Option<Timestamp>,
 }
 
-/// Ranges that wait to be emptied.
+/// The queue of key ranges to delete.
 #[derive(Default)]
 pub struct GarbageCollector {
-    waiting: Mutex<VecDeque<Waiting>>,
-    /// When many row versions were last superseded, if they may not be collected yet.
+    waiting: Mutex<VecDeque<GarbageRange>>,
+    /// When many row versions were last superseded. `None` once storage has been prompted to
+    /// collect them.
     superseded: Mutex<Option<Instant>>,
 }
 
 impl GarbageCollector {
     pub fn add(&self, prefixes: Vec<Vec<u8>>) {
-        // The system's own tables are never garbage.
-        let is_users =
+        // System tables are never garbage.
+        let is_user_table =
             |prefix: &Vec<u8>| table_of(prefix).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
-        let waiting = |prefix| Waiting { prefix, since: Instant::now(), seen_at: None };
-        self.waiting.lock().extend(prefixes.into_iter().filter(is_users).map(waiting));
+        let waiting = |prefix| GarbageRange { prefix, since: Instant::now(), seen_at: None };
+        self.waiting.lock().extend(prefixes.into_iter().filter(is_user_table).map(waiting));
     }
 
-    /// Storage collects old versions only while something is written. This makes sure that something is, once they are due.
+    /// Schedules a dummy write for the end of the retention period, because storage collects old
+    /// versions only when it applies writes.
     pub(crate) fn collect_versions_later(&self) {
         *self.superseded.lock() = Some(Instant::now());
     }
 
-    /// Must be called before the first session begins. The future runs until the runtime ends.
+    /// Must be called before the first session begins. The future runs until the runtime shuts
+    /// down.
     pub fn run(self: Arc<Self>, services: Arc<Services>) -> impl Future<Output = ()> {
         services.spawn(staged::run(
             Arc::clone(&services),
@@ -91,7 +99,7 @@ impl GarbageCollector {
                 {
                     self.waiting.lock().pop_front();
                 }
-                self.wake_storage(&services).await;
+                self.trigger_version_collection(&services).await;
                 tokio::time::sleep(POLL).await;
             }
         }
@@ -111,12 +119,13 @@ impl GarbageCollector {
         is_due.then(|| first.prefix.clone())
     }
 
-    /// `false` if it should be tried again later.
+    /// Deletes the range if it is still garbage. Returns `false` if the caller should retry later.
     async fn reclaim(&self, services: &Services, prefix: &[u8]) -> bool {
         if services.node.is_standby() && !is_temporary(prefix) {
             return true;
         }
-        // A commit whose outcome was unknown here may name the range, so the catalog must be current.
+        // A commit with an unknown outcome may have added the range to the catalog, so the catalog
+        // must be current.
         let Ok(tau) = services.fresh_snapshot(Timestamp::ZERO).await else { return false };
         if !self.still_garbage(services, prefix) {
             return true;
@@ -127,7 +136,7 @@ impl GarbageCollector {
         is_removed
     }
 
-    async fn wake_storage(&self, services: &Services) {
+    async fn trigger_version_collection(&self, services: &Services) {
         let retention = services.config.version_retention;
         let Some(since) = self.superseded.lock().filter(|since| since.elapsed() > retention) else {
             return;
@@ -137,18 +146,19 @@ impl GarbageCollector {
         if services.storage.oldest_snapshot().is_some_and(|oldest| oldest < then) {
             return;
         }
-        let nothing = Write { key: reclaim_key(&[]), value: None, class: None };
-        if services.run_internal_transaction(|_| Ok((vec![nothing.clone()], ()))).await.is_ok() {
+        let dummy = Write { key: reclaim_key(&[]), value: None, class: None };
+        if services.run_internal_transaction(|_| Ok((vec![dummy.clone()], ()))).await.is_ok() {
             self.superseded.lock().take_if(|last| *last == since);
         }
     }
 
-    /// A definition may have come to name the range after all (a table made again under the same number never happens,
-    /// but an index build that committed after a retry does).
+    /// Rechecks that no descriptor refers to the range. Table ids are never reused, but an index
+    /// build may have committed after a retry.
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
-        // No definition names the rows of a running job. Jobs are read first, so that one that ends meanwhile is in the catalog.
-        let has_no_job = crate::jobs::is_filled(services, table) == Ok(false);
+        // No descriptor refers to the new rows of a running rewrite. Jobs are read before the
+        // catalog, so a job that ends in between is seen in the catalog.
+        let has_no_job = crate::jobs::is_rewrite_target(services, table) == Ok(false);
         let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
             return false;
         };
@@ -161,7 +171,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Tables and indexes in storage that no database's catalog knows.
+    /// Queues the tables and indexes that are in storage but in no database's catalog.
     fn find_leftovers(&self, services: &Services) {
         let tau = services.storage.watermark();
         let Ok(catalogs) = services.all_catalogs(tau) else { return };
@@ -210,11 +220,11 @@ fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
         || relation.indexes.iter().any(|index| index.number == number)
 }
 
-/// Removes the temporary tables of sessions that ended with an earlier start of this node. Nobody reads them.
+/// Removes the temporary tables left by sessions from before this node's restart.
 async fn remove_abandoned(services: &Services) {
     let Ok(ranges) = temporary_tables::abandoned(services) else { return };
     for range in ranges {
-        // What is left of it is found at the next start.
+        // After a failure, the next start retries the remaining ranges.
         if !remove(services, &range.prefix, services.storage.watermark()).await
             || temporary_tables::give_back(services, &range).await.is_err()
         {
@@ -223,10 +233,10 @@ async fn remove_abandoned(services: &Services) {
     }
 }
 
-/// Empties a range that was garbage at `tau`; `false` if it should be tried again later.
+/// Deletes a range that was garbage at `tau`. Returns `false` if the caller should retry later.
 async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool {
     let Some(end) = prefix_end(prefix).map(Bytes::from) else { return true };
-    // Each scan continues after the last one, and does not walk over its tombstones.
+    // Each scan resumes after the previous batch, to skip its tombstones.
     let (mut start, mut has_tombstone) = (Bytes::copy_from_slice(prefix), false);
     loop {
         let (direction, limit) = (Direction::Ascending, Some(BATCH_KEYS.get() as u64));
@@ -235,7 +245,8 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
         if is_full && !is_temporary(prefix) && services.allows(ClusterVersion::V2) {
-            // What is left after a range tombstone comes from a large transaction that is still being resolved.
+            // Rows that remain after a range tombstone belong to a large transaction that is still
+            // being resolved.
             if std::mem::replace(&mut has_tombstone, true) {
                 return false;
             }
@@ -259,7 +270,8 @@ async fn remove(services: &Services, prefix: &[u8], mut tau: Timestamp) -> bool 
     }
 }
 
-/// Storage copies each deleted row to its history, so a batch is bounded in bytes too. Also returns whether it is full.
+/// Returns the next batch of deletes and whether it is full. Storage copies each deleted row to its
+/// history, so a batch is also limited in bytes.
 fn deletions(services: &Services, scan: ScanRequest) -> Result<(Vec<Write>, bool), ReadError> {
     let (mut cursor, mut writes, mut bytes) = (services.storage.scan(scan)?, Vec::new(), 0);
     while bytes < BATCH_BYTES.get() {

@@ -6,17 +6,19 @@
 //! 1. The session commits the index as *building*, with a job record. Older writers of the table fail with OC001, and all later
 //!    ones maintain the index.
 //! 2. A worker backfills it in small transactions. Each validates that its rows are unchanged since its snapshot, so an entry is
-//!    never older than its row. For a hot row it queues like any writer.
+//!    never older than its row. For a contended row it joins the hot-key queue like any writer.
 //! 3. The index becomes *valid*, and queries use it. This aborts no writer.
 //!
-//! A constraint is committed as NOT VALID, which binds all writers, and then validated in one later snapshot. A change of column
-//! types or of the primary key copies the table: see `rewrite`.
+//! A constraint is committed as NOT VALID, which enforces it for all writers, and then validated in
+//! one later snapshot. A change of column types or of the primary key copies the table: see
+//! `rewrite`.
 //!
 //! The job record holds the worker and its progress. Every node takes over jobs that have stalled. If the first worker is still
 //! alive, both write the same entries.
 //!
-//! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or on another node after ten
-//! seconds, a worker resumes at the next row. The waiting session is gone; `sys.jobs` shows the result.
+//! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or
+//! on another node after ten seconds, a worker resumes at the next row. The session that waited for
+//! the job has ended; `sys.jobs` shows the result.
 
 pub mod automatic_analyze;
 mod backfill;
@@ -41,14 +43,14 @@ use uuid::Uuid;
 use crate::execution::ddl::job_record::{self, Job, State, WorkerName};
 use crate::services::Services;
 
-pub use rewrite::is_filled;
+pub use rewrite::is_rewrite_target;
 
-/// How often a worker looks for jobs that others left, or that sessions elsewhere made.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// A job that has not moved for so long is taken over.
-const SILENCE: Duration = Duration::from_secs(10);
+/// How often a worker polls for stalled jobs and for jobs created on other nodes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A job that makes no progress for this long is taken over.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs until the services are gone.
+/// Starts the workers, which run until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     catalog_migration::start(services);
     vector_lists::start(services);
@@ -63,15 +65,15 @@ pub fn start(services: &Arc<Services>) {
             }
             let jobs = Arc::clone(&services.jobs);
             drop(services);
-            // Either way there may be something to do.
-            let _ = tokio::time::timeout(LOOK_AGAIN, jobs.woken()).await;
+            // A wakeup and a timeout both start the next round.
+            let _ = tokio::time::timeout(POLL_INTERVAL, jobs.woken()).await;
         }
     });
 }
 
 struct Worker {
     name: WorkerName,
-    /// Jobs of others, and since when they have not moved.
+    /// The jobs of other workers, each with the time at which its last progress was seen.
     watched: HashMap<Oid, (Job, Instant)>,
 }
 
@@ -88,14 +90,15 @@ impl Worker {
             self.watched.clear();
             return Ok(());
         }
-        // Not every job begins with a change of the catalog, and other nodes' jobs tell nobody here. The rows are few.
+        // Polls the job table, which is small: not every job starts with a catalog change, and
+        // other nodes send no notification.
         let mut open = job_record::all(services)?;
         open.retain(|job| job.state == State::Running);
         self.watched.retain(|object, _| open.iter().any(|job| job.object == *object));
         for job in open {
             let object = job.object;
-            // A job that keeps failing must not hold up the later ones.
-            if !self.is_others(&job)
+            // A job that keeps failing must not block later jobs.
+            if !self.is_running_elsewhere(&job)
                 && let Err(error) = schema_change::run(services, self.name, job).await
             {
                 tracing::warn!(job = object, %error, "job failed and will be retried");
@@ -104,14 +107,14 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether somebody else works at it, as far as can be seen.
-    fn is_others(&mut self, job: &Job) -> bool {
-        // This node's last worker ended with its process.
+    /// Whether a worker on another node has claimed the job and has not stalled.
+    fn is_running_elsewhere(&mut self, job: &Job) -> bool {
+        // A claim by this node belongs to this worker or to a process that has exited.
         if job.worker.is_none_or(|worker| worker.node == self.name.node) {
             return false;
         }
         match self.watched.get(&job.object) {
-            Some((before, since)) if before == job => since.elapsed() < SILENCE,
+            Some((before, since)) if before == job => since.elapsed() < STALL_TIMEOUT,
             _ => {
                 self.watched.insert(job.object, (job.clone(), Instant::now()));
                 true

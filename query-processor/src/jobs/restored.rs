@@ -1,6 +1,6 @@
 //! The parts of a restore that need the catalog: which tables to load, and the steps of the first start.
 //!
-//! Those steps run before any session exists, and repeating one is harmless.
+//! The steps run before any session exists, and are safe to repeat.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use crate::services::{Services, scram};
 /// Sequences advanced by one transaction.
 const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
-/// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were dropped, rewritten,
-/// or loaded by a transaction that had not committed.
+/// The tables of a backup that the [garbage collector](super::garbage) would keep. The others were
+/// dropped, rewritten, or loaded by an uncommitted transaction.
 pub struct LiveTables(Vec<Catalog>);
 
 impl LiveTables {
@@ -78,7 +78,8 @@ pub async fn set_admin_password(services: &Services, password: &str) -> SqlResul
     services.run_internal_transaction(make).await
 }
 
-/// Discards the next `count` values of every sequence of every database, or as many as it has left.
+/// Skips the next `count` values of every sequence in every database, stopping at a sequence's
+/// limit.
 pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
     if count == 0 {
         return Ok(());

@@ -19,14 +19,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
+use protocol::key::table_of;
 use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use self::step::{Encoded, Forms, Step};
+use self::step::{Definitions, Encoded, Step};
 use crate::errors;
 use crate::execution::ddl::conflicts;
 use crate::execution::ddl::job_record::{self, Job, State, Task};
@@ -37,37 +37,39 @@ use crate::jobs::schema_change::PAUSE;
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::{CommitFailure, read_id};
 use crate::services::{Services, identifiers};
+use crate::statistics::sample::rows_of;
 use crate::transaction::table_locks::Lease;
 
-/// Rows of one transaction, and bytes of them.
+/// The limits on the rows and bytes of one transaction.
 const STEP_ROWS: Threshold = Threshold::new(2_000, 1..=16);
 const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
-/// When so few rows have changed since the last look, writers are asked to wait.
+/// Writers are blocked once a catch-up round finds at most this many changed rows.
 const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
-/// Looks while writers go on. If they are faster, they are asked to wait all the same.
-const ROUNDS: usize = 12;
-/// How long the descriptor asks writers to wait. Nodes of the first release see this request, but not the lease.
+/// The most catch-up rounds with concurrent writers. After that, writers are blocked regardless.
+const CATCH_UP_ROUNDS: usize = 12;
+/// How long the descriptor's `writers_wait_until` blocks writers. Nodes of the first release honour
+/// that field, but not the lease.
 const WAIT_MICROSECONDS: i64 = 600_000;
-/// How often they are asked for no more than that. On a machine so busy that it was never enough they wait longer, twice as
-/// long each time, because the change would never come otherwise.
-const SHORT_TRIES: u32 = 6;
-/// How often they are asked before the change is given up.
-const TRIES: u32 = 9;
+/// The number of attempts that block writers for `WAIT_MICROSECONDS`. Each further attempt doubles
+/// the time, so that the rewrite also completes on an overloaded machine.
+const SHORT_ATTEMPTS: u32 = 6;
+/// The number of attempts to switch to the new table before the job fails.
+const SWITCH_ATTEMPTS: u32 = 9;
 
-/// Whether a job writes rows there that no definition names yet.
-pub fn is_filled(services: &Services, table: TableId) -> SqlResult<bool> {
+/// Whether a running rewrite is filling `table`. No descriptor refers to such a table yet.
+pub fn is_rewrite_target(services: &Services, table: TableId) -> SqlResult<bool> {
     let jobs = job_record::all(services)?;
     Ok(jobs.iter().any(|job| match &job.task {
-        Task::Rewrite(form) if job.state == State::Running => form.new_table() == Ok(table),
+        Task::Rewrite(plan) if job.state == State::Running => plan.new_table() == Ok(table),
         _ => false,
     }))
 }
 
-/// Why the work stops.
+/// Why a rewrite ends early.
 enum Stop {
     Ended(State),
-    /// Somebody else works at the job, or has ended it.
-    Lost,
+    /// Another worker has taken over the job, or the job was ended elsewhere.
+    OwnershipLost,
     Failed(SqlError),
 }
 
@@ -77,20 +79,21 @@ impl From<SqlError> for Stop {
     }
 }
 
-/// Makes the new rows and puts the definition in force; how it ended, unless that is no longer this worker's business.
+/// Copies the rows and commits the new definition. Returns the job's final state, or `None` if this
+/// worker no longer owns the job.
 pub async fn run(
     system: &SystemSession,
     job: &mut Job,
-    form: RewritePlan,
+    plan: RewritePlan,
 ) -> SqlResult<Option<State>> {
-    let done = match Rewrite::begin(system, job, form).await {
+    let done = match Rewrite::begin(system, job, plan).await {
         Ok(mut rewrite) => rewrite.finish().await,
         Err(stop) => Err(stop),
     };
     match done {
         Ok(()) => Ok(Some(State::Succeeded)),
         Err(Stop::Ended(state)) => Ok(Some(state)),
-        Err(Stop::Lost) => Ok(None),
+        Err(Stop::OwnershipLost) => Ok(None),
         Err(Stop::Failed(error)) => Err(error),
     }
 }
@@ -98,34 +101,34 @@ pub async fn run(
 struct Rewrite<'a> {
     system: &'a SystemSession,
     job: &'a mut Job,
-    forms: Arc<Forms>,
+    definitions: Arc<Definitions>,
     /// The catalog when the copy began.
     first_catalog: Arc<Catalog>,
     watch: Arc<dyn ChangeWatch>,
-    /// The new rows are those of the table as of then.
-    reached: Timestamp,
-    _hold: SnapshotPin,
+    /// The new table reflects the old table as of this timestamp.
+    copied_until: Timestamp,
+    _pin: SnapshotPin,
 }
 
 impl<'a> Rewrite<'a> {
-    /// Finds a place for the new rows and says so in the job.
+    /// Allocates a storage id for the new rows, records it in the job, and starts tracking changes.
     async fn begin(
         system: &'a SystemSession,
         job: &'a mut Job,
-        form: RewritePlan,
+        plan: RewritePlan,
     ) -> Result<Rewrite<'a>, Stop> {
         let services = &system.services;
-        let (old, mut new) = (decoded(&form.old)?, decoded(&form.new)?);
+        let (old, mut new) = (decoded(&plan.old)?, decoded(&plan.new)?);
         let first_catalog = Arc::clone(&system.begin().await?.catalog);
-        stands(&first_catalog, &old, &new)?;
+        check_unchanged(&first_catalog, &old, &new)?;
         let context = Arc::clone(services);
         let earlier = new.table_id;
         new.table_id = system.run(move || identifiers::allocate_rows(&context, earlier)).await?;
         let seen = job.clone();
         job.rows = 0;
-        job.task = Task::Rewrite(RewritePlan { new: encoded(new.clone()), ..form.clone() });
+        job.task = Task::Rewrite(RewritePlan { new: encoded(new.clone()), ..plan.clone() });
         if !job_record::replace(services, &seen, job).await? {
-            return Err(Stop::Lost);
+            return Err(Stop::OwnershipLost);
         }
         services.node.rows_dropped(vec![earlier.0.to_be_bytes().to_vec()]);
         let (start, end) = rows_of(old.table_id);
@@ -135,30 +138,31 @@ impl<'a> Rewrite<'a> {
                 "this node cannot track row changes for a table rewrite",
             )
         })?;
-        // The watch misses what storage has already applied, which may be ahead of this node's clock.
-        let reached = services.fresh_snapshot(services.storage.watermark()).await?;
-        let hold = services.storage.pin_snapshot(reached);
-        let forms =
-            Arc::new(Forms { old: Arc::new(old), new: Arc::new(new), columns: form.columns });
-        Ok(Rewrite { system, job, forms, first_catalog, watch, reached, _hold: hold })
+        // The watch misses commits that storage has already applied, and those may be ahead of this
+        // node's clock.
+        let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
+        let pin = services.storage.pin_snapshot(copied_until);
+        let definitions =
+            Arc::new(Definitions { old: Arc::new(old), new: Arc::new(new), columns: plan.columns });
+        Ok(Rewrite { system, job, definitions, first_catalog, watch, copied_until, _pin: pin })
     }
 
     async fn finish(&mut self) -> Result<(), Stop> {
         self.copy().await?;
-        for _ in 0..ROUNDS {
+        for _ in 0..CATCH_UP_ROUNDS {
             if self.catch_up().await? <= FEW_ROWS.get() {
                 break;
             }
         }
         let _lease = self.lease_table().await?;
-        for attempt in 0..TRIES {
-            let longer = (attempt + 1).saturating_sub(SHORT_TRIES);
-            self.ask_to_wait(WAIT_MICROSECONDS << longer).await?;
-            // What was committed before writers knew. Whoever writes after this look has waited in vain, and the next step
-            // is refused.
+        for attempt in 0..SWITCH_ATTEMPTS {
+            let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
+            self.block_writers(WAIT_MICROSECONDS << doublings).await?;
+            // Copies the rows committed before writers were blocked. If a writer still commits
+            // after this, the switch is rejected and retried.
             self.catch_up().await?;
-            if self.put_in_force().await? {
-                let old = self.forms.old.table_id.0.to_be_bytes().to_vec();
+            if self.switch_tables().await? {
+                let old = self.definitions.old.table_id.0.to_be_bytes().to_vec();
                 self.system.services.node.rows_dropped(vec![old]);
                 return Ok(());
             }
@@ -166,42 +170,43 @@ impl<'a> Rewrite<'a> {
         Err(Stop::Ended(State::failed(&errors::conflict())))
     }
 
-    /// Makes writers wait for as long as the last catch-up and the switch take.
+    /// Takes a table lock lease, which blocks writers during the last catch-up and the switch.
     async fn lease_table(&self) -> Result<Lease, Stop> {
         let services = &self.system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
-        while !lease.try_add(services, &[TableId(self.forms.old.oid)].into()).await? {
+        while !lease.try_add(services, &[TableId(self.definitions.old.oid)].into()).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
         }
         Ok(lease)
     }
 
-    /// Makes the new rows those as of now; how many had changed.
+    /// Copies the rows that have changed since `copied_until`. Returns their number.
     async fn catch_up(&mut self) -> Result<usize, Stop> {
         let services = Arc::clone(&self.system.services);
-        let now = services.fresh_snapshot(self.reached).await?;
-        let hold = services.storage.pin_snapshot(now);
+        let now = services.fresh_snapshot(self.copied_until).await?;
+        let pin = services.storage.pin_snapshot(now);
         let keys = self.watch.take(now).ok_or_else(|| {
             SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 "too many rows changed during the table rewrite",
             )
         })?;
-        // Two rows may have exchanged a unique value, so all old versions go before new ones come.
+        // Two rows may have swapped a unique value, so all old versions are removed before any new
+        // one is inserted.
         let passes: &[(bool, bool)] = if keys.len() <= STEP_ROWS.get() {
             &[(true, true)]
         } else {
             &[(true, false), (false, true)]
         };
-        for (takes_out, puts_in) in passes {
+        for (removes_old, inserts_new) in passes {
             let mut left = &keys[..];
             while !left.is_empty() {
                 let (part, storage) =
                     (left[..left.len().min(STEP_ROWS.get())].to_vec(), &services.storage);
-                let (storage, before) = (Arc::clone(storage), self.reached);
-                let (takes_out, puts_in) = (*takes_out, *puts_in);
+                let (storage, before) = (Arc::clone(storage), self.copied_until);
+                let (removes_old, inserts_new) = (*removes_old, *inserts_new);
                 let all_at_once = passes.len() == 1;
                 let found = self.system.run(move || {
                     let (mut old_rows, mut new_rows, mut bytes, mut taken) =
@@ -211,7 +216,7 @@ impl<'a> Rewrite<'a> {
                             true => storage.get(key, at).map_err(errors::from_read),
                             false => Ok(None),
                         };
-                        let (old, new) = (read(takes_out, before)?, read(puts_in, now)?);
+                        let (old, new) = (read(removes_old, before)?, read(inserts_new, now)?);
                         bytes += old.as_ref().map_or(0, Bytes::len);
                         bytes += new.as_ref().map_or(0, Bytes::len);
                         old_rows.extend(old.map(|value| (key.clone(), value)));
@@ -228,28 +233,29 @@ impl<'a> Rewrite<'a> {
                 left = &left[taken..];
             }
         }
-        (self.reached, self._hold) = (now, hold);
+        (self.copied_until, self._pin) = (now, pin);
         Ok(keys.len())
     }
 
-    /// One transaction over the new rows, which adds `rows` to the job's progress.
+    /// Runs `step` in one transaction, which also adds `rows` to the job's progress.
     async fn write(&mut self, step: Step, rows: u64) -> Result<Encoded, Stop> {
         let step = Arc::new(step);
         let after = Job { rows: self.job.rows + rows, ..self.job.clone() };
         loop {
             let environment = self.begin_with_new_table().await?;
-            let (context, step, forms) =
-                (Arc::clone(&environment), Arc::clone(&step), Arc::clone(&self.forms));
-            let encoded = self.system.run(move || step.run(&context, &forms)).await;
-            let encoded = encoded.map_err(|error| while_rewriting(&self.forms.new, error))?;
+            let (context, step, definitions) =
+                (Arc::clone(&environment), Arc::clone(&step), Arc::clone(&self.definitions));
+            let encoded = self.system.run(move || step.run(&context, &definitions)).await;
+            let encoded = encoded.map_err(|error| while_rewriting(&self.definitions.new, error))?;
             let transaction = &environment.transaction;
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
             let mut request = transaction.commit_request();
-            // The new rows are nobody else's, and the table's definition is looked at in the end.
+            // Only this job writes the new rows, so they need no conflict checks. The switch checks
+            // the table's definition.
             request.schema.clear();
             for write in &mut request.writes {
-                if table_of(&write.key) == Some(self.forms.new.table_id) {
+                if table_of(&write.key) == Some(self.definitions.new.table_id) {
                     write.class = None;
                 }
             }
@@ -259,7 +265,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// Commits a step that stores the job as `after`; `false` if it has to be made again.
+    /// Commits a step that updates the job record to `after`. Returns `false` if the step must be
+    /// retried.
     async fn commit(&mut self, request: CommitRequest, after: &Job) -> Result<bool, Stop> {
         let id = request.id;
         match self.system.services.commit_visibly(request).await {
@@ -271,22 +278,23 @@ impl<'a> Rewrite<'a> {
                 tokio::time::sleep(PAUSE).await;
                 Ok(false)
             }
-            // A row may be there now or not. The next attempt begins with none.
+            // The step's rows may or may not exist, so the job restarts with an empty table.
             Err(CommitFailure::Unknown { attempt, reason }) => {
                 Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason).into())
             }
         }
     }
 
-    /// As [`Rewrite::begin_transaction`], with the new definition in force.
+    /// Like [`Rewrite::begin_transaction`], but the transaction sees the table's new definition.
     async fn begin_with_new_table(&self) -> Result<Arc<StatementEnvironment>, Stop> {
         let now = self.begin_transaction().await?;
-        let new = Descriptor::Relation(Box::new((*self.forms.new).clone()));
+        let new = Descriptor::Relation(Box::new((*self.definitions.new).clone()));
         let catalog = now.catalog.with_changes(&[DescriptorChange::Put(new)]);
         Ok(self.system.begin_over(now.transaction.tau_start(), Arc::new(catalog)))
     }
 
-    /// A transaction as of now, if the job and the table are as they were.
+    /// Begins a transaction at a fresh snapshot. Fails if the job record or the table's definition
+    /// has changed.
     async fn begin_transaction(&self) -> Result<Arc<StatementEnvironment>, Stop> {
         let environment = self.system.begin().await?;
         self.check(&environment)?;
@@ -298,19 +306,23 @@ impl<'a> Rewrite<'a> {
         if job_record::read_at(&self.system.services, self.job.object, tau)?.as_ref()
             != Some(self.job)
         {
-            return Err(Stop::Lost);
+            return Err(Stop::OwnershipLost);
         }
-        stands(&environment.catalog, &self.forms.old, &self.forms.new)
+        check_unchanged(&environment.catalog, &self.definitions.old, &self.definitions.new)
     }
 
-    /// Has writers wait, and refuses those that are under way.
-    async fn ask_to_wait(&self, microseconds: i64) -> Result<(), Stop> {
+    /// Commits `writers_wait_until` in the descriptor, which delays new writers and aborts those in
+    /// progress.
+    async fn block_writers(&self, microseconds: i64) -> Result<(), Stop> {
         loop {
             let environment = self.begin_transaction().await?;
             let until = self.system.services.now() + microseconds;
-            let asking = Relation { writers_wait_until: until, ..(*self.forms.old).clone() };
-            self.define(&environment, asking)?;
-            environment.transaction.schema_use(SchemaUse::Definition(TableId(self.forms.old.oid)));
+            let blocking =
+                Relation { writers_wait_until: until, ..(*self.definitions.old).clone() };
+            self.define(&environment, blocking)?;
+            environment
+                .transaction
+                .schema_use(SchemaUse::Definition(TableId(self.definitions.old.oid)));
             match self.system.commit(&environment).await {
                 Ok(_) => return Ok(()),
                 Err(_) => tokio::time::sleep(PAUSE).await,
@@ -323,25 +335,31 @@ impl<'a> Rewrite<'a> {
         write_descriptors(environment, &[change])
     }
 
-    /// Commits the new definition, unless somebody has written the table since the new rows were complete.
-    async fn put_in_force(&mut self) -> Result<bool, Stop> {
+    /// Commits the new definition. Returns `false` if it did not commit, as when the table was
+    /// written after the last catch-up.
+    async fn switch_tables(&mut self) -> Result<bool, Stop> {
         let services = &self.system.services;
-        let catalog = self.system.catalog_at(self.reached)?;
-        let environment = self.system.begin_over(self.reached, catalog);
+        let catalog = self.system.catalog_at(self.copied_until)?;
+        let environment = self.system.begin_over(self.copied_until, catalog);
         self.check(&environment)?;
         self.check_names(&environment)?;
         self.check_dependencies(&environment)?;
-        self.define(&environment, (*self.forms.new).clone())?;
+        self.define(&environment, (*self.definitions.new).clone())?;
         let transaction = &environment.transaction;
-        // Whoever does not want the job any more is too late from then on.
+        // The job succeeds in the same commit, so a later cancellation has no effect.
         let finished_at = Some(services.now());
         let done = Job { state: State::Succeeded, finished_at, ..self.job.clone() };
         transaction.write(done.write(Some(ConflictClass::Exclusive))?)?;
-        transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.forms.old.oid)));
-        transaction.schema_use(SchemaUse::Definition(read_id(self.forms.old.oid)));
-        // Whoever has looked for a parent here has locked the row that was.
-        for child in
-            self.forms.old.referenced_by.iter().filter(|child| **child != self.forms.old.oid)
+        transaction.schema_use(SchemaUse::DefinitionAndRows(TableId(self.definitions.old.oid)));
+        transaction.schema_use(SchemaUse::Definition(read_id(self.definitions.old.oid)));
+        // Aborts writers of referencing tables, because their foreign key checks locked rows in the
+        // old storage.
+        for child in self
+            .definitions
+            .old
+            .referenced_by
+            .iter()
+            .filter(|child| **child != self.definitions.old.oid)
         {
             transaction.schema_use(SchemaUse::Definition(TableId(*child)));
         }
@@ -351,44 +369,46 @@ impl<'a> Rewrite<'a> {
             Err(CommitFailure::Unknown { .. }) => {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let now = self.system.begin().await?;
-                let table = now.catalog.relation(self.forms.new.oid).map(|known| known.table_id);
-                Ok(table == Some(self.forms.new.table_id))
+                let table =
+                    now.catalog.relation(self.definitions.new.oid).map(|known| known.table_id);
+                Ok(table == Some(self.definitions.new.table_id))
             }
         }
     }
 
     /// During the copy, a view may have come to depend on a changed column, or a new column type may have changed.
     fn check_dependencies(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
-        ddl::check_type_changes(&self.forms.old, &self.forms.new, environment)?;
+        ddl::check_type_changes(&self.definitions.old, &self.definitions.new, environment)?;
         let (first, now) = (&self.first_catalog, &environment.catalog);
-        let types = self.forms.new.live_columns().map(|column| column.type_oid);
+        let types = self.definitions.new.live_columns().map(|column| column.type_oid);
         let needed = ddl::locks::dependencies(first, types.collect());
         let has_changed = |oid: &Oid| {
             first.user_type(*oid).map(|one| &one.kind) != now.user_type(*oid).map(|one| &one.kind)
         };
         if needed.iter().any(has_changed) {
-            return Err(schema_conflict(&self.forms.old));
+            return Err(schema_conflict(&self.definitions.old));
         }
-        // Fails if a function or a type in the new table's expressions is gone.
-        let new = DescriptorChange::Put(Descriptor::Relation(Box::new((*self.forms.new).clone())));
+        // Fails if a function or a type in the new table's expressions was dropped.
+        let new =
+            DescriptorChange::Put(Descriptor::Relation(Box::new((*self.definitions.new).clone())));
         let after = Arc::new(now.with_changes(&[new]));
-        self.system.begin_over(self.reached, after).target(self.forms.new.oid)?;
+        self.system.begin_over(self.copied_until, after).target(self.definitions.new.oid)?;
         conflicts::depend_on(environment, &needed);
         Ok(())
     }
 
-    /// Names that the new definition brings may have been taken meanwhile.
+    /// Fails if a name that the new definition adds was taken during the copy.
     fn check_names(&self, environment: &StatementEnvironment) -> Result<(), Stop> {
         let database = environment.catalog.database;
         let names = |relation: &Relation| {
             Descriptor::Relation(Box::new(relation.clone())).keys_in(database).1
         };
-        let known = names(&self.forms.old);
-        for name in names(&self.forms.new).iter().filter(|name| !known.contains(name)) {
+        let known = names(&self.definitions.old);
+        for name in names(&self.definitions.new).iter().filter(|name| !known.contains(name)) {
             if environment.transaction.get(name)?.is_some() {
                 let message = format!(
                     "a relation with the name of an index of \"{}\" was created concurrently",
-                    self.forms.new.name
+                    self.definitions.new.name
                 );
                 let error = SqlError::new(sqlstate::DUPLICATE_TABLE, message);
                 return Err(Stop::Ended(State::failed(&error)));
@@ -398,8 +418,8 @@ impl<'a> Rewrite<'a> {
     }
 }
 
-/// Whether the table is as it was when the job was made.
-fn stands(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<(), Stop> {
+/// Stops the job if the table was dropped, altered or already switched since the job was created.
+fn check_unchanged(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<(), Stop> {
     let Some(now) = catalog.relation(old.oid) else { return Err(Stop::Ended(State::Cancelled)) };
     if now.table_id == new.table_id {
         return Err(Stop::Ended(State::Succeeded));
@@ -416,14 +436,8 @@ fn schema_conflict(old: &Relation) -> Stop {
     Stop::Ended(State::failed(&error))
 }
 
-/// But for the request to writers.
+/// Compares two definitions, ignoring `writers_wait_until`.
 fn is_same(now: &Relation, old: &Relation) -> bool {
     let writers_wait_until = old.writers_wait_until;
     now == old || Relation { writers_wait_until, ..now.clone() } == *old
-}
-
-fn rows_of(table: TableId) -> (Bytes, Bytes) {
-    let start = prefix(table, PRIMARY_INDEX).to_vec();
-    let end = prefix_end(&start).expect("not the last table");
-    (start.into(), end.into())
 }

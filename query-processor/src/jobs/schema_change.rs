@@ -16,44 +16,46 @@ use crate::jobs::system_session::SystemSession;
 use crate::jobs::{backfill, rewrite};
 use crate::services::Services;
 
-/// After a refusal that is nobody's fault.
+/// The delay before a rejected commit is retried.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
-/// What came of looking at what the job is for.
-pub enum Found<T> {
-    /// It is not there any more, or valid already.
-    Over,
-    Yes(T),
+/// The result of work on a job's index or constraint.
+pub enum WorkResult<T> {
+    /// The index or constraint was dropped, or is already valid.
+    Obsolete,
+    Done(T),
 }
 
-/// Does a job to its end: what it is for is valid, or gone with the reason in the job.
+/// Runs a job to completion. Its change either takes effect or is rolled back, with the reason in
+/// the job record.
 pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlResult<()> {
     let system = SystemSession::new(services, job.relation)?;
     let Some(mut job) = claim(services, worker, job).await? else { return Ok(()) };
     let state_of = |found| match found {
-        Found::Yes(()) => Some(State::Succeeded),
-        Found::Over => Some(State::Cancelled),
+        WorkResult::Done(()) => Some(State::Succeeded),
+        WorkResult::Obsolete => Some(State::Cancelled),
     };
     let done = match job.task.clone() {
         Task::Index => backfill::fill(&system, &mut job).await.map(state_of),
         Task::Constraint { .. } => validate(&system, &job).await.map(state_of),
-        Task::Rewrite(form) => rewrite::run(&system, &mut job, form).await,
+        Task::Rewrite(plan) => rewrite::run(&system, &mut job, plan).await,
     };
     let state = match done {
         Ok(Some(state)) => state,
         Ok(None) => return Ok(()),
-        Err(error) if is_passing(&error) => return Err(error),
+        Err(error) if is_transient(&error) => return Err(error),
         Err(error) => State::failed(&error),
     };
     end(&system, job, state).await
 }
 
-/// Whether the same may succeed later: the node drains, the cluster has no majority, the disk is full.
-fn is_passing(error: &SqlError) -> bool {
+/// Whether a retry may succeed, as after a drain, a loss of quorum or a full disk.
+fn is_transient(error: &SqlError) -> bool {
     matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
 }
 
-/// Says who works at the job. `None` if somebody else was faster.
+/// Records `worker` as the job's owner. Returns `None` if the job record has changed since it was
+/// read.
 async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlResult<Option<Job>> {
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
@@ -70,7 +72,7 @@ async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlRe
         .await
 }
 
-/// The index that is to be filled, if it still is.
+/// The table and position of the job's index, if the index is still being built.
 pub fn index_of<'a>(catalog: &'a Catalog, job: &Job) -> Option<(&'a Arc<Relation>, usize)> {
     let relation = catalog.relation(job.relation)?;
     let position = relation.indexes.iter().position(|index| {
@@ -88,11 +90,11 @@ fn constraint_of<'a>(catalog: &'a Catalog, job: &Job) -> Option<(&'a Arc<Relatio
     Some((relation, position?))
 }
 
-/// Looks at all rows as of a moment from which on the constraint has held for whoever writes.
-async fn validate(system: &SystemSession, job: &Job) -> SqlResult<Found<()>> {
+/// Validates all rows in a snapshot taken after writers began to enforce the constraint.
+async fn validate(system: &SystemSession, job: &Job) -> SqlResult<WorkResult<()>> {
     let environment = system.begin().await?;
     let Some((relation, position)) = constraint_of(&environment.catalog, job) else {
-        return Ok(Found::Over);
+        return Ok(WorkResult::Obsolete);
     };
     let (table, constraint) = (relation.oid, job.object);
     let work = match relation.constraints[position].kind {
@@ -100,20 +102,21 @@ async fn validate(system: &SystemSession, job: &Job) -> SqlResult<Found<()>> {
         _ => RowWork::ValidateCheck { table, constraint },
     };
     system.run(move || perform(&work, &environment)).await?;
-    Ok(Found::Yes(()))
+    Ok(WorkResult::Done(()))
 }
 
-/// The relation with what the job was for made valid, or without it; with the rows that nobody will read again.
-fn outcome(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
+/// The relation's descriptor after the job's change is made valid or rolled back, and the key
+/// prefix that becomes garbage. `None` if the descriptor needs no change.
+fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> {
     let succeeded = job.state == State::Succeeded;
     match &job.task {
-        Task::Rewrite(form) => {
+        Task::Rewrite(plan) => {
             if succeeded {
                 return None;
             }
             let mut changed = (**catalog.relation(job.relation)?).clone();
             changed.writers_wait_until = 0;
-            let new_rows = form.new_table().ok()?.0.to_be_bytes().to_vec();
+            let new_rows = plan.new_table().ok()?.0.to_be_bytes().to_vec();
             Some((changed, Some(new_rows)))
         }
         Task::Index => {
@@ -145,7 +148,7 @@ fn outcome(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Vec<u8>>)> 
     }
 }
 
-/// Makes what the job is for valid, or removes it; and says in the job how it went.
+/// Commits the job's final state, and makes its change valid or rolls it back.
 async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()> {
     job.state = state;
     loop {
@@ -158,16 +161,16 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
         }
         job.finished_at = Some(system.services.now());
         let mut garbage = Vec::new();
-        if let Some((relation, dropped)) = outcome(&environment.catalog, &job) {
+        if let Some((relation, dropped)) = final_descriptor(&environment.catalog, &job) {
             if job.state != State::Succeeded {
-                // Whoever maintains what is gone must not commit any more.
+                // Aborts writers that still maintain the removed index or constraint.
                 environment.transaction.schema_use(SchemaUse::Definition(TableId(relation.oid)));
             }
             garbage.extend(dropped);
             let change = DescriptorChange::Put(Descriptor::Relation(Box::new(relation)));
             write_descriptors(&environment, &[change])?;
-        } else if job.state == State::Succeeded && !is_there(&environment.catalog, &job) {
-            // Dropped at the last moment.
+        } else if job.state == State::Succeeded && !object_exists(&environment.catalog, &job) {
+            // The object was dropped just before the job ended.
             job.state = State::Cancelled;
         }
         if job.state != State::Succeeded {
@@ -187,8 +190,8 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
     Ok(())
 }
 
-/// Whether what the job was for exists, in whatever state.
-fn is_there(catalog: &Catalog, job: &Job) -> bool {
+/// Whether the job's table, index or constraint exists, valid or not.
+fn object_exists(catalog: &Catalog, job: &Job) -> bool {
     catalog.relation(job.relation).is_some_and(|relation| {
         relation.oid == job.object
             || relation.indexes.iter().any(|index| index.oid == job.object)
@@ -196,7 +199,7 @@ fn is_there(catalog: &Catalog, job: &Job) -> bool {
     })
 }
 
-/// Somebody who waited for the job does not want it any more.
+/// Cancels a running job on behalf of the session that waited for it.
 pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<()> {
     match job_record::read(services, object)? {
         Some(job) if job.state == State::Running => {

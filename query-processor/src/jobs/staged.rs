@@ -1,4 +1,5 @@
-//! Finishes large transactions whose session is gone: aborts those that are not published, and resolves the others.
+//! Finishes large transactions whose session has ended: aborts those that are not published, and
+//! resolves the others.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,28 +15,30 @@ use crate::services::staged::state::State;
 use crate::services::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
-/// A lease that ends this much later than a new one would comes from a clock that was wrong.
+/// A lease that ends this much later than a fresh lease was written with a wrong clock, and counts
+/// as expired.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
-/// The transactions of this node's earlier runs. Must be called before the first session begins.
+/// The large transactions from before this node's restart. Must be called before the first session
+/// begins.
 pub fn orphans(services: &Services) -> HashSet<TransactionId> {
     let states = State::read_all(&*services.storage, services.storage.watermark());
     let own = states.into_iter().flatten().filter(|state| state.node == services.node.number());
     own.map(|state| state.id).collect()
 }
 
-/// Runs until the runtime ends.
+/// Runs until the runtime shuts down.
 pub async fn run(
     services: Arc<Services>,
     garbage: Arc<GarbageCollector>,
     orphans: HashSet<TransactionId>,
 ) {
-    let (mut settled_at, opened_at) = (None, services.storage.staged_changed_at());
+    let (mut idle_at, opened_at) = (None, services.storage.staged_changed_at());
     loop {
         let changed_at = services.storage.staged_changed_at();
-        if settled_at != Some(changed_at) {
+        if idle_at != Some(changed_at) {
             match round(&services, &orphans).await {
-                Ok(true) => settled_at = Some(changed_at),
+                Ok(true) => idle_at = Some(changed_at),
                 Ok(false) => {}
                 Err(error) => tracing::debug!(%error, "could not finish a large transaction yet"),
             }
@@ -58,7 +61,7 @@ async fn round(services: &Arc<Services>, orphans: &HashSet<TransactionId>) -> Sq
     if services.node.is_standby() {
         return Ok(false);
     }
-    // A replica that is behind would see leases that have been renewed since.
+    // Uses a fresh snapshot, because a lagging replica would miss lease renewals.
     let now = services.now();
     let leases = now..lease_end(services).saturating_add(IMPLAUSIBLE_MICROSECONDS);
     for State { id, lease_until, .. } in read(services.fresh_snapshot(Timestamp::ZERO).await?)? {

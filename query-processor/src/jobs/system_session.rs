@@ -15,13 +15,14 @@ use crate::services::Services;
 use crate::services::commit::CommitFailure;
 use crate::transaction::Transaction;
 
-/// What statements need of a session, without a client.
+/// The session state that background work needs to run statements.
 pub struct SystemSession {
     pub services: Arc<Services>,
     cell: Arc<SessionCell>,
     handle: SessionHandle,
     retained: limits::Retained,
-    /// It runs a schema change, which passes to the new primary after a switchover.
+    /// Set for a schema change, which must stop after a switchover so that the new primary can
+    /// resume it.
     needs_primary: bool,
 }
 
@@ -33,11 +34,12 @@ impl Drop for SystemSession {
 }
 
 impl SystemSession {
-    /// For work on one relation, as its owner, in the database that has it.
+    /// A session for work on one relation. It runs as the relation's owner, in the relation's
+    /// database.
     pub fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<SystemSession> {
         let catalogs = services.all_catalogs(services.storage.watermark())?;
         let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
-        // What was dropped meanwhile is in none.
+        // A relation that was dropped in the meantime is in no catalog.
         let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
         let mut session = match catalog.relation(relation) {
             Some(relation) => SystemSession::with_role(services, catalog, relation.owner),
@@ -47,12 +49,13 @@ impl SystemSession {
         Ok(session)
     }
 
-    /// For work in the database of this catalog, as a superuser: it must not evaluate users' expressions.
+    /// A superuser session in the catalog's database. It must not evaluate user-defined
+    /// expressions.
     pub fn in_database(services: &Arc<Services>, catalog: &Catalog) -> SqlResult<SystemSession> {
         SystemSession::with_role(services, catalog, catalog::BOOTSTRAP_ROLE)
     }
 
-    /// For work in the database of this catalog, as the given role.
+    /// A session of the role `oid` in the catalog's database.
     pub fn with_role(
         services: &Arc<Services>,
         catalog: &Catalog,
@@ -61,7 +64,7 @@ impl SystemSession {
         let role = catalog.role(oid).map(|role| role.name.clone());
         let superuser = catalog::privileges::is_superuser(catalog, oid);
         let key = || CancelKey(rand::random::<[u8; 32]>().to_vec());
-        // Sessions of clients are numbered from below.
+        // Counts down from the top, because client sessions get low process ids.
         let handle = (0..1_000)
             .find_map(|taken| services.registry.register(i32::MAX - taken, key()))
             .ok_or_else(|| SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, "too many jobs"))?;
@@ -80,7 +83,7 @@ impl SystemSession {
         })
     }
 
-    /// A transaction as of now.
+    /// Begins a transaction at a fresh snapshot.
     pub async fn begin(&self) -> SqlResult<Arc<StatementEnvironment>> {
         if self.needs_primary && self.services.node.is_standby() {
             let message = "jobs run only on the primary cluster";
@@ -90,12 +93,13 @@ impl SystemSession {
         Ok(self.begin_over(tau, self.catalog_at(tau)?))
     }
 
-    /// Of the database that the work is in.
+    /// The catalog of the session's database at `tau`.
     pub fn catalog_at(&self, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
         self.services.catalog_of(self.cell.database_oid(), tau)
     }
 
-    /// A transaction as of `tau`, which storage has reached, with these definitions.
+    /// Begins a transaction at `tau` that sees `catalog`. Storage must have applied all commits up
+    /// to `tau`.
     pub fn begin_over(&self, tau: Timestamp, catalog: Arc<Catalog>) -> Arc<StatementEnvironment> {
         let services = &self.services;
         let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
@@ -125,7 +129,7 @@ impl SystemSession {
         result
     }
 
-    /// Runs something that may take long.
+    /// Runs long or blocking work on a separate thread, and turns a panic into an error.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> SqlResult<T> + Send + 'static,

@@ -1,7 +1,8 @@
 //! Sorts the entries of `hnsw` indexes that were created without centres into lists: see [`generations`].
 //!
-//! Every step is one small transaction that writes the index's state row, so the jobs of several nodes cannot interleave. It
-//! checks that the rows it moves are unchanged, and claims nothing that could abort a writer or DDL.
+//! Every step is one small transaction that writes the index's state row, so the jobs of several
+//! nodes cannot interleave. It checks that the rows it moves are unchanged, and takes no locks that
+//! could abort a writer or DDL.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -31,10 +32,11 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const STEP_ENTRIES: usize = 1_000;
 /// The next generation is trained when there are this many times more entries than the current one was trained on.
 const GROWTH: u64 = 3;
-/// Rows that may be left pending because they were written during a step, before the index has to wait for the next round.
+/// Rows that conflict with a step stay in the pending list. After this many conflicts, the index is
+/// left until the next round.
 const CONTENDED_MAX: usize = 32;
 
-/// Runs until the services are gone.
+/// Starts the job, which runs until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn(async move {
@@ -71,12 +73,12 @@ fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid)> {
         .collect()
 }
 
-/// How far one pass over an index has come.
+/// The progress of one pass over an index.
 #[derive(Clone, Default)]
 struct Progress {
-    /// Whether it has been decided if a new generation is due.
-    has_judged: bool,
-    /// The range that entries are moved from, without the part that is done.
+    /// Whether this pass has checked if a new generation is due.
+    has_checked_growth: bool,
+    /// The key range whose entries remain to be moved.
     source: Option<(Bytes, Bytes)>,
     contended: HashSet<Bytes>,
 }
@@ -99,17 +101,18 @@ async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult
             )) if key.starts_with(&prefix_of_rows(&environment, table)) => {
                 progress.contended.insert(key);
             }
-            // Another node is at work, or the cluster cannot commit now.
+            // Another node is maintaining the index, or the cluster cannot commit now.
             Err(_) => break,
         }
-        // At most half of a core, except for training.
+        // Limits the job to half of a core, except during training.
         tokio::time::sleep(began.elapsed().min(Duration::from_millis(200))).await;
     }
     Ok(())
 }
 
 fn prefix_of_rows(environment: &StatementEnvironment, table: Oid) -> [u8; PREFIX_BYTES] {
-    let table = environment.catalog.relation(table).expect("the step has found it");
+    let table =
+        environment.catalog.relation(table).expect("the step found the table in this catalog");
     prefix(table.table_id, protocol::key::PRIMARY_INDEX)
 }
 
@@ -123,7 +126,7 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// `None` if the index is gone or has centres of its own.
+    /// `None` if the index was dropped, or was already trained when it was built.
     fn new(
         environment: &'a Arc<StatementEnvironment>,
         table: Oid,
@@ -144,7 +147,8 @@ impl<'a> Step<'a> {
         let state_key = generations::state_key(&self.index);
         let stored = self.environment.get(&state_key)?;
         let stored = stored.as_deref().map(State::decode).transpose()?;
-        let is_due = !std::mem::replace(&mut progress.has_judged, true) && self.is_due(stored)?;
+        let is_due =
+            !std::mem::replace(&mut progress.has_checked_growth, true) && self.is_due(stored)?;
         let state = match (is_due, stored) {
             (true, _) => Some(self.train(stored)?),
             (false, Some(state)) => self.move_entries(state, &mut progress)?,
@@ -215,7 +219,8 @@ impl<'a> Step<'a> {
             suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
         let rows = self.environment.multi_get(&keys)?;
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
-            // A writer that changes the vector meanwhile puts a pending entry, which only a move from there would delete.
+            // The row must be unchanged only for a move from the pending list: a concurrent writer
+            // puts its new entry there, and the move would delete it.
             if !state.has_previous {
                 if progress.contended.contains(&key) {
                     continue;

@@ -2,17 +2,17 @@
 
 use functions::context::{DateFormat, DateOrder};
 
-/// What a value of `DateStyle` says.
+/// A parsed value of `DateStyle`. Either part may be omitted.
 #[derive(Default)]
 pub struct DateStyle {
     pub format: Option<DateFormat>,
     pub order: Option<DateOrder>,
-    /// `default` stands for whatever the other words leave open.
-    pub fills: bool,
+    /// Whether the value contains `default`, which resets the omitted parts.
+    pub has_default: bool,
 }
 
 impl DateStyle {
-    /// Reads `ISO, MDY` and its many spellings. An error says why.
+    /// Parses `ISO, MDY` and its alternative spellings. The error is the text for the DETAIL field.
     pub fn parse(value: &str) -> Result<DateStyle, String> {
         let mut style = DateStyle::default();
         let conflicting = || "Conflicting \"datestyle\" specifications.".to_owned();
@@ -24,7 +24,7 @@ impl DateStyle {
             let word = word.trim_matches('"').to_ascii_lowercase();
             let (format, order) = match word.as_str() {
                 "default" => {
-                    style.fills = true;
+                    style.has_default = true;
                     continue;
                 }
                 "iso" => (Some(DateFormat::Iso), None),
@@ -49,14 +49,14 @@ impl DateStyle {
                 style.order = order;
             }
         }
-        // German dates have their day first unless another order is asked for.
+        // The German format implies day-first order unless an order is given.
         if style.format == Some(DateFormat::German) && style.order.is_none() {
             style.order = Some(DateOrder::DayMonthYear);
         }
         Ok(style)
     }
 
-    pub fn or_usual(&self) -> (DateFormat, DateOrder) {
+    pub fn with_defaults(&self) -> (DateFormat, DateOrder) {
         (self.format.unwrap_or(DateFormat::Iso), self.order.unwrap_or(DateOrder::MonthDayYear))
     }
 }

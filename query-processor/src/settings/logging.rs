@@ -30,7 +30,7 @@ pub struct LogSettings {
 impl LogSettings {
     pub fn read(settings: &Settings) -> LogSettings {
         let millis = |name| u32::try_from(settings.integer(name)).ok();
-        let least_error = settings.get("log_min_error_statement").unwrap_or_default();
+        let minimum_severity = settings.get("log_min_error_statement").unwrap_or_default();
         LogSettings {
             statements: match settings.get("log_statement") {
                 Some("ddl") => StatementClass::Ddl,
@@ -45,8 +45,8 @@ impl LogSettings {
                 .get("log_statement_sample_rate")
                 .and_then(|rate| rate.parse().ok())
                 .unwrap_or(1.0),
-            errors: !matches!(least_error, "log" | "fatal" | "panic"),
-            fatal_errors: least_error != "panic",
+            errors: !matches!(minimum_severity, "log" | "fatal" | "panic"),
+            fatal_errors: minimum_severity != "panic",
         }
     }
 

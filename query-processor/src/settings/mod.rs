@@ -1,7 +1,8 @@
 //! Run-time parameters (GUCs) of a session.
 //!
-//! A value is checked and brought into its canonical text when it is set, with PostgreSQL's messages, and kept as text
-//! in [`session::SessionState`]. SET inside a transaction is undone by its rollback; SET LOCAL ends with it.
+//! A value is validated and converted to its canonical text when it is set, with PostgreSQL's error
+//! messages, and stored as text in [`session::SessionState`]. A rollback undoes SET, and SET LOCAL
+//! lasts until the transaction ends.
 
 mod date_style;
 pub(crate) mod logging;
@@ -26,7 +27,7 @@ use crate::settings::logging::LogSettings;
 use crate::settings::table::SETTINGS;
 use crate::settings::values::{canonical, parse_bool, with_unit};
 
-/// What values a setting takes.
+/// The type and range of a setting's values.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     Bool,
@@ -48,19 +49,20 @@ pub enum Context {
     Internal,
 }
 
-/// What becomes of a value that a client sets. `docs/reference/settings.md` lists the parameters of each kind.
+/// How Quorate treats a value that a client sets. `docs/reference/settings.md` lists the parameters
+/// of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Applied,
-    /// Values that would change behaviour are refused.
+    /// Values that would change behaviour are rejected.
     Restricted,
     /// Accepted and shown, but it controls something that Quorate does not have.
     Ignored,
-    /// SET is refused.
+    /// SET is rejected.
     ReadOnly,
 }
 
-/// One setting.
+/// The definition of a setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub name: &'static str,
@@ -83,13 +85,14 @@ pub struct ConnectionSettings {
     pub exit_on_error: bool,
 }
 
-/// Who the session acts as. These are kept like settings, but `RESET ALL` and `pg_settings` leave them out.
+/// The settings for the session's user and role. `RESET ALL` and `pg_settings` omit them.
 pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "role", "is_superuser"];
 
-/// Accompanies `session_authorization`, whose name may pass to another role. No client can set it: it has no dot.
+/// The OID of the role in `session_authorization`, whose name may be reused by another role.
+/// Clients cannot set it, because it is neither a known nor a custom name.
 pub const SESSION_USER_OID: &str = "session_user_oid";
 
-/// The setting of that name, whatever its case.
+/// Looks up a setting, ignoring case.
 pub fn find(name: &str) -> Option<&'static Setting> {
     let alias = match name {
         "time zone" => "TimeZone",
@@ -100,7 +103,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
     index.get(alias).or_else(|| index.get(alias.to_ascii_lowercase().as_str())).copied()
 }
 
-/// By canonical name and by lower-case name.
+/// All settings, by canonical name and by lower-case name.
 fn by_name() -> &'static HashMap<String, &'static Setting> {
     static INDEX: LazyLock<HashMap<String, &'static Setting>> = LazyLock::new(|| {
         let exact = SETTINGS.iter().map(|setting| (setting.name.to_owned(), setting));
@@ -117,7 +120,7 @@ fn unknown(name: &str) -> SqlError {
     )
 }
 
-/// A name with a dot that is nobody's: a setting the application makes up, as PostgreSQL allows.
+/// Whether `name` is valid for a custom setting: identifiers separated by dots, as in PostgreSQL.
 pub fn is_custom(name: &str) -> bool {
     let mut parts = name.split('.');
     let valid = |part: &str| {
@@ -128,7 +131,7 @@ pub fn is_custom(name: &str) -> bool {
     name.contains('.') && parts.all(valid)
 }
 
-/// Settings that clients are told about whenever they change.
+/// The settings whose changes are reported to the client in ParameterStatus messages.
 pub const REPORTED: &[&str] = &[
     "application_name",
     "client_encoding",
@@ -146,14 +149,14 @@ pub const REPORTED: &[&str] = &[
     "TimeZone",
 ];
 
-/// How long a session may wait for its client, in milliseconds; zero: as long as it wants.
+/// The idle timeouts outside and inside a transaction, in milliseconds. Zero disables a timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdleLimits {
     pub outside: u64,
     pub in_transaction: u64,
 }
 
-/// What a transaction is if it does not say.
+/// The default modes of a new transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Modes {
     pub serializable: bool,
@@ -171,10 +174,10 @@ pub enum Concurrency {
     ReadCommitted,
 }
 
-/// The values in force, over the defaults. What every statement asks for is kept in a form that needs no looking up.
+/// A session's current settings. Those that every statement reads are cached in parsed form.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// By canonical name.
+    /// The values set in the session, by canonical name.
     values: BTreeMap<String, String>,
     reset: BTreeMap<String, String>,
     formats: Arc<Formats>,
@@ -188,7 +191,7 @@ pub struct Settings {
     /// The cluster is not the primary, which overrides `in_hot_standby`.
     is_standby: bool,
     work_mem_bytes: usize,
-    /// Grows with every change.
+    /// Incremented by every change.
     epoch: u64,
 }
 
@@ -199,12 +202,12 @@ impl Settings {
         settings
     }
 
-    /// What [`session::SessionState`] keeps.
+    /// The values set in the session, which [`session::SessionState`] stores.
     pub fn values(&self) -> &BTreeMap<String, String> {
         &self.values
     }
 
-    /// Whether a setting that the application has made up has a value.
+    /// Whether any custom setting has a value.
     pub fn has_custom(&self) -> bool {
         let is_custom = |name: &String| find(name).is_none() && !IDENTITY.contains(&name.as_str());
         self.values.keys().chain(self.reset.keys()).any(is_custom)
@@ -218,12 +221,12 @@ impl Settings {
         self.statement_timeout_millis
     }
 
-    /// Zero: transactions may last as long as the node lets them.
+    /// Zero means that only the node's limit on transaction age applies.
     pub fn transaction_timeout_millis(&self) -> u64 {
         self.transaction_timeout_millis
     }
 
-    /// How old the snapshot of a transaction may be that only reads; zero: it has everything.
+    /// The maximum age of a read-only transaction's snapshot. Zero requires a fresh snapshot.
     pub fn max_staleness_millis(&self) -> u64 {
         self.max_staleness_millis
     }
@@ -255,12 +258,12 @@ impl Settings {
         }
     }
 
-    /// Whether the session came in through the reader address, or the cluster is not the primary.
+    /// Whether the session connected through the reader address, or the cluster is not the primary.
     pub fn reads_only(&self) -> bool {
         self.is_on("in_hot_standby")
     }
 
-    /// Differs whenever a setting differs.
+    /// A counter that changes whenever a setting changes.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -277,7 +280,7 @@ impl Settings {
         self.get("quorate.concurrency") == Some("locking")
     }
 
-    /// The value in force as text; `None` if there is no such setting.
+    /// The current value as text, or `None` if there is no such setting.
     pub fn get(&self, name: &str) -> Option<&str> {
         match find(name) {
             Some(setting) => {
@@ -285,7 +288,7 @@ impl Settings {
                 Some(match (set, setting.name) {
                     (Some(value), _) => value,
                     (None, "in_hot_standby") if self.is_standby => "on",
-                    // What a transaction begins with.
+                    // Unless set, the transaction modes follow the session's defaults.
                     (None, "transaction_read_only") if self.modes.read_only => "on",
                     (None, "default_transaction_isolation") if self.is_locking() => {
                         "read committed"
@@ -304,7 +307,7 @@ impl Settings {
         }
     }
 
-    /// What RESET would put in force.
+    /// The value that RESET would restore.
     pub fn reset_value(&self, name: &str) -> &str {
         match self.reset.get(name) {
             Some(value) => value,
@@ -326,7 +329,7 @@ impl Settings {
         self.get(name) == Some("on")
     }
 
-    /// Whether `client_min_messages` lets a notice through.
+    /// Whether `client_min_messages` allows sending a notice of this severity.
     pub fn shows(&self, severity: Severity) -> bool {
         let least = self.get("client_min_messages").unwrap_or_default();
         match severity {
@@ -338,12 +341,13 @@ impl Settings {
         }
     }
 
-    /// An integer setting in its own unit.
+    /// The value of an integer setting, in its base unit.
     pub fn integer(&self, name: &str) -> i64 {
         self.get(name).and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
-    /// A value with what it leaves open as it is now: `SET datestyle = sql` keeps the order of day and month.
+    /// Fills the omitted parts of a `DateStyle` value from the current one: `SET datestyle = sql`
+    /// keeps the order of day and month. Other values are returned unchanged.
     pub fn completed(&self, name: &str, value: &str) -> String {
         let (true, Ok(style)) = (name.eq_ignore_ascii_case("DateStyle"), DateStyle::parse(value))
         else {
@@ -352,15 +356,23 @@ impl Settings {
         let current = self.get("DateStyle").unwrap_or("ISO, MDY");
         let (format, order) = current.split_once(", ").unwrap_or((current, "MDY"));
         let mut words: Vec<&str> = Vec::new();
-        words.extend(style.format.is_none().then_some(if style.fills { "ISO" } else { format }));
+        words.extend(style.format.is_none().then_some(if style.has_default {
+            "ISO"
+        } else {
+            format
+        }));
         words.extend(Some(value.trim()).filter(|value| !value.is_empty()));
-        words.extend(style.order.is_none().then_some(if style.fills { "MDY" } else { order }));
+        words.extend(style.order.is_none().then_some(if style.has_default {
+            "MDY"
+        } else {
+            order
+        }));
         words.join(", ")
     }
 
-    /// Checks a value and returns the setting's canonical name and text; changes nothing.
+    /// Validates a value, and returns the setting's canonical name and the value's canonical text.
     pub fn check(name: &str, value: &str, superuser: bool) -> SqlResult<(String, String)> {
-        // It is shown, and belongs to no list.
+        // SHOW knows this setting, but it is not in `SETTINGS`.
         if name.eq_ignore_ascii_case("is_superuser") {
             return Err(cannot_change("parameter \"is_superuser\" cannot be changed".to_owned()));
         }
@@ -414,7 +426,8 @@ impl Settings {
         Ok((setting.name.to_owned(), canonical(setting, value)?))
     }
 
-    /// As [`Settings::check`], for a value that a session starts with. The value of `role` needs a catalog to be checked.
+    /// Like [`Settings::check`], for a session's initial value. `role` is not validated here,
+    /// because that needs a catalog.
     pub fn check_initial(name: &str, value: &str, superuser: bool) -> SqlResult<(String, String)> {
         match name.eq_ignore_ascii_case("role") {
             true => Ok(("role".to_owned(), value.to_owned())),
@@ -422,13 +435,15 @@ impl Settings {
         }
     }
 
-    /// Puts a checked value in force; returns what was set before (over the reset value).
+    /// Sets a validated value, or resets the setting if `value` is `None`. Returns the value
+    /// previously set in the session.
     pub fn put(&mut self, name: &str, value: Option<String>) -> Option<String> {
         let before = match value {
             Some(value) => self.values.insert(name.to_owned(), value),
             None => self.values.remove(name),
         };
-        // BEGIN and set_config change these in every transaction, and nothing that is cached depends on them.
+        // BEGIN and set_config change modes and custom settings in every transaction, and no cached
+        // value depends on them.
         if MODES.contains(&name) || find(name).is_none() {
             self.epoch += 1;
             return before;
@@ -437,7 +452,7 @@ impl Settings {
         before
     }
 
-    /// RESET: the canonical name of a setting that may be reset.
+    /// The canonical name of a known or custom setting, for RESET.
     pub fn canonical_name(name: &str) -> SqlResult<String> {
         match find(name) {
             Some(setting) => Ok(setting.name.to_owned()),
@@ -449,7 +464,7 @@ impl Settings {
     fn refresh(&mut self) {
         let text = |name: &str| self.get(name).unwrap_or_default().to_owned();
         let style = text("DateStyle");
-        let (format, order) = DateStyle::parse(&style).unwrap_or_default().or_usual();
+        let (format, order) = DateStyle::parse(&style).unwrap_or_default().with_defaults();
         self.formats = Arc::new(Formats {
             date_format: format,
             date_order: order,
@@ -517,7 +532,7 @@ fn cannot_change(message: String) -> SqlError {
     SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message)
 }
 
-/// What `pg_settings` shows.
+/// The rows of `pg_settings`.
 pub fn rows(current: &Settings) -> Vec<SettingRow> {
     let context = |context| match context {
         Context::User => "user",
@@ -619,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_postgresqls_codes() {
+    fn invalid_settings_fail_with_postgresql_sqlstates() {
         let code = |name, value| set(name, value).expect_err("refused").sqlstate().to_owned();
         assert_eq!(code("nonsense", "1"), sqlstate::UNDEFINED_OBJECT);
         assert_eq!(code("work_mem", "1 parsec"), sqlstate::INVALID_PARAMETER_VALUE);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use catalog::Catalog;
 use types::Oid;
 
-/// The privilege to look into a schema, as in an ACL.
+/// The ACL letter of the USAGE privilege.
 const USAGE: char = 'U';
 
-/// The schemas of `search_path` that exist and that the role may look into, `"$user"` replaced.
+/// The schemas in `search_path` that exist and on which the role has USAGE. `"$user"` stands for
+/// the role's name.
 pub fn resolve(setting: &str, catalog: &Catalog, role: (Oid, &str)) -> Arc<[Oid]> {
     split_names(setting)
         .into_iter()

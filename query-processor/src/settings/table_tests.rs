@@ -10,7 +10,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The source under a folder, without tests and without the table itself.
+/// The concatenated source code under `path`, except tests and the settings table.
 fn source(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if name.contains("tests") || path.ends_with("settings/table.rs") {

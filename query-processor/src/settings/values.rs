@@ -14,7 +14,7 @@ fn invalid(setting: &Setting, value: &str) -> SqlError {
     )
 }
 
-/// A number whose unit is not one of the setting's.
+/// The error for an invalid number, with a hint if it has an unknown unit.
 fn invalid_number(setting: &Setting, value: &str) -> SqlError {
     let error = invalid(setting, value);
     let has_unit = value.trim().ends_with(|c: char| c.is_ascii_alphabetic())
@@ -29,7 +29,7 @@ fn invalid_number(setting: &Setting, value: &str) -> SqlError {
     }
 }
 
-/// Six digits, as C's `%g` writes the bounds of a range.
+/// Formats a range bound. A large one gets six significant digits, as with C's `%g`.
 fn short_number(number: f64) -> String {
     if number.abs() < 1e15 {
         return format!("{number}");
@@ -55,7 +55,7 @@ pub fn parse_bool(value: &str) -> Option<bool> {
     }
 }
 
-/// Units of memory in bytes and of time in microseconds.
+/// Whether `unit` is a memory unit, and its size in bytes or microseconds.
 fn unit_factor(unit: &str) -> Option<(bool, f64)> {
     Some(match unit {
         "B" => (true, 1.0),
@@ -74,7 +74,7 @@ fn unit_factor(unit: &str) -> Option<(bool, f64)> {
     })
 }
 
-/// A number with an optional unit, in the setting's own unit.
+/// Parses a number with an optional unit, and converts it to the setting's base unit.
 fn parse_number(setting: &Setting, value: &str) -> Option<f64> {
     let value = value.trim();
     let digits = value
@@ -105,7 +105,7 @@ fn out_of_range(setting: &Setting, value: &str, low: &str, high: &str) -> SqlErr
     )
 }
 
-/// The value as PostgreSQL would keep it.
+/// Validates a value and returns its canonical text, as in PostgreSQL.
 pub fn canonical(setting: &Setting, value: &str) -> SqlResult<String> {
     match setting.kind {
         Kind::Bool => match parse_bool(value) {
@@ -155,7 +155,7 @@ fn canonical_enum(setting: &Setting, values: &[&str], value: &str) -> SqlResult<
     if let Some(found) = values.iter().find(|known| known.eq_ignore_ascii_case(value)) {
         return Ok((*found).to_owned());
     }
-    // Enumerations that were booleans once still take their words.
+    // Enum settings that used to be Boolean in PostgreSQL still accept Boolean spellings.
     if let Some(on) = parse_bool(value) {
         let word = if on { "on" } else { "off" };
         if values.contains(&word) {
@@ -165,7 +165,7 @@ fn canonical_enum(setting: &Setting, values: &[&str], value: &str) -> SqlResult<
             return Ok(word.to_owned());
         }
     }
-    // PostgreSQL says the name as it was given.
+    // PostgreSQL reports the name as the client wrote it, which is normally in lower case.
     let message = format!(
         "invalid value for parameter \"{}\": \"{value}\"",
         setting.name.to_ascii_lowercase()
@@ -205,7 +205,7 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
         "DateStyle" => {
             let (format, order) = DateStyle::parse(value)
                 .map_err(|why| invalid(setting, value).detail(why))?
-                .or_usual();
+                .with_defaults();
             let format = match format {
                 DateFormat::Iso => "ISO",
                 DateFormat::Sql => "SQL",
@@ -239,7 +239,7 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
         "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(value) => {
             Err(invalid(setting, value))
         }
-        // Rows are where the cluster puts them; these are the names that every server has.
+        // Tablespaces are not supported, so only PostgreSQL's built-in names are accepted.
         "default_tablespace" if !matches!(value, "" | "pg_default" | "pg_global") => {
             Err(invalid(setting, value).detail(format!("Tablespace \"{value}\" does not exist.")))
         }
@@ -247,7 +247,8 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
     }
 }
 
-/// Whether a text has the form of a locale's name: `C`, `de_DE.UTF-8`. Messages are in English whatever it says.
+/// Whether `value` looks like a locale name, such as `C` or `de_DE.UTF-8`. Messages are always in
+/// English.
 fn is_locale(value: &str) -> bool {
     let base = value.split(['.', '@']).next().unwrap_or_default();
     let (language, country) = base.split_once('_').unwrap_or((base, "XX"));
@@ -262,7 +263,8 @@ fn is_plain_number(value: &str) -> bool {
     value.trim().parse::<f64>().is_ok_and(f64::is_finite)
 }
 
-/// Hours to the east as the POSIX form PostgreSQL shows: `-3` is `<-03>+03`.
+/// Converts an offset in hours east of UTC to the POSIX form that PostgreSQL shows: `-3` is
+/// `<-03>+03`.
 fn zone_of_hours(value: &str) -> Option<String> {
     let minutes = (value.trim().parse::<f64>().ok()? * 60.0).round() as i32;
     let size = minutes.unsigned_abs();
@@ -296,10 +298,10 @@ pub fn with_unit(value: &str, unit: &str) -> String {
             return format!("{}{candidate}", (base / size) as i64);
         }
     }
-    format!("{number}{}", plain(unit))
+    format!("{number}{}", printed_unit(unit))
 }
 
-/// `8kB` is a unit PostgreSQL counts in but does not print.
-fn plain(unit: &str) -> &str {
+/// The unit to print. PostgreSQL counts some settings in `8kB` but never prints that unit.
+fn printed_unit(unit: &str) -> &str {
     if unit == "8kB" { "kB" } else { unit }
 }

@@ -14,9 +14,9 @@ use encoding::{read_datum, write_datum};
 use planner::{ColumnStatistics, Statistics};
 use types::Datum;
 
-/// 1 has no groups of columns.
+/// The current format version. Version 1 has no extended statistics.
 const FORMAT: u8 = 2;
-/// Larger values are not worth comparing with: they are left out, as in PostgreSQL.
+/// Larger values are omitted from the statistics, as in PostgreSQL.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// The statistics of one relation.
@@ -29,14 +29,14 @@ pub struct Analyzed {
 }
 
 impl Analyzed {
-    /// Of a temporary table: known to its session only.
+    /// The statistics of a temporary table, which only its session stores.
     pub fn of_session(statistics: Statistics, before: Option<&Analyzed>, now: i64) -> Analyzed {
         let count = before.map_or(0, |before| before.times.count) + 1;
         let times = Times { last: now, count, ..Times::default() };
         Analyzed { statistics: Arc::new(statistics), times, stamp: 0 }
     }
 
-    /// As the system's views show it.
+    /// The statistics in the form that the system views need.
     pub fn shown(&self) -> RelationStatistics {
         let time = |time: i64| (time != 0).then_some(time);
         let column = |column: &ColumnStatistics| ColumnSummary {
@@ -59,7 +59,8 @@ impl Analyzed {
     }
 }
 
-/// When and how often a relation was analyzed, in microseconds since 2000-01-01 UTC; zero: never.
+/// When and how often a relation was analyzed. Times are in microseconds since 2000-01-01 UTC, and
+/// zero means never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
     pub last: i64,
@@ -86,14 +87,14 @@ pub fn encode(analyzed: &Analyzed) -> Vec<u8> {
         let common: Vec<(Vec<u8>, f64)> = column
             .most_common
             .iter()
-            .filter_map(|(value, fraction)| Some((small(value)?, *fraction)))
+            .filter_map(|(value, fraction)| Some((encode_if_small(value)?, *fraction)))
             .collect();
         bytes.put_u16(u16::try_from(common.len()).unwrap_or(u16::MAX));
         for (value, fraction) in common.iter().take(usize::from(u16::MAX)) {
             bytes.put_f64(*fraction);
             bytes.extend_from_slice(value);
         }
-        let bounds: Option<Vec<Vec<u8>>> = column.histogram.iter().map(small).collect();
+        let bounds: Option<Vec<Vec<u8>>> = column.histogram.iter().map(encode_if_small).collect();
         let bounds = bounds.unwrap_or_default();
         bytes.put_u16(u16::try_from(bounds.len()).unwrap_or(u16::MAX));
         bounds.iter().take(usize::from(u16::MAX)).for_each(|bound| bytes.extend_from_slice(bound));
@@ -110,7 +111,7 @@ fn put_columns(columns: &[AttributeNumber], bytes: &mut Vec<u8>) {
     columns.iter().for_each(|column| bytes.put_i16(*column));
 }
 
-/// At most eight columns, so that no number here is above 16 bits.
+/// A group has at most eight columns, so every count fits in 16 bits.
 fn encode_group(group: &GroupStatistics, bytes: &mut Vec<u8>) {
     bytes.put_u32(group.object);
     put_columns(&group.columns, bytes);
@@ -130,7 +131,7 @@ fn encode_group(group: &GroupStatistics, bytes: &mut Vec<u8>) {
         bytes.put_f64(common.fraction);
         bytes.put_f64(common.independent);
         for value in &common.values {
-            bytes.extend(small(value)?);
+            bytes.extend(encode_if_small(value)?);
         }
         Some(bytes)
     };
@@ -164,13 +165,13 @@ fn decode_group(bytes: &mut &[u8]) -> Option<GroupStatistics> {
     Some(group)
 }
 
-fn small(value: &Datum) -> Option<Vec<u8>> {
+fn encode_if_small(value: &Datum) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     write_datum(value, &mut bytes);
     (bytes.len() <= VALUE_BYTES_MAX).then_some(bytes)
 }
 
-/// `None` for what another version of this program wrote, and for what is damaged.
+/// Returns `None` for an unknown format version or corrupt data.
 pub fn decode(mut bytes: &[u8]) -> Option<Analyzed> {
     let format = bytes.try_get_u8().ok()?;
     if !(1..=FORMAT).contains(&format) {
@@ -222,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statistics_survive_the_round_trip_and_damaged_ones_are_none() {
+    fn statistics_round_trip_and_reject_corrupt_input() {
         let column = ColumnStatistics {
             attribute: 3,
             null_fraction: 0.25,
@@ -259,7 +260,7 @@ mod tests {
         };
         let analyzed = Analyzed { statistics: Arc::new(statistics), times, stamp: 7 };
         let bytes = encode(&analyzed);
-        let read = decode(&bytes).expect("whole");
+        let read = decode(&bytes).expect("the bytes are complete");
         assert_eq!((read.stamp, read.times, read.statistics.rows), (7, times, 1e9));
         let column = &read.statistics.columns[0];
         assert_eq!((column.attribute, column.width, column.correlation), (3, 7.5, -1.0));
@@ -273,8 +274,8 @@ mod tests {
             assert!(decode(&bytes[..length]).is_none(), "{length}");
         }
         assert!(decode(&[&[FORMAT + 1], &bytes[1..]].concat()).is_none());
-        // What the version before wrote has no groups.
-        let read = decode(&[&[1], &bytes[1..]].concat()).expect("the format before");
+        // Format version 1 has no groups.
+        let read = decode(&[&[1], &bytes[1..]].concat()).expect("format 1 is readable");
         assert_eq!((read.statistics.columns.len(), read.statistics.groups.len()), (1, 0));
     }
 }

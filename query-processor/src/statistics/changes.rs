@@ -7,7 +7,7 @@ use protocol::key::{
 };
 use protocol::transaction::CommitRequest;
 
-/// The system's own tables are not analyzed, and temporary ones by their session only.
+/// Auto-analyze skips system tables, and temporary tables, which only their session can analyze.
 fn is_counted(table: TableId) -> bool {
     (FIRST_USER_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0)
 }
@@ -19,7 +19,7 @@ pub struct ChangeCounts {
 }
 
 impl ChangeCounts {
-    /// Takes note of the rows of a transaction that is about to commit.
+    /// Counts the rows written by a transaction that is about to commit.
     pub fn count(&self, request: &CommitRequest) {
         let mut run: Option<(TableId, u64)> = None;
         for write in &request.writes {
@@ -52,7 +52,7 @@ impl ChangeCounts {
         self.changes.get(&table).map_or(0, |rows| *rows)
     }
 
-    /// So many of them are in the statistics.
+    /// Subtracts the `rows` changes that an ANALYZE has covered.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
         self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));
     }

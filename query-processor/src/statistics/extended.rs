@@ -1,8 +1,9 @@
 //! Extended statistics (CREATE STATISTICS): n-distinct, functional dependencies and multi-column MCV lists.
 //!
-//! Each value of the sample becomes its rank among the values of its column, and each combination of values the number of
-//! the group of rows that have it; a group of more columns is made of one of fewer and a rank. NULL is a value like others
-//! here, as in PostgreSQL, whose formulas these are (`mvdistinct.c`, `dependencies.c`, `mcv.c`).
+//! Each sampled value is replaced by its rank within its column, and each combination of values by
+//! a group number. The groups of n columns are computed from the groups of n − 1 columns and the
+//! ranks of one more. NULL counts as an ordinary value. The formulas are PostgreSQL's
+//! (`mvdistinct.c`, `dependencies.c`, `mcv.c`).
 
 use std::collections::HashMap;
 
@@ -10,58 +11,59 @@ use catalog::statistics::{CommonCombination, ExtendedStatistics, GroupStatistics
 use catalog::{AttributeNumber, Relation};
 use types::{Datum, Row};
 
-/// What is gathered for a column unless ALTER TABLE … SET STATISTICS says otherwise.
+/// The statistics target of a column, unless ALTER TABLE … SET STATISTICS overrides it.
 const TARGET: i32 = 100;
 
-/// The rows of the sample by what they have in some columns.
+/// The sampled rows, grouped by their values in a set of columns.
 struct Groups {
-    /// By row.
+    /// The group number of each row.
     group: Vec<u32>,
-    /// By group: how many rows.
+    /// The number of rows in each group.
     sizes: Vec<u32>,
-    /// By group: one of its rows.
+    /// One representative row of each group.
     first: Vec<usize>,
 }
 
 impl Groups {
-    /// By the values of one column, NULLs together.
+    /// Groups the rows by one column. All NULLs form one group.
     fn of_column(rows: &[&Row], position: usize) -> Groups {
         let value = |row: usize| rows[row].get(position).unwrap_or(&Datum::Null);
         let mut order: Vec<usize> = (0..rows.len()).collect();
         order.sort_by(|a, b| types::compare::compare(value(*a), value(*b)));
-        let mut made = Groups { group: vec![0; rows.len()], sizes: Vec::new(), first: Vec::new() };
+        let mut grouped =
+            Groups { group: vec![0; rows.len()], sizes: Vec::new(), first: Vec::new() };
         for row in order {
-            let is_same = made
+            let is_same = grouped
                 .first
                 .last()
                 .is_some_and(|last| types::compare::compare(value(*last), value(row)).is_eq());
             if !is_same {
-                made.first.push(row);
-                made.sizes.push(0);
+                grouped.first.push(row);
+                grouped.sizes.push(0);
             }
-            let group = made.first.len() - 1;
-            made.group[row] = group as u32;
-            made.sizes[group] += 1;
+            let group = grouped.first.len() - 1;
+            grouped.group[row] = group as u32;
+            grouped.sizes[group] += 1;
         }
-        made
+        grouped
     }
 
     fn with(&self, other: &Groups) -> Groups {
         let mut numbers: HashMap<(u32, u32), u32> = HashMap::new();
-        let mut made = Groups { group: Vec::new(), sizes: Vec::new(), first: Vec::new() };
+        let mut grouped = Groups { group: Vec::new(), sizes: Vec::new(), first: Vec::new() };
         for (row, pair) in self.group.iter().copied().zip(other.group.iter().copied()).enumerate() {
             let number = *numbers.entry(pair).or_insert_with(|| {
-                made.first.push(row);
-                made.sizes.push(0);
-                made.first.len() as u32 - 1
+                grouped.first.push(row);
+                grouped.sizes.push(0);
+                grouped.first.len() as u32 - 1
             });
-            made.sizes[number as usize] += 1;
-            made.group.push(number);
+            grouped.sizes[number as usize] += 1;
+            grouped.group.push(number);
         }
-        made
+        grouped
     }
 
-    /// Groups in the whole table, by Haas and Stokes' estimator.
+    /// Estimates the number of groups in a table of `total` rows, with Haas and Stokes' estimator.
     fn estimated(&self, total: f64) -> f64 {
         let (n, d) = (self.group.len() as f64, self.sizes.len() as f64);
         let once = self.sizes.iter().filter(|size| **size == 1).count() as f64;
@@ -73,15 +75,16 @@ impl Groups {
         self.sizes[self.group[row] as usize]
     }
 
-    /// The fraction of rows whose group here is not split by the columns that `finer` has in addition.
-    fn decides(&self, finer: &Groups) -> f64 {
+    /// The degree of a functional dependency: the fraction of rows whose group is not split by the
+    /// additional column of `finer`.
+    fn dependency_degree(&self, finer: &Groups) -> f64 {
         let rows = self.group.len();
         let whole = (0..rows).filter(|row| self.size(*row) == finer.size(*row)).count();
         whole as f64 / rows as f64
     }
 }
 
-/// The most common of the combinations of all columns.
+/// The MCV list over all columns of the statistics object.
 fn most_common(
     rows: &[&Row],
     positions: &[usize],
@@ -94,7 +97,7 @@ fn most_common(
     let mut order: Vec<usize> = (0..together.sizes.len()).collect();
     order.sort_by_key(|group| (std::cmp::Reverse(together.sizes[*group]), *group));
     order.truncate(target);
-    // What is rarer in the sample says little about the table: its relative error is above 20 %.
+    // The frequency of a rarer combination would have a relative error above 20 %.
     let least = n * (total - n) / (total - n + 0.04 * n * (total - 1.0)).max(1.0);
     order.retain(|group| f64::from(together.sizes[*group]) >= least);
     let combination = |group: usize| {
@@ -111,7 +114,8 @@ fn most_common(
     order.into_iter().map(combination).collect()
 }
 
-/// Distinct and common values of the object's expression at `position`. Each row is one value of it.
+/// Computes n-distinct and the MCV list of the object's expression at `position`. Each row holds
+/// one value of the expression.
 pub fn gather_expression(
     statistics: &ExtendedStatistics,
     position: usize,
@@ -146,10 +150,10 @@ pub fn gather(
     let positions: Vec<usize> =
         statistics.columns.iter().map(|number| *number as usize - 1).collect();
     let total = (total as f64).max(rows.len() as f64);
-    // By the set of columns, as bits.
-    let nothing =
+    // `groups` is indexed by a bit set of columns.
+    let no_columns =
         Groups { group: vec![0; rows.len()], sizes: vec![rows.len() as u32], first: vec![0] };
-    let mut groups = vec![nothing];
+    let mut groups = vec![no_columns];
     for set in 1_usize..1 << positions.len() {
         let (lowest, others) = (set.trailing_zeros() as usize, set & (set - 1));
         groups.push(match others {
@@ -166,14 +170,14 @@ pub fn gather(
         columns: statistics.columns.clone(),
         ..GroupStatistics::default()
     };
-    for (set, made) in groups.iter().enumerate().filter(|(set, _)| set.count_ones() > 1) {
+    for (set, grouped) in groups.iter().enumerate().filter(|(set, _)| set.count_ones() > 1) {
         if statistics.kinds.contains('d') {
-            found.distinct.push((numbers(set), made.estimated(total)));
+            found.distinct.push((numbers(set), grouped.estimated(total)));
         }
         if statistics.kinds.contains('f') {
             for to in within(set) {
                 let from = set & !(1 << to);
-                let degree = groups[from].decides(made);
+                let degree = groups[from].dependency_degree(grouped);
                 if degree > 0.0 {
                     found.dependencies.push((numbers(from), statistics.columns[to], degree));
                 }
@@ -196,30 +200,30 @@ mod tests {
         let sample: Vec<&Row> = rows.iter().collect();
         let (first, second) = (Groups::of_column(&sample, 0), Groups::of_column(&sample, 1));
         let together = first.with(&second);
-        let nothing = Groups { group: Vec::new(), sizes: Vec::new(), first: Vec::new() };
-        (vec![nothing, first, second, together], rows)
+        let no_columns = Groups { group: Vec::new(), sizes: Vec::new(), first: Vec::new() };
+        (vec![no_columns, first, second, together], rows)
     }
 
     #[test]
-    fn a_column_decides_another_as_far_as_its_groups_stay_whole() {
+    fn dependency_degree_counts_rows_of_unsplit_groups() {
         let (groups, _) = groups(&[(1, 10), (1, 10), (2, 10), (3, 20), (3, 21), (4, 20)]);
         let sizes: Vec<usize> = groups.iter().map(|group| group.sizes.len()).collect();
         assert_eq!(sizes, [0, 4, 2 + 1, 5]);
         let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
-        // All but the two rows with 3.
-        near(groups[1].decides(&groups[3]), 4.0 / 6.0);
-        // Only the row with 21.
-        near(groups[2].decides(&groups[3]), 1.0 / 6.0);
+        // The dependency holds for all rows but the two with 3.
+        near(groups[1].dependency_degree(&groups[3]), 4.0 / 6.0);
+        // The reverse dependency holds only for the row with 21.
+        near(groups[2].dependency_degree(&groups[3]), 1.0 / 6.0);
     }
 
     #[test]
-    fn common_combinations_know_what_chance_would_make_of_them() {
+    fn mcv_list_has_base_frequencies_and_omits_rare_combinations() {
         let mut pairs = vec![(1, 1); 60];
         pairs.extend(vec![(2, 2); 30]);
         pairs.extend((0..10).map(|i| (100 + i, 1)));
         let (groups, rows) = groups(&pairs);
         let rows: Vec<&Row> = rows.iter().collect();
-        // One row of a hundred among ten thousand may be chance.
+        // In a sample of 100 out of 10,000 rows, a single occurrence is not significant.
         let found = most_common(&rows, &[0, 1], &groups, 10_000.0, 100);
         let shown: Vec<String> = found
             .iter()
@@ -231,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn combinations_that_are_seen_once_are_taken_for_more_than_are_seen() {
+    fn n_distinct_scales_a_unique_sample_to_the_table() {
         let pairs: Vec<(i32, i32)> = (0..100).map(|i| (i, i)).collect();
         let (groups, _) = groups(&pairs);
         assert!((groups[3].estimated(100.0) - 100.0).abs() < 1e-9);

@@ -1,9 +1,10 @@
 //! How far tables have grown since their last ANALYZE, for estimates and to replace cached plans.
 //!
-//! There are two sources. Statements report the rows that they insert and delete, committed or not, so a transaction that fills
-//! a table is covered. Full scans report the rows that they have passed, which covers what other processes and nodes wrote:
-//! a plan that has become slow because it reads the whole table is the one that notices. A rollback is not subtracted, since
-//! too high an estimate only favours indexes.
+//! There are two sources. Statements report the rows that they insert and delete, committed or not,
+//! which covers a transaction that fills a table. Full scans report the rows that they read, which
+//! covers writes by other processes and nodes: a plan that has become slow because it scans a grown
+//! table thus invalidates itself. A rollback is not subtracted, since an overestimate only favours
+//! indexes.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -12,15 +13,16 @@ use parking_lot::RwLock;
 use protocol::TableId;
 use types::Oid;
 
-/// Tables that are followed; then all are forgotten, the dropped ones among them.
+/// The most tables tracked. At this limit the map is cleared, which also removes dropped tables.
 const MAXIMUM_TABLES: usize = 100_000;
-/// Plans are made again when a table has doubled, and has gained at least so many rows.
-const LEAST_GAIN: i64 = 64;
-/// Values of `outdated_at` that no table reaches: no plan was made yet, or none since the epoch changed.
+/// Cached plans are invalidated when a table has doubled and has gained at least this many rows.
+const MINIMUM_GROWTH_ROWS: i64 = 64;
+/// Sentinels for `outdated_at`: the table has had no plan yet, or none since its plans were
+/// invalidated.
 const NO_PLAN: i64 = i64::MAX;
 const OUTDATED: i64 = i64::MAX - 1;
 
-/// A relation, and its storage, which TRUNCATE replaces.
+/// A relation's OID and its storage id, which TRUNCATE replaces.
 pub type Table = (Oid, TableId);
 
 #[derive(Default)]
@@ -31,7 +33,7 @@ pub struct TableGrowth {
 
 struct Growth {
     storage: TableId,
-    /// The rows that ANALYZE counted, as the planner last told.
+    /// The row count of the last ANALYZE, as last reported by the planner.
     analyzed: AtomicI64,
     added: AtomicI64,
     /// The value of `added` at which the oldest plan is outdated.
@@ -39,23 +41,24 @@ struct Growth {
 }
 
 impl TableGrowth {
-    /// Changes when a table has outgrown the plans that were made for it.
+    /// A counter that changes when any table has outgrown its cached plans.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// The rows over the `analyzed` ones, for a plan that is being made.
+    /// Returns the rows added since ANALYZE counted `analyzed`, and records that a new plan depends
+    /// on this size.
     pub fn added_for_plan(&self, table: Table, analyzed: i64) -> i64 {
         self.with(table, |growth| {
             let added = growth.added.load(Ordering::Relaxed).max(0);
-            let outdated_at = added + (analyzed + added).max(LEAST_GAIN);
+            let outdated_at = added + (analyzed + added).max(MINIMUM_GROWTH_ROWS);
             growth.analyzed.store(analyzed, Ordering::Relaxed);
             growth.outdated_at.fetch_min(outdated_at, Ordering::Relaxed);
             added
         })
     }
 
-    /// A statement has inserted so many more rows than it deleted.
+    /// Records a statement's inserted rows minus its deleted rows.
     pub fn note_written(&self, table: Table, gained: i64) {
         self.with(table, |growth| {
             growth.added.fetch_add(gained, Ordering::Relaxed);
@@ -63,10 +66,10 @@ impl TableGrowth {
         });
     }
 
-    /// One scan has found so many rows.
+    /// Records the number of rows that a full scan read.
     pub fn note_scanned(&self, table: Table, rows: i64) {
         self.with(table, |growth| {
-            // Without a plan since the last ANALYZE, its count is not known here.
+            // `analyzed` is known only if the table was planned since the last ANALYZE.
             if growth.outdated_at.load(Ordering::Relaxed) != NO_PLAN {
                 let added = rows - growth.analyzed.load(Ordering::Relaxed);
                 growth.added.fetch_max(added, Ordering::Relaxed);
@@ -75,7 +78,7 @@ impl TableGrowth {
         });
     }
 
-    /// The relation has new statistics.
+    /// Called when the relation has new statistics.
     pub fn forget(&self, relation: Oid) {
         self.tables.write().remove(&relation);
         self.epoch.fetch_add(1, Ordering::Relaxed);
@@ -120,7 +123,7 @@ mod tests {
     const TABLE: Table = (20_000, TableId(100));
 
     #[test]
-    fn a_table_that_is_filled_row_by_row_outdates_its_plans_once_for_each_doubling() {
+    fn growth_invalidates_plans_once_per_doubling() {
         let growth = TableGrowth::default();
         for row in 0..4_096 {
             assert_eq!(growth.added_for_plan(TABLE, 0), row);
@@ -131,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_of_steady_length_outdates_no_plan() {
+    fn balanced_inserts_and_deletes_keep_plans() {
         let growth = TableGrowth::default();
         growth.added_for_plan(TABLE, 10);
         for _ in 0..1_000 {
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_tells_of_rows_that_others_wrote() {
+    fn full_scan_detects_growth_from_other_nodes() {
         let growth = TableGrowth::default();
         growth.note_scanned(TABLE, 1_000);
         assert_eq!(growth.added_for_plan(TABLE, 1_000), 0);

@@ -15,13 +15,13 @@ use types::{Datum, Oid, Row, SqlResult};
 use crate::errors;
 use crate::statistics::extended;
 
-/// Rows whose values are looked at, as PostgreSQL's default target of 100 asks for.
+/// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
 /// Most common values and histogram bounds kept per column.
 const TARGET: usize = 100;
 
-/// Whether a row is in a sample that leaves out all but one in 2^`halvings`. The choice looks random, so that rows that
-/// lie beside each other are sampled together as often as any others, but is the same each time.
+/// Whether a row belongs to a sample of one row in 2^`halvings`. The choice is deterministic but
+/// pseudo-random, so adjacent rows are sampled independently.
 fn is_sampled(row: u64, halvings: u32) -> bool {
     // Steele, Lea and Flood's SplitMix64.
     let mut mixed = row.wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -30,14 +30,15 @@ fn is_sampled(row: u64, halvings: u32) -> bool {
     (mixed ^ (mixed >> 31)).trailing_zeros() >= halvings
 }
 
-/// The first key of a table's rows and the end of them.
+/// The key range of a table's rows.
 pub fn rows_of(table: TableId) -> (Bytes, Bytes) {
     let start = prefix(table, PRIMARY_INDEX).to_vec();
     let end = prefix_end(&start).expect("not the last table");
     (start.into(), end.into())
 }
 
-/// All rows are counted; the sample is halved each time that it becomes too large.
+/// A sample of a table's rows. All rows are counted, and the sample is halved whenever it becomes
+/// too large.
 pub struct Sample {
     codec: RowCodec,
     rows: Vec<(u64, Row)>,
@@ -51,7 +52,7 @@ impl Sample {
         Sample { codec, rows: Vec::new(), seen: 0, bytes: 0, halvings: 0 }
     }
 
-    /// Takes in some rows; whether there are more.
+    /// Reads one batch of rows. Returns whether rows remain.
     pub fn read(&mut self, cursor: &mut dyn ScanCursor) -> SqlResult<bool> {
         let visited = cursor.visit(1_000, &mut |key, value| {
             if is_sampled(self.seen, self.halvings) {
@@ -68,7 +69,8 @@ impl Sample {
         Ok(visited.map_err(errors::from_read)?.more)
     }
 
-    /// Of one expression of a statistics object; `None` for an empty table.
+    /// Computes the statistics of one expression of a statistics object. Returns `None` for an
+    /// empty table.
     pub fn of_expression(
         &self,
         object: &ExtendedStatistics,
@@ -82,8 +84,8 @@ impl Sample {
             .then(|| extended::gather_expression(object, position, &rows, self.seen)))
     }
 
-    /// Of the columns, and of the groups of columns that CREATE STATISTICS has named. A group whose target is zero
-    /// stays as it was before.
+    /// Computes the column statistics and the extended statistics. A statistics object whose target
+    /// is zero keeps its values from `before`.
     pub fn statistics(
         &self,
         relation: &Relation,
@@ -98,7 +100,7 @@ impl Sample {
                 .find(|group| group.object == oid && group.expression().is_none())
                 .cloned()
         };
-        // Only a session can evaluate expressions.
+        // Expression statistics are carried over, because only a session can evaluate expressions.
         let earlier = before.iter().flat_map(|before| &before.groups);
         let of_expressions = earlier.filter(|group| {
             group.expression().is_some() && catalog.statistics(group.object).is_some()
@@ -106,8 +108,8 @@ impl Sample {
         let groups = catalog
             .extended_statistics()
             .filter(|statistics| statistics.table == relation.oid)
-            .filter_map(|asked| {
-                extended::gather(asked, relation, &rows, self.seen).or_else(|| kept(asked.oid))
+            .filter_map(|object| {
+                extended::gather(object, relation, &rows, self.seen).or_else(|| kept(object.oid))
             })
             .chain(of_expressions.cloned())
             .collect();
@@ -126,21 +128,22 @@ impl Sample {
     }
 }
 
-/// The average size of values, as they are stored.
+/// The average stored size of the values.
 fn average_width(values: &[&Datum]) -> f64 {
-    const LOOKED_AT: usize = 1_000;
-    let step = values.len().div_ceil(LOOKED_AT).max(1);
+    const MAXIMUM_VALUES: usize = 1_000;
+    let step = values.len().div_ceil(MAXIMUM_VALUES).max(1);
     let (mut bytes, mut count) = (Vec::new(), 0);
     for value in values.iter().step_by(step) {
         encoding::write_datum(value, &mut bytes);
         count += 1;
     }
-    // One byte names the kind.
+    // Excludes the type tag, which takes one byte.
     (bytes.len() as f64 / f64::from(count.max(1)) - 1.0).max(1.0).round()
 }
 
-/// As precise as the `real` that PostgreSQL keeps it in, so that estimates are rounded as there.
-fn stored(fraction: f64) -> f64 {
+/// Rounds to the precision of `real`, as PostgreSQL stores it, so that estimates round the same
+/// way.
+fn round_to_real(fraction: f64) -> f64 {
     f64::from(fraction as f32)
 }
 
@@ -152,7 +155,7 @@ fn column_statistics(
     let sampled = values.len().max(1) as f64;
     let mut present: Vec<&Datum> =
         values.iter().copied().filter(|value| !value.is_null()).collect();
-    let null_fraction = stored((values.len() - present.len()) as f64 / sampled);
+    let null_fraction = round_to_real((values.len() - present.len()) as f64 / sampled);
     let correlation = order_correlation(&present);
     present.sort_by(|a, b| types::compare::compare(a, b));
     let mut runs: Vec<(&Datum, usize)> = Vec::new();
@@ -199,14 +202,14 @@ fn column_statistics(
         distinct: if distinct_fraction > 0.1 { -distinct_fraction.min(1.0) } else { distinct },
         most_common: by_count
             .into_iter()
-            .map(|(value, count)| (value.clone(), stored(count as f64 / sampled)))
+            .map(|(value, count)| (value.clone(), round_to_real(count as f64 / sampled)))
             .collect(),
         histogram,
         correlation,
     }
 }
 
-/// How far values grow with the rows' order, −1 to 1, from neighbours only.
+/// The correlation of the values with row order, from −1 to 1, estimated from adjacent pairs.
 fn order_correlation(values: &[&Datum]) -> f64 {
     let mut sum = 0i64;
     for pair in values.windows(2) {
@@ -220,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_repeat_in_neighbouring_rows_are_not_taken_for_unique() {
+    fn n_distinct_detects_duplicates_in_adjacent_rows() {
         let total = 400_000u64;
         let sampled: Vec<Datum> = (0..total)
             .filter(|row| is_sampled(*row, 3))

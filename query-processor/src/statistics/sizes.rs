@@ -1,4 +1,5 @@
-//! Remembers the sizes of large tables for `pg_class`, and for `pg_database_size`, which monitoring tools call at every scrape.
+//! Caches the sizes of large tables for `pg_class`, and for `pg_database_size`, which monitoring
+//! tools call at every scrape.
 //!
 //! Measuring a table reads all of it. A slow measurement is reused for a hundred times as long as it took, so polling costs
 //! about 1% of a core per large table. Small tables are always measured.
@@ -12,11 +13,11 @@ use types::SqlResult;
 const SLOW: Duration = Duration::from_millis(100);
 const REUSE_FACTOR: u32 = 100;
 
-/// Estimates from this size on are reused, for so long.
+/// An estimate of at least `LARGE_BYTES` is cached for `ESTIMATE_LIFETIME`.
 const LARGE_BYTES: u64 = 1 << 20;
 const ESTIMATE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// A table, and one of its indexes or its rows.
+/// A table and an index number, or `None` for the table's rows.
 type Key = (TableId, Option<u16>);
 
 /// Sizes in bytes, and when they expire.
@@ -38,7 +39,8 @@ impl RecentSizes {
     }
 }
 
-/// The estimates behind `pg_class.relpages`. Each reads many rows, and every scan of `pg_class` asks for all of them.
+/// Caches the estimates for `pg_class.relpages`. Each estimate reads many rows, and every scan of
+/// `pg_class` needs all of them.
 #[derive(Default)]
 pub struct RecentEstimates(DashMap<Key, (u64, Instant)>);
 

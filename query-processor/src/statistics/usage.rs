@@ -14,14 +14,15 @@ use types::{Datum, Oid, Row};
 use super::database::{Counts, DatabaseCounters};
 use super::sizes::{RecentEstimates, RecentSizes};
 
-/// Statements that are told apart, as PostgreSQL's `pg_stat_statements.max`. When there are more, the rarest are forgotten.
+/// The most statements tracked, like `pg_stat_statements.max`. At this limit the least frequent are
+/// evicted.
 const MAXIMUM_STATEMENTS: usize = 5_000;
-/// Then so many of them.
-const FORGOTTEN_AT_ONCE: usize = MAXIMUM_STATEMENTS / 20;
-/// Longer texts are cut.
+/// The number of statements evicted at a time.
+const EVICTION_BATCH: usize = MAXIMUM_STATEMENTS / 20;
+/// Longer statement texts are truncated.
 const MAXIMUM_TEXT_BYTES: usize = 16 << 10;
 
-/// A statement as it is counted: who ran it where, and its text without constants.
+/// The key of a `pg_stat_statements` entry. The text has placeholders in place of constants.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Statement {
     pub user: Oid,
@@ -37,7 +38,7 @@ impl Statement {
     }
 }
 
-/// How often and how long; times in milliseconds.
+/// The call count, row count and execution times of a statement. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Times {
     calls: u64,
@@ -72,7 +73,7 @@ impl Times {
 pub struct Counters(Mutex<Times>);
 
 impl Counters {
-    /// It has run once more.
+    /// Records one execution.
     pub fn add(&self, took: Duration, rows: u64) {
         let millis = took.as_secs_f64() * 1_000.0;
         let (least, most, squares) = (millis, millis, millis * millis);
@@ -80,10 +81,10 @@ impl Counters {
     }
 }
 
-/// The use of a table, or of an index, for which nothing is written.
+/// The access counters of a table or an index. The write counters of an index stay zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelationUse {
-    /// Of a table: from one end to the other.
+    /// For a table, only sequential scans count.
     pub scans: u64,
     pub rows_read: u64,
     pub inserted: u64,
@@ -104,7 +105,7 @@ impl RelationUse {
     }
 }
 
-/// Everything that is counted.
+/// All cumulative statistics of a process.
 #[derive(Default)]
 pub struct Usage {
     statements: DashMap<Statement, Arc<Counters>>,
@@ -114,13 +115,14 @@ pub struct Usage {
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
     estimates: RecentEstimates,
-    /// Grows when statements are forgotten: who holds counters asks for them again.
+    /// Incremented when statements are removed. Callers that cache [`Counters`] must then look them
+    /// up again.
     epoch: AtomicU64,
-    forgotten: AtomicU64,
+    evicted: AtomicU64,
     reset_at: AtomicI64,
 }
 
-/// What was counted in another process.
+/// The counts that a query processor process sends to its node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Counted {
     statements: Vec<(Statement, Times)>,
@@ -154,46 +156,47 @@ impl Usage {
             return Arc::clone(&known);
         }
         if self.statements.len() >= MAXIMUM_STATEMENTS {
-            self.forget_rarest();
+            self.evict_least_frequent();
         }
         Arc::clone(&self.statements.entry(statement).or_default())
     }
 
-    fn forget_rarest(&self) {
+    fn evict_least_frequent(&self) {
         let calls = self.statements.iter().map(|one| one.value().0.lock().calls);
         let mut calls: Vec<u64> = calls.collect();
-        let place = FORGOTTEN_AT_ONCE.min(calls.len().saturating_sub(1));
+        let place = EVICTION_BATCH.min(calls.len().saturating_sub(1));
         let least = if calls.is_empty() { 0 } else { *calls.select_nth_unstable(place).1 };
         let before = self.statements.len();
-        // All that are rarer, then as many of the next as there have to be.
+        // Evicts all statements below the threshold, then as many at the threshold as needed.
         self.statements.retain(|_, counters| counters.0.lock().calls >= least);
-        let mut left = FORGOTTEN_AT_ONCE.saturating_sub(before - self.statements.len());
+        let mut left = EVICTION_BATCH.saturating_sub(before - self.statements.len());
         self.statements.retain(|_, counters| {
             let is_rare = left > 0 && counters.0.lock().calls == least;
             left -= usize::from(is_rare);
             !is_rare
         });
-        let forgotten = before.saturating_sub(self.statements.len());
-        self.forgotten.fetch_add(forgotten as u64, Ordering::Relaxed);
+        let evicted = before.saturating_sub(self.statements.len());
+        self.evicted.fetch_add(evicted as u64, Ordering::Relaxed);
         self.epoch.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A table or an index was used.
+    /// Adds to the counters of a table or an index.
     pub fn add(&self, relation: Oid, more: &RelationUse) {
         self.relations.entry(relation).or_default().add(more);
     }
 
-    /// Forgets statements of a user, of a database, of a number; 0 is all.
+    /// Implements `pg_stat_statements_reset`: removes the statements with this user, database and
+    /// query id. Zero matches all.
     pub fn forget_statements(&self, user: Oid, database: Oid, number: i64, now: i64) {
-        let is_meant = |statement: &Statement| {
+        let is_selected = |statement: &Statement| {
             (user == 0 || statement.user == user)
                 && (database == 0 || statement.database == database)
                 && (number == 0 || statement.number() == number)
         };
-        self.statements.retain(|statement, _| !is_meant(statement));
+        self.statements.retain(|statement, _| !is_selected(statement));
         self.epoch.fetch_add(1, Ordering::Relaxed);
         if (user, database, number) == (0, 0, 0) {
-            self.forgotten.store(0, Ordering::Relaxed);
+            self.evicted.store(0, Ordering::Relaxed);
             self.reset_at.store(now, Ordering::Relaxed);
         }
     }
@@ -218,7 +221,7 @@ impl Usage {
         Arc::clone(&self.databases.entry(database).or_default())
     }
 
-    /// What came since this was called last, for the node.
+    /// Returns and resets the counts since the last call, which the caller sends to the node.
     pub fn take(&self) -> Counted {
         let statements = self.statements.iter().filter_map(|one| {
             let times = std::mem::take(&mut *one.value().0.lock());
@@ -250,19 +253,19 @@ impl Usage {
         }
     }
 
-    /// Rows of the views made of this; `None` for others.
+    /// The rows of a statistics view, or `None` if `relation` is not such a view.
     pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
         Some(match relation {
             "pg_stat_statements" => {
                 let measured = self.statements.iter().filter_map(|one| {
                     let times = *one.value().0.lock();
-                    // The first call may still be under way.
+                    // An entry has no calls while its first execution is still running.
                     (times.calls > 0).then(|| row(one.key(), &times))
                 });
                 measured.collect()
             }
             "pg_stat_statements_info" => {
-                vec![vec![count(self.forgotten.load(Ordering::Relaxed)), time(&self.reset_at)]]
+                vec![vec![count(self.evicted.load(Ordering::Relaxed)), time(&self.reset_at)]]
             }
             "database_use" => {
                 let rows = self.databases.iter().map(|one| {
@@ -299,7 +302,8 @@ fn count(count: u64) -> Datum {
     Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// As PostgreSQL 16 has it, up to `rows`; planning is not measured apart.
+/// A row of `pg_stat_statements`, with PostgreSQL 16's columns up to `rows`. Planning time is not
+/// measured separately.
 fn row(statement: &Statement, times: &Times) -> Row {
     let mut row = vec![
         Datum::Oid(statement.user),
@@ -322,28 +326,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_that_differ_in_constants_are_one() {
+    fn statements_differing_in_constants_share_an_entry() {
         let usage = Usage::default();
         usage.counters(10, 5, "select 1").add(Duration::from_millis(2), 1);
         usage.counters(10, 5, "select 23").add(Duration::from_millis(4), 1);
         usage.counters(11, 5, "select 23").add(Duration::from_millis(4), 1);
         let rows = usage.rows("pg_stat_statements").expect("known");
         assert_eq!(rows.len(), 2);
-        let own = rows.iter().find(|row| matches!(row[0], Datum::Oid(10))).expect("there");
+        let own =
+            rows.iter().find(|row| matches!(row[0], Datum::Oid(10))).expect("a row of user 10");
         assert!(matches!(&own[4], Datum::Text(text) if **text == *"select $1"));
         let number = |at: usize| match own[at] {
             Datum::Int8(value) => value as f64,
             Datum::Float8(value) => value,
             _ => panic!("{:?}", own[at]),
         };
-        // calls, total, least, most, mean, deviation, rows
+        // calls, total, min, max, mean, standard deviation, rows
         assert_eq!([11, 12, 13, 14, 15, 16, 17].map(number), [2.0, 6.0, 2.0, 4.0, 3.0, 1.0, 2.0]);
         usage.forget_statements(11, 0, 0, 7);
         assert_eq!(usage.rows("pg_stat_statements").expect("known").len(), 1);
     }
 
     #[test]
-    fn what_another_process_has_counted_is_added_once() {
+    fn child_process_counts_are_merged_once() {
         let (child, node) = (Usage::default(), Usage::default());
         let counters = child.counters(10, 5, "select 1");
         for _ in 0..3 {
@@ -359,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rarest_are_forgotten() {
+    fn least_frequent_statements_are_evicted() {
         let usage = Usage::default();
         for number in 0..MAXIMUM_STATEMENTS {
             let counters = usage.counters(10, 5, &format!("select a{number}"));
@@ -369,7 +374,7 @@ mod tests {
         let epoch = usage.epoch();
         usage.counters(10, 5, "select b");
         assert!(usage.epoch() > epoch);
-        assert_eq!(usage.statements.len(), MAXIMUM_STATEMENTS - FORGOTTEN_AT_ONCE + 1);
+        assert_eq!(usage.statements.len(), MAXIMUM_STATEMENTS - EVICTION_BATCH + 1);
         assert!(usage.statements.iter().all(|one| one.key().text != "select a17"));
     }
 }

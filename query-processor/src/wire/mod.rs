@@ -36,7 +36,8 @@ impl Format {
     }
 }
 
-/// One format for each of `count` columns from the list a client sent: none is all text, one is for all.
+/// Expands a client's format codes to `count` formats. No codes means text, and a single code
+/// applies to all.
 pub fn expand_formats(codes: &[i16], count: usize, what: &str) -> SqlResult<Vec<Format>> {
     match codes {
         [] => Ok(vec![Format::Text; count]),
@@ -49,11 +50,11 @@ pub fn expand_formats(codes: &[i16], count: usize, what: &str) -> SqlResult<Vec<
     }
 }
 
-/// Encodes a message whose encoding cannot fail: all lengths are checked before.
+/// Appends a pgwire message. Callers check lengths beforehand, so encoding is not expected to fail.
 pub fn put(output: &mut BytesMut, message: &impl Message) {
     let before = output.len();
     if message.encode(output).is_err() {
-        // Longer than the codec allows: what was half written must not reach the client.
+        // The message is too long for the codec. A partial message must not reach the client.
         output.truncate(before);
     }
 }
@@ -80,7 +81,8 @@ pub fn message(
     }
 }
 
-/// Appends a message of a fixed head and C strings. Characters that the encoding lacks are replaced.
+/// Appends a message that consists of `head` followed by C strings. Characters that the client
+/// encoding lacks are replaced.
 fn strings(
     output: &mut BytesMut,
     kind: u8,
@@ -119,7 +121,7 @@ pub fn command_complete(output: &mut BytesMut, tag: &str) {
     output.put_u8(0);
 }
 
-/// The width of a type as RowDescription tells it; −1 is variable.
+/// The size of a type in RowDescription. −1 means variable length.
 fn type_size(oid: Oid) -> i16 {
     use types::oid::*;
     match oid {
@@ -136,7 +138,7 @@ fn type_size(oid: Oid) -> i16 {
     }
 }
 
-/// The columns as clients are told of them: a domain is the type under it.
+/// The columns as described to clients, with each domain replaced by its base type.
 pub fn client_columns(
     columns: &Arc<[OutputColumn]>,
     catalog: &catalog::Catalog,
@@ -171,7 +173,7 @@ pub fn row_description(
             output.put_i16(column.attribute);
             output.put_u32(column.ty.oid);
             output.put_i16(type_size(column.ty.oid));
-            // That of a row says which names its fields have, here only.
+            // A record's type modifier identifies its field names, and is internal to the server.
             let is_record = matches!(column.ty.oid, types::oid::RECORD | types::oid::RECORD_ARRAY);
             output.put_i32(if is_record { -1 } else { column.ty.modifier });
             output.put_i16(match formats.get(position).copied().unwrap_or_default() {
@@ -260,7 +262,7 @@ pub fn notice(output: &mut BytesMut, notice: &SqlError, charset: Charset) {
     strings(output, b'N', &[], &error_fields(notice, ""), charset);
 }
 
-/// What a client is told.
+/// The contents of a NotificationResponse message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     pub process_id: i32,

@@ -27,7 +27,7 @@ impl<'a> ValueCodec<'a> {
         ValueCodec { context, catalog, charset, scratch: String::new() }
     }
 
-    /// Appends a value behind its length. After an error the output is incomplete.
+    /// Appends a length-prefixed value. After an error the output is incomplete.
     pub fn write(
         &mut self,
         output: &mut BytesMut,
@@ -175,7 +175,7 @@ fn truncated() -> SqlError {
     SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, "insufficient data left in message")
 }
 
-/// The text form of a value; the commonest types without a detour.
+/// Appends the text form of a value, with a fast path for integers and text.
 pub fn write_text(
     out: &mut String,
     type_oid: Oid,

@@ -1,8 +1,10 @@
-//! Fills a new index through the [bulk path](crate::execution::bulk_load), as long as nobody writes its table.
+//! Fills a new index through the [bulk path](crate::execution::bulk_load), as long as its table is
+//! not written.
 //!
-//! The entries are those of one snapshot. Each commit checks that the table has not changed since the commit before, so every
-//! entry is right when it is committed, and writers maintain it from then on. After a conflict the row-by-row backfill
-//! starts, for which the entries that are there do no harm.
+//! The entries are computed from one snapshot. Each commit checks that the table has not changed
+//! since the previous commit, so every entry is correct when it is committed, and writers maintain
+//! it from then on. After a conflict the row-by-row backfill takes over, which tolerates the
+//! entries already written.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,10 +25,10 @@ use crate::services::Services;
 use crate::services::commit::acknowledgement::Acknowledgement;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// How often the scan commits its progress, which also finds out whether the table has changed.
+/// How often the scan commits its progress. That commit also detects a change to the table.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A chain of commits, each of which takes the one before as its snapshot.
+/// A chain of commits, each of which uses the previous commit's timestamp as its snapshot.
 struct Chain<'a> {
     services: &'a Services,
     relation: &'a Relation,
@@ -51,7 +53,8 @@ impl Chain<'_> {
     }
 }
 
-/// Returns the number of rows if the index is complete. Blocks.
+/// Returns the number of rows if the index is complete, and `None` if the row-by-row backfill must
+/// take over. Blocks.
 pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Option<u64>> {
     let Some((relation, position)) = index_of(&environment.catalog, &job) else { return Ok(None) };
     let (index, tau) = (&relation.indexes[position], environment.transaction.tau_start());
@@ -72,10 +75,11 @@ pub fn fill(environment: &Arc<StatementEnvironment>, job: Job) -> SqlResult<Opti
     };
     let mut writes = batches.next()?;
     while !writes.is_empty() {
-        // A writer whose snapshot lacks an entry must not commit the same key.
+        // For a unique index, a writer whose snapshot lacks an entry must conflict if it writes the
+        // same key.
         let class = index.unique.then_some(ConflictClass::Exclusive);
         writes.iter_mut().for_each(|write| write.class = class);
-        // Other nodes take over a job whose row does not change.
+        // Progress must advance, because other nodes take over a job whose record does not change.
         chain.job.rows += writes.len().div_ceil(2) as u64;
         let submitted = chain.submit(writes)?;
         writes = batches.next()?;

@@ -1,6 +1,7 @@
 //! Derives DDL from the descriptors before and after a commit. The journals do not hold the statements.
 //!
-//! A descriptor is compared as a whole with what the derived statements produce. Any other difference stops the script.
+//! Each new descriptor is compared with the result of the derived statements. If they differ, the
+//! script fails at that transaction.
 
 mod columns;
 mod relations;
@@ -35,7 +36,7 @@ enum Step {
     DropRoutine,
     DropType,
     DropSchema,
-    /// These three take away names that other objects of the commit get.
+    /// The three `Vacate` steps free names that the commit gives to other objects.
     VacatePart,
     VacateRelation,
     VacateSchema,
@@ -48,7 +49,7 @@ enum Step {
     CreateRoutine,
     CreateTable,
     AlterColumn,
-    /// The first after the rows.
+    /// The first step that runs after the row changes.
     Constrain,
     ForeignKey,
     CreateView,
@@ -56,9 +57,10 @@ enum Step {
 }
 
 pub struct Plan {
-    /// Why the commit cannot be replayed.
+    /// The reasons why the commit cannot be replayed.
     pub stops: Vec<String>,
-    /// Tables whose rows it replaces, and which the caller must compare with the old rows first.
+    /// Tables whose rows the commit replaces. The caller must first emit a check that they still
+    /// have the old rows.
     pub replaced: Vec<Oid>,
     pub before_rows: String,
     pub after_rows: String,
@@ -68,20 +70,21 @@ struct Planner<'a> {
     old: &'a Printer,
     new: &'a Printer,
     steps: BTreeMap<Step, String>,
-    /// Objects that may depend on each other, and so go in one statement.
+    /// Dropped objects, by step and kind. They may depend on each other, so each group is dropped
+    /// in one statement.
     dropped: BTreeMap<(Step, &'static str), Vec<String>>,
     truncated: Vec<&'a Relation>,
     replaced: Vec<Oid>,
     knows_old_rows: bool,
     /// Whether renames go through temporary names.
     reuses_names: bool,
-    /// Whether the commit certainly ran TRUNCATE on the present object.
+    /// Whether the commit certainly ran TRUNCATE on the current object.
     is_truncated: bool,
-    /// Whether the statements so far produce the present object exactly.
+    /// Whether the statements so far reproduce the current object exactly.
     is_exact: bool,
 }
 
-/// Other kinds of objects are given by their OID.
+/// The object's kind and name. `None` for the kinds that are reported by OID.
 fn name_of(object: &Descriptor) -> Option<String> {
     Some(match object {
         Descriptor::Database(database) => format!("database {}", database.name),
@@ -98,7 +101,7 @@ fn relation_of(object: &Option<Descriptor>) -> Option<&Relation> {
     if let Some(Descriptor::Relation(relation)) = object { Some(relation) } else { None }
 }
 
-/// The storage that a change gives to a table: by creating, truncating or rewriting it.
+/// The new storage id of a table that the change creates, truncates or rewrites.
 pub fn new_table(change: &Redefinition) -> Option<TableId> {
     let has_rows = |relation: &&Relation| {
         matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
@@ -115,8 +118,8 @@ pub fn restarts(change: &Redefinition, sequence: Oid) -> bool {
     generation(&change.before).zip(generation(&change.after)).is_some_and(|(old, new)| old != new)
 }
 
-/// Whether the rows have another form, which TRUNCATE alone cannot give them.
-fn has_new_form(before: &Relation, after: &Relation) -> bool {
+/// Whether the row format has changed, which implies a rewrite and not just a TRUNCATE.
+fn has_new_row_format(before: &Relation, after: &Relation) -> bool {
     let form = |table: &Relation| {
         let columns = table.columns.iter().map(|one| (one.type_oid, one.modifier, one.generated));
         let stored =
@@ -152,7 +155,7 @@ fn take_grants(object: &mut Descriptor) -> Vec<Grant> {
     effective
 }
 
-/// Grantee, grantor, privilege, and whether this is its grant option.
+/// Flattens grants into (grantee, grantor, privilege letter, is grant option).
 fn privileges(grants: &[Grant]) -> Vec<(Oid, Oid, char, bool)> {
     let mut all = Vec::new();
     for Grant { grantee, grantor, privileges, grantable } in grants {
@@ -176,7 +179,7 @@ fn actions(change: &Redefinition, after: &Descriptor) -> Vec<&'static str> {
         actions.push(match change.is_truncated {
             _ if after.kind == RelationKind::MaterializedView => "refresh",
             Some(true) => "truncate",
-            None if !has_new_form(before, after) => "truncate_or_rewrite",
+            None if !has_new_row_format(before, after) => "truncate_or_rewrite",
             Some(false) | None => "rewrite",
         });
         before.table_id = after.table_id;
@@ -236,7 +239,7 @@ pub fn plan<'a>(
         if planner.is_exact {
             planner.object(change.before.as_ref(), change.after.as_ref())?;
         } else if has_database {
-            // The error about its database covers it.
+            // The error for the changed database already covers this object.
             continue;
         }
         if !planner.is_exact {
@@ -276,7 +279,7 @@ impl<'a> Planner<'a> {
 
     fn finish(mut self, stops: Vec<String>) -> Plan {
         for ((step, kind), names) in std::mem::take(&mut self.dropped) {
-            // A sequence may have gone with its column.
+            // A sequence may already have been dropped with its column.
             let optional = if step == Step::DropSequence { "IF EXISTS " } else { "" };
             self.add(step, format!("DROP {kind} {optional}{}", list(names)));
         }
@@ -332,7 +335,7 @@ impl<'a> Planner<'a> {
             Descriptor::Schema(one) => (Step::DropSchema, "SCHEMA", quote_identifier(&one.name)),
             Descriptor::Type(one) => (Step::DropType, "TYPE", old.name(one.schema, &one.name)),
             Descriptor::Routine(one) => (Step::DropRoutine, "ROUTINE", signature(old, one)?),
-            // It goes with its table.
+            // Policies are dropped with their table.
             Descriptor::RowSecurity(one) if self.new.catalog.relation(one.table).is_none() => {
                 return Ok(());
             }
@@ -352,7 +355,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// `column` is empty, or a name in parentheses. `owners` are the old one and the new one, which inherits its entries.
+    /// Emits GRANT and REVOKE for the difference. `column` is empty, or a name in parentheses.
+    /// `owners` is the old owner and the new owner, who inherits the old owner's ACL entries.
     fn grants(
         &mut self,
         (object, column): (&str, &str),
@@ -369,7 +373,7 @@ impl<'a> Planner<'a> {
         let granted = after.iter().filter(|one| !before.contains(one)).map(|one| (one, true));
         for (&(grantee, grantor, letter, is_option), is_granted) in revoked.chain(granted) {
             let word = PRIVILEGES.iter().find(|(known, _)| *known == letter);
-            // A superuser grants as the owner.
+            // The script runs as a superuser, whose grants record the owner as grantor.
             self.require(grantor == owners.1 && word.is_some());
             let (word, role) = (word.map_or("", |(_, word)| word), self.new.role(grantee));
             let what = format!("{word}{column} ON {object}");
@@ -383,14 +387,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The role that runs the script creates the object, so its default privileges apply. Which role that is, is unknown.
-    /// `kind` is that of `pg_default_acl`. Must precede the object's [`Planner::grants`].
+    /// Revokes all default privileges that a new object may get. They depend on the role that runs
+    /// the script, which is unknown. `kind` is the object type in `pg_default_acl`. Must precede
+    /// the object's [`Planner::grants`].
     fn revoke_defaults(&mut self, kind: char, object: &str, owner: Oid) {
         let new = self.new;
         let defaults = new.catalog.roles().flat_map(|role| &role.default_privileges);
         let grants = defaults.filter(|one| one.kind == kind).flat_map(|one| &one.grants);
         let mut grantees: BTreeSet<Oid> = grants.map(|grant| grant.grantee).collect();
-        // These have their privileges without any default.
+        // The owner, and PUBLIC for a function, have their privileges regardless of default
+        // privileges.
         grantees.retain(|&role| role != owner && (kind, role) != ('f', 0));
         if !grantees.is_empty() {
             let roles = list(grantees.into_iter().map(|role| new.role(role)));
@@ -451,7 +457,7 @@ impl<'a> Planner<'a> {
             (&before.name, before.schema, &before.grants)
                 == (&after.name, after.schema, &after.grants),
         );
-        // From the last to the first, so that the next label exists.
+        // In reverse order, so that the label named by BEFORE already exists.
         for (position, (label, place)) in new.iter().enumerate().rev() {
             let change = match (old.iter().find(|one| one.1 == *place), new.get(position + 1)) {
                 (Some((known, _)), _) if known == label => continue,
@@ -475,7 +481,7 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let definition = self.new.call("pg_get_functiondef", &[Datum::Oid(after.oid)])?;
-        // As a constant, the body is safe from psql's own parser.
+        // Inside a string constant, the body is not interpreted by psql.
         let execute = format!("BEGIN EXECUTE {}; END", literal(&definition));
         self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
         let object = format!("ROUTINE {}", signature(self.new, after)?);

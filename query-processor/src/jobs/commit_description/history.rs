@@ -23,9 +23,10 @@ pub struct Redefinition {
     pub database: Oid,
     pub before: Option<Descriptor>,
     pub after: Option<Descriptor>,
-    /// Otherwise `before` means nothing.
+    /// Whether the previous descriptor is known. If not, `before` is meaningless.
     pub is_known: bool,
-    /// Whether the commit ran TRUNCATE on it. A commit from before cluster version 3 does not say.
+    /// Whether the commit ran TRUNCATE on the relation. `None` before cluster version 3, which
+    /// added the marker.
     pub is_truncated: Option<bool>,
 }
 
@@ -35,7 +36,8 @@ pub struct History {
     pub catalogs: Catalogs,
     /// The descriptors that the lost commits write, as they were at the fork.
     at_fork: BTreeMap<Bytes, Option<Bytes>>,
-    /// Those whose present value is unknown. Their next value stands in for it.
+    /// The keys of descriptors whose current value is unknown. The next written value is used in
+    /// its place.
     unknown: HashSet<Bytes>,
     /// The tables that the lost commits define.
     defined_tables: HashSet<TableId>,
@@ -57,7 +59,7 @@ impl History {
         }
         for DecidedWrite { key, value } in descriptor_writes(commit) {
             if !self.at_fork.contains_key(key) {
-                // A copy does not keep the journal's whole buffer alive.
+                // Copied, so that the key does not keep the journal's whole buffer alive.
                 let key = Bytes::copy_from_slice(key);
                 self.at_fork.insert(key.clone(), value.as_deref().map(Bytes::copy_from_slice));
                 self.unknown.insert(key);
@@ -69,15 +71,21 @@ impl History {
         }
     }
 
-    /// Loads the catalogs of the fork: from storage if that `is_kept`, and otherwise by undoing the surveyed commits.
-    pub fn rewind(&mut self, services: &Services, fork: Timestamp, is_kept: bool) -> SqlResult<()> {
-        let tau = if is_kept { fork } else { services.storage.watermark() };
+    /// Loads the catalogs at the fork: from storage if it still has that snapshot (`is_retained`),
+    /// and otherwise by undoing the surveyed commits.
+    pub fn rewind(
+        &mut self,
+        services: &Services,
+        fork: Timestamp,
+        is_retained: bool,
+    ) -> SqlResult<()> {
+        let tau = if is_retained { fork } else { services.storage.watermark() };
         let _pin = services.storage.pin_snapshot(tau);
         let rows =
             services.rows_with_prefix(prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX).to_vec(), tau)?;
         self.rows = rows.into_iter().map(|row| (row.key, row.value)).collect();
         let at_fork = std::mem::take(&mut self.at_fork);
-        match is_kept {
+        match is_retained {
             true => self.unknown.clear(),
             false => at_fork.into_iter().for_each(|(key, value)| drop(self.set(key, value))),
         }
@@ -147,7 +155,7 @@ impl History {
         Ok(changes)
     }
 
-    /// Whether these are certainly the catalogs of their time.
+    /// Whether every descriptor in the current catalogs is known.
     pub fn is_exact(&self) -> bool {
         self.unknown.is_empty()
     }

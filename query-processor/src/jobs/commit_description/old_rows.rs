@@ -15,15 +15,16 @@ use types::SqlResult;
 use super::spool::{Extent, Spool};
 use crate::services::Services;
 
-/// Rows without a primary key whose last lost version is remembered.
+/// The limit on the size of `OldRows::remembered`.
 const MAXIMUM_REMEMBERED: usize = 900_000;
-/// A row id starts with its node's time, which is less than this ahead of the commit's.
+/// A row id starts with its node's clock reading, which is at most this far ahead of the commit
+/// timestamp.
 const CLOCK_MARGIN_NANOS: u64 = 5_000_000_000;
 
 pub enum OldRow {
     Absent,
     Known(Bytes),
-    /// If there was one, the new primary has it under the same key.
+    /// The old row is unknown. If it existed, the new primary has it under the same key.
     UnderSameKey,
     Unknown,
 }
@@ -33,7 +34,8 @@ pub struct OldRows {
     fork: Timestamp,
     /// Set if storage still has all versions since the fork.
     pin: Option<SnapshotPin>,
-    /// Otherwise, the rows without a primary key that lost commits wrote. A replay gives them other keys.
+    /// Without a pin: the last lost version of each row that has no primary key. A replay gives
+    /// such rows new keys.
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,
@@ -70,7 +72,7 @@ impl OldRows {
         })
     }
 
-    /// Notes a write to a table without a primary key.
+    /// Records a write to a table without a primary key.
     pub fn written(&mut self, key: &[u8], row: Option<&[u8]>) -> SqlResult<()> {
         self.remembered.remove(key);
         let Some(row) = row.filter(|_| !self.storage_has_fork()) else { return Ok(()) };
@@ -82,7 +84,7 @@ impl OldRows {
         Ok(())
     }
 
-    /// Notes an increment of the row `old` of a table without a primary key.
+    /// Records a delta to the row `old` of a table without a primary key.
     pub fn incremented(&mut self, key: &[u8], old: &[u8], deltas: &[Delta]) -> SqlResult<()> {
         let row = add_to_columns(old, deltas.iter().map(|delta| (delta.column, delta.amount)))?;
         self.written(key, Some(&row[..]))

@@ -27,7 +27,8 @@ pub struct Printer {
     _session: SystemSession,
 }
 
-/// A string constant on one line, which means the same under any `standard_conforming_strings`.
+/// A string constant that has the same meaning under either value of `standard_conforming_strings`.
+/// Unlike `quote_literal`, it escapes line breaks.
 pub fn literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     if !text.contains(['\\', '\n', '\r']) {
@@ -52,7 +53,7 @@ impl Printer {
         Ok(Printer { catalog: catalog.clone(), database, environment, _session: session })
     }
 
-    /// The path under which the printed names resolve.
+    /// The `search_path` under which the printed names resolve.
     pub fn search_path(&self) -> String {
         let path = EvalContext::search_path(&*self.environment, false);
         list(path.iter().map(|schema| quote_identifier(schema)).chain(["pg_temp".to_owned()]))
@@ -116,7 +117,8 @@ impl Printer {
             .collect()
     }
 
-    /// The primary key's columns. They are taken from `row` if there is one, because a key may hold only an equal value.
+    /// The primary key's columns. They are taken from `row` if given, because key encoding may
+    /// normalize a value.
     pub fn key<'r>(
         &self,
         relation: &'r Relation,

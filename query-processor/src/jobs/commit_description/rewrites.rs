@@ -1,5 +1,6 @@
-//! Guards the replay of a table rewrite. Its expressions are unknown, so its rows replace all rows of the table, and what only
-//! the new primary has must not vanish by that.
+//! Guards the replay of a table rewrite. The rewrite's expressions are unknown, so the replay
+//! replaces all rows of the table. The guards make it fail if that would discard changes made on
+//! the new primary.
 
 use std::sync::Arc;
 
@@ -76,11 +77,13 @@ fn key_columns(table: &Relation) -> Vec<&Column> {
     columns.collect()
 }
 
-/// For an export that no longer knows the old rows: statements before the replacement, and statements after it that fail if it
-/// has changed a key or a value. Only the rows are counted in a table that has no key, or whose key changes its form.
+/// The guard for when the old rows are no longer known. Returns statements to run before the
+/// replacement, and statements to run after it that fail if a key or a value has changed. If the
+/// table has no primary key, or the key's columns or types change, the key check compares only row
+/// counts.
 ///
-/// A changed value is either the rewrite's own work or a write of the new primary. Only the operator can tell, and so may
-/// waive that comparison.
+/// A changed value comes either from the rewrite itself or from a write on the new primary. Only
+/// the operator can tell which, so `replay.overwrite` disables the value check.
 pub fn check_unchanged(
     (old, before): (&Printer, &Relation),
     (new, after): (&Printer, &Relation),
@@ -106,18 +109,19 @@ pub fn check_unchanged(
     });
     let (note_values, values_differ) = compare("values", kept.unzip());
     let is_guarded = "current_setting('replay.overwrite', true) IS DISTINCT FROM 'on'";
-    let doubt = format!(
+    let values_message = format!(
         "a rewrite of {name} has other values than the rows here, which may have been updated since the failover; run the \
          original statements instead of this transaction, or add SET LOCAL replay.overwrite = on to it"
     );
     (
         format!("{}{note_keys}{note_values}", lock(&old_name)),
         fail_if(&keys_differ, &message(&name))
-            + &fail_if(&format!("{is_guarded} AND {values_differ}"), &doubt),
+            + &fail_if(&format!("{is_guarded} AND {values_differ}"), &values_message),
     )
 }
 
-/// Under READ COMMITTED, a row that is written after the comparison would be deleted unseen.
+/// Locks the table. Otherwise, under READ COMMITTED, a row written after the comparison would be
+/// deleted unchecked.
 fn lock(table: &str) -> String {
     format!("LOCK TABLE ONLY {table};\n")
 }

@@ -95,7 +95,7 @@ pub fn describe(
     }))
 }
 
-/// Describes a row that replaced none.
+/// Describes a bulk-loaded row, which has no previous version.
 pub fn loaded(
     (printer, relation): (&Printer, &Arc<Relation>),
     stored: &StoredRow,

@@ -15,15 +15,16 @@ use super::spool::{Extent, Spool};
 
 pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then run psql -X -f on the new primary as a superuser.\n\
                           \\set ON_ERROR_STOP on\n";
-/// Values are printed, and so must be read and compared, under these.
+/// The settings under which values were printed. The script must read and compare them under the
+/// same settings.
 const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
     SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
     SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off;";
-/// A statement ends at this many rows, or after this size.
+/// The limits on the rows and bytes of one statement.
 const STATEMENT_ROWS: usize = 500;
 const STATEMENT_BYTES: usize = 1 << 20;
 
-/// How a statement finds one row.
+/// How a statement identifies one row.
 pub enum Target<'a> {
     Key(&'a Fields<'a>),
     /// Any row with these values.
@@ -45,7 +46,8 @@ pub fn fail_if(condition: &str, message: &str) -> String {
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
 }
 
-/// The statements that turn off, and on again, the triggers that `session_replication_role` leaves on.
+/// The statements that disable and re-enable the triggers that fire even under
+/// `session_replication_role = replica`.
 pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     let (mut off, mut on) = (String::new(), String::new());
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
@@ -57,8 +59,9 @@ pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     (off, on)
 }
 
-/// An expression for columns of the row `t` as one string. Not every type has an equality operator, and equal values may
-/// differ, as 1.0 and 1.00 do.
+/// An expression that concatenates columns of the row `t` into one string, the row's *image*. Rows
+/// are compared by image because not every type has an equality operator, and equal values such as
+/// 1.0 and 1.00 may differ.
 pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) -> String {
     let values = list(columns.map(|column| {
         format!("pg_catalog.format('%L', t.{}) COLLATE \"C\"", quote_identifier(&column.name))
@@ -66,7 +69,7 @@ pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) 
     format!("pg_catalog.array_to_string(ARRAY[{values}]::text[], ',')")
 }
 
-/// The value of that expression.
+/// The value of [`image_expression`] for `row`.
 pub fn image_text(row: &Fields<'_>) -> String {
     let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
     Vec::from_iter(values).join(",")
@@ -83,9 +86,9 @@ fn key_condition(key: &Fields<'_>) -> String {
     Vec::from_iter(parts).join(" AND ")
 }
 
-/// What the rows of one statement have in common.
+/// The statement template that the rows of one batch share.
 #[derive(PartialEq)]
-enum Form {
+enum Template {
     /// The items go between `head` and `tail`.
     Joined { head: String, separator: &'static str, tail: &'static str },
     /// The items are values of this expression.
@@ -93,7 +96,7 @@ enum Form {
 }
 
 struct Batch {
-    form: Form,
+    template: Template,
     switches: (String, String),
     items: Vec<String>,
     bytes: usize,
@@ -101,16 +104,17 @@ struct Batch {
 
 impl Batch {
     fn statement(self) -> String {
-        let statement = match &self.form {
-            Form::Joined { head, separator, tail } => {
+        let statement = match &self.template {
+            Template::Joined { head, separator, tail } => {
                 format!("{head}{}{tail};\n", self.items.join(separator))
             }
-            Form::DeleteByImage { table, image } => {
+            Template::DeleteByImage { table, image } => {
                 let mut counts = BTreeMap::<&String, usize>::new();
                 self.items.iter().for_each(|item| *counts.entry(item).or_default() += 1);
                 let wanted = list(counts.iter().map(|(item, count)| format!("({item}, {count})")));
                 let missing = literal(&format!("cannot replay: an old row of {table} is missing"));
-                // The newest of equal rows goes first, because a later statement may name an older one by its ctid.
+                // Among equal rows the newest is deleted first, because a later statement may refer
+                // to an older one by its ctid.
                 block(&format!(
                     "#variable_conflict use_column DECLARE deleted bigint; BEGIN \
                      DELETE FROM ONLY {table} WHERE ctid IN (SELECT m.id FROM (\
@@ -126,18 +130,21 @@ impl Batch {
     }
 }
 
-/// Adds a row to the open batch, and returns the statement of the previous rows if it does not fit.
+/// Adds a row to the open batch. If the row needs a new batch, returns the statement of the
+/// previous one.
 fn add(
     open: &mut Option<Batch>,
     (table, relation): (&str, &Relation),
-    form: Form,
+    template: Template,
     item: String,
 ) -> Option<String> {
     let full = open.take_if(|batch| {
-        batch.form != form || batch.items.len() >= STATEMENT_ROWS || batch.bytes >= STATEMENT_BYTES
+        batch.template != template
+            || batch.items.len() >= STATEMENT_ROWS
+            || batch.bytes >= STATEMENT_BYTES
     });
     let batch = open.get_or_insert_with(|| Batch {
-        form,
+        template,
         switches: trigger_switches(table, relation),
         items: Vec::new(),
         bytes: 0,
@@ -147,7 +154,7 @@ fn add(
     full.map(Batch::statement)
 }
 
-/// What lasts from one transaction to the next.
+/// The script's state across transactions.
 pub struct Script {
     database: Option<String>,
     inserts: Spool,
@@ -158,7 +165,7 @@ impl Script {
         Ok(Script { database: None, inserts: Spool::new(folder)? })
     }
 
-    /// Nothing is written for a transaction without statements.
+    /// Begins a transaction. Nothing is written if it has no statements.
     pub fn transaction<'a>(&'a mut self, title: &'a str, output: &'a mut dyn Write) -> Replay<'a> {
         let (deletes, inserts, spooled, stops) = Default::default();
         Replay { script: self, output, title, is_open: false, deletes, inserts, spooled, stops }
@@ -173,7 +180,7 @@ pub struct Replay<'a> {
     is_open: bool,
     deletes: Option<Batch>,
     inserts: Option<Batch>,
-    /// Full batches of inserts, which wait for the last delete.
+    /// Full batches of inserts, which are written after the last delete.
     spooled: Vec<Extent>,
     stops: Vec<String>,
 }
@@ -188,11 +195,11 @@ impl Replay<'_> {
         if self.script.database.as_ref() != Some(database) {
             self.commit()?;
             self.script.database = Some(database.clone());
-            // The name is quoted for libpq, and that again for psql.
+            // The name is quoted for libpq, and the result is quoted for psql.
             let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
             let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
             let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // psql then also reads it as an identifier.
+            // psql also parses the argument as an identifier.
             let quoted = quoted.replace('"', r#""""""#);
             self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
             self.write("SET client_encoding = 'UTF8';\n")?;
@@ -206,7 +213,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Writes complete statements, after those of the rows so far.
+    /// Flushes the buffered rows, then writes complete statements.
     pub fn statements(&mut self, printer: &Printer, text: &str) -> SqlResult<()> {
         self.enter(printer)?;
         self.flush_rows()?;
@@ -231,18 +238,19 @@ impl Replay<'_> {
     ) -> SqlResult<()> {
         self.enter(printer)?;
         let table = printer.relation(relation);
-        let joined = |condition: &str, separator, tail| Form::Joined {
+        let joined = |condition: &str, separator, tail| Template::Joined {
             head: format!("DELETE FROM ONLY {table} WHERE {condition}"),
             separator,
             tail,
         };
-        let (form, item) = match row {
+        let (template, item) = match row {
             Target::Key(key) => match &key[..] {
                 [(column, value)] => {
                     let head = format!("{} IN (", quote_identifier(&column.name));
                     (joined(&head, ", ", ")"), nullable(value.as_deref()))
                 }
-                // One statement for each row is certain to use the whole key.
+                // For a composite key, one statement per row ensures that the lookup uses the whole
+                // key.
                 _ => {
                     let (off, on) = trigger_switches(&table, relation);
                     let condition = key_condition(key);
@@ -253,10 +261,10 @@ impl Replay<'_> {
             Target::Ctid(ctid) => (joined("ctid::text IN (", ", ", ")"), literal(ctid)),
             Target::Values(row) => {
                 let (image, item) = image(row);
-                (Form::DeleteByImage { table: table.clone(), image }, item)
+                (Template::DeleteByImage { table: table.clone(), image }, item)
             }
         };
-        let full = add(&mut self.deletes, (&table, relation), form, item);
+        let full = add(&mut self.deletes, (&table, relation), template, item);
         full.map_or(Ok(()), |statement| self.write(&statement))
     }
 
@@ -278,8 +286,8 @@ impl Replay<'_> {
                 format!("  ({})", list(given().map(|(_, value)| nullable(value.as_deref())))),
             ),
         };
-        let form = Form::Joined { head, separator, tail: "" };
-        if let Some(statement) = add(&mut self.inserts, (&table, relation), form, item) {
+        let template = Template::Joined { head, separator, tail: "" };
+        if let Some(statement) = add(&mut self.inserts, (&table, relation), template, item) {
             self.spooled.push(self.script.inserts.put(statement.as_bytes())?);
         }
         Ok(())
@@ -316,7 +324,8 @@ impl Replay<'_> {
         self.statements(printer, &format!("{off}{update}{on}"))
     }
 
-    /// Ends a set of writes in which no key occurs twice.
+    /// Writes the buffered deletes, then the inserts. No row may be written twice between two
+    /// calls.
     pub fn flush_rows(&mut self) -> SqlResult<()> {
         if let Some(batch) = self.deletes.take() {
             self.write(&batch.statement())?;

@@ -1,4 +1,4 @@
-//! A temporary file for rows that the export needs later than it reads them.
+//! A temporary file for rows that the export reads before it can describe them.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use protocol::transaction::DecidedWrite;
 use spill::{FileOwner, TemporaryFile};
 use types::{SqlError, SqlResult, sqlstate};
 
-/// A place in a [`Spool`].
+/// A byte range in a [`Spool`].
 #[derive(Clone, Copy)]
 pub struct Extent {
     offset: u64,
@@ -48,7 +48,7 @@ impl Spool {
         })
     }
 
-    /// Reuses the space of all extents.
+    /// Invalidates all extents, so that their space is reused.
     pub fn clear(&mut self) {
         self.end = 0;
     }

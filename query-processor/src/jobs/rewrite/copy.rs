@@ -20,13 +20,14 @@ use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::while_rewriting;
 use crate::services::commit::submit::{new_commit_id, request_at};
 
-/// A step that writes no rows can take more of them.
+/// The batch size for steps that only encode rows for the sorter. They write no rows, so it can be
+/// larger.
 const SORT_STEP_ROWS: Threshold = Threshold::new(20_000, 1..=64);
 
 impl Rewrite<'_> {
     pub(super) async fn copy(&mut self) -> Result<(), Stop> {
-        let target = self.begin_with_new_table().await?.target(self.forms.new.oid)?;
-        let mut start = rows_of(self.forms.old.table_id).0;
+        let target = self.begin_with_new_table().await?.target(self.definitions.new.oid)?;
+        let mut start = rows_of(self.definitions.old.table_id).0;
         if !RowCopier::can_encode(&target) {
             while let Some(after) = self.read(&mut start, STEP_ROWS).await? {
                 let rows = after.len() as u64;
@@ -48,12 +49,12 @@ impl Rewrite<'_> {
         self.load(sorter).await
     }
 
-    /// The next old rows from `start` on, which moves behind them; `None` at the end.
+    /// Reads the next batch of old rows and advances `start` past them. Returns `None` at the end.
     async fn read(&self, start: &mut Bytes, rows: Threshold) -> Result<Option<Pairs>, Stop> {
         let request = ScanRequest {
             start: start.clone(),
-            end: rows_of(self.forms.old.table_id).1,
-            tau: self.reached,
+            end: rows_of(self.definitions.old.table_id).1,
+            tau: self.copied_until,
             direction: Direction::Ascending,
             filter: None,
             limit: Some(rows.after(self.job.rows as usize) as u64),
@@ -78,7 +79,7 @@ impl Rewrite<'_> {
     /// Commits each batch while the next one is merged.
     async fn load(&mut self, sorter: PairSorter) -> Result<(), Stop> {
         let system = self.system;
-        let (services, new) = (Arc::clone(&system.services), Arc::clone(&self.forms.new));
+        let (services, new) = (Arc::clone(&system.services), Arc::clone(&self.definitions.new));
         let next = |mut batches: Batches| Ok((batches.next()?, batches));
         let (mut writes, mut batches) =
             system.run(move || next(Batches::new(&services, &new, sorter)?)).await?;
@@ -90,14 +91,14 @@ impl Rewrite<'_> {
         }
         let environment = self.begin_with_new_table().await?;
         match system.run(move || batches.duplicate(&environment)).await? {
-            Some(error) => Err(while_rewriting(&self.forms.new, error).into()),
+            Some(error) => Err(while_rewriting(&self.definitions.new, error).into()),
             None => Ok(()),
         }
     }
 
     async fn commit_batch(&mut self, writes: Vec<Write>) -> Result<(), Stop> {
         let pairs_per_row =
-            self.forms.new.indexes.iter().filter(|index| !index.primary).count() + 1;
+            self.definitions.new.indexes.iter().filter(|index| !index.primary).count() + 1;
         let progress = writes.len().div_ceil(2 * pairs_per_row) as u64;
         let after = Job { rows: self.job.rows + progress, ..self.job.clone() };
         loop {

@@ -14,16 +14,16 @@ use crate::execution::environment::StatementEnvironment;
 /// Keys with their values.
 pub type Pairs = Vec<(Bytes, Bytes)>;
 
-/// Rows are given in their old form.
+/// The rows are in the old table's format.
 pub enum Step {
-    /// Takes rows out of the new table, and puts others in.
+    /// Removes the rows `before` from the new table, and inserts the rows `after`.
     Replace { before: Pairs, after: Pairs },
-    /// Makes the pairs of the new table and its indexes without writing them.
+    /// Encodes the key-value pairs of the new table and its indexes without writing them.
     Encode(Pairs),
 }
 
-/// The two forms of a table.
-pub struct Forms {
+/// A table's definitions before and after the rewrite.
+pub struct Definitions {
     pub old: Arc<Relation>,
     pub new: Arc<Relation>,
     /// See [`Conversion::new`].
@@ -49,14 +49,15 @@ impl Encoded {
 }
 
 impl Step {
-    /// `environment` has the new definition. Blocks.
+    /// `environment` must see the new definition. Blocks.
     pub fn run(
         &self,
         environment: &Arc<StatementEnvironment>,
-        forms: &Forms,
+        definitions: &Definitions,
     ) -> SqlResult<Encoded> {
-        let conversion = Conversion::new(environment, &forms.old, &forms.new, &forms.columns)?;
-        let target = environment.target(forms.new.oid)?;
+        let conversion =
+            Conversion::new(environment, &definitions.old, &definitions.new, &definitions.columns)?;
+        let target = environment.target(definitions.new.oid)?;
         let copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
         let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
             rows.iter().map(|(key, row)| conversion.convert(key, row, environment)).collect()

@@ -18,7 +18,7 @@ pub fn is_identity(column: &Column) -> bool {
     matches!(column.generated, Generated::IdentityAlways | Generated::IdentityByDefault)
 }
 
-/// The column as [`Planner::column_definition`] makes it.
+/// The column that the text of [`Planner::column_definition`] creates.
 pub fn as_defined(column: &Column) -> Column {
     Column {
         not_null: is_identity(column),
@@ -70,7 +70,8 @@ impl Planner<'_> {
         Ok(text)
     }
 
-    /// `is_emptied` says that the table has no rows while its columns change.
+    /// Emits the DDL for all column changes. `is_emptied` means that the table has no rows while
+    /// they run.
     pub(super) fn columns(
         &mut self,
         before: &Relation,
@@ -89,7 +90,7 @@ impl Planner<'_> {
                 (None, false) => {
                     let (mut text, mut added) =
                         (self.column_definition(after, new)?, as_defined(new));
-                    // The value of the existing rows need not be that of the present default.
+                    // The value for existing rows may differ from the column's current default.
                     if let Some(bytes) =
                         new.missing.as_ref().filter(|_| new.generated == Generated::No)
                     {

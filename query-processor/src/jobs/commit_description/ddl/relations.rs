@@ -32,7 +32,8 @@ fn index_of(constraint: &Constraint) -> Option<Oid> {
     }
 }
 
-/// An index that is built online takes effect in the commit that makes it valid.
+/// The constraints in effect. One whose index is built online takes effect in the commit that makes
+/// the index valid.
 fn constraints(table: &Relation) -> impl Iterator<Item = &Constraint> {
     table.constraints.iter().filter(|constraint| {
         let index = index_of(constraint).and_then(|index| table.index_by_oid(index));
@@ -48,7 +49,8 @@ fn plain_indexes(table: &Relation) -> impl Iterator<Item = &Index> {
     })
 }
 
-/// Statements about its columns and constraints reach other tables too, or are reserved for its parent.
+/// Whether the table has a parent or children. DDL on its columns and constraints then affects
+/// other tables too, or is allowed only on the parent.
 fn is_in_hierarchy(table: &Relation) -> bool {
     table.partition.is_some()
         || !table.partitions.is_empty()
@@ -56,7 +58,7 @@ fn is_in_hierarchy(table: &Relation) -> bool {
         || table.inheritance.had_children
 }
 
-/// The relation with nothing that a separate statement or clause adds.
+/// The relation without the properties that need a separate statement or clause.
 fn plain(relation: &Relation) -> Relation {
     Relation {
         grants: None,
@@ -74,18 +76,19 @@ fn plain(relation: &Relation) -> Relation {
 
 impl<'a> Planner<'a> {
     pub(super) fn create_relation(&mut self, after: &Relation) -> SqlResult<()> {
-        let (name, mut made) = (self.new.relation(after), plain(after));
+        let (name, mut created) = (self.new.relation(after), plain(after));
         let (kind, word) =
             if after.sequence.is_some() { ('S', "SEQUENCE") } else { ('r', "TABLE") };
         self.revoke_defaults(kind, &format!("{word} {name}"), after.owner);
-        let step = match (after.kind, &mut made.sequence) {
+        let step = match (after.kind, &mut created.sequence) {
             (RelationKind::Table, _) => {
-                self.create_table(after, &mut made)?;
+                self.create_table(after, &mut created)?;
                 Step::CreateTable
             }
             (RelationKind::View, _) => {
                 self.view(after, "CREATE");
-                made.columns
+                created
+                    .columns
                     .iter_mut()
                     .for_each(|one| (one.grants, one.comment, one.default) = (None, None, None));
                 Step::CreateView
@@ -95,7 +98,7 @@ impl<'a> Planner<'a> {
                     self.new.catalog.relation(table)?.column_by_number(column)
                 });
                 if owner.is_some_and(is_identity) {
-                    return self.differences(&made, after);
+                    return self.differences(&created, after);
                 }
                 let (of, options) =
                     (self.new.type_name(sequence.type_oid, -1)?, sequence_options(sequence));
@@ -109,11 +112,11 @@ impl<'a> Planner<'a> {
             }
         };
         self.owner(step, &format!("{} {name}", keyword(after)), None, after.owner);
-        self.differences(&made, after)
+        self.differences(&created, after)
     }
 
-    /// Leaves in `made` what the statement creates.
-    fn create_table(&mut self, after: &Relation, made: &mut Relation) -> SqlResult<()> {
+    /// Emits CREATE TABLE, and reduces `created` to the descriptor that this statement produces.
+    fn create_table(&mut self, after: &Relation, created: &mut Relation) -> SqlResult<()> {
         let (name, scope) = (self.new.relation(after), self.new.scope(after));
         let mut text = format!("CREATE TABLE {name} ");
         let parent = after.partition.as_ref().and_then(|one| self.new.catalog.relation(one.parent));
@@ -127,9 +130,11 @@ impl<'a> Planner<'a> {
             self.require(columns(after) == columns(parent));
             let parts = |table: &Relation| (table.indexes.len(), table.constraints.len());
             self.require(parts(after) == parts(parent));
-            made.triggers = after.triggers.clone();
-            made.triggers.retain(|one| partition.inherited.iter().any(|(own, _)| *own == one.oid));
-            made.columns.iter_mut().for_each(|one| (one.grants, one.comment) = (None, None));
+            created.triggers = after.triggers.clone();
+            created
+                .triggers
+                .retain(|one| partition.inherited.iter().any(|(own, _)| *own == one.oid));
+            created.columns.iter_mut().for_each(|one| (one.grants, one.comment) = (None, None));
             let bound = bound_text(&scope, after).unwrap_or_default();
             text += &format!("PARTITION OF {} {bound}", self.new.relation(parent));
         } else {
@@ -137,13 +142,14 @@ impl<'a> Planner<'a> {
             for column in after.live_columns() {
                 parts.push(self.column_definition(after, column)?);
             }
-            // The key decides how rows are stored, so adding it later would rewrite the table.
-            made.constraints.retain(|one| matches!(one.kind, ConstraintKind::PrimaryKey { .. }));
-            made.constraints.iter_mut().for_each(|one| one.comment = None);
-            made.indexes.retain(|index| after.is_primary_key(index));
-            made.columns = after.columns.iter().map(as_defined).collect();
-            made.partitions.clear();
-            for key in &made.constraints {
+            // The primary key determines how rows are stored, so adding it later would rewrite the
+            // table.
+            created.constraints.retain(|one| matches!(one.kind, ConstraintKind::PrimaryKey { .. }));
+            created.constraints.iter_mut().for_each(|one| one.comment = None);
+            created.indexes.retain(|index| after.is_primary_key(index));
+            created.columns = after.columns.iter().map(as_defined).collect();
+            created.partitions.clear();
+            for key in &created.constraints {
                 let definition = definitions::constraint(&scope, after, key, false);
                 parts.push(format!("CONSTRAINT {} {definition}", quote_identifier(&key.name)));
             }
@@ -172,7 +178,7 @@ impl<'a> Planner<'a> {
     ) -> SqlResult<()> {
         let kind = keyword(after);
         self.rename_relation(before, after);
-        // An owned sequence follows its table.
+        // An owned sequence changes owner with its table.
         if after.sequence.as_ref().is_none_or(|sequence| sequence.owned_by.is_none()) {
             let object = format!("{kind} {}", self.new.relation(after));
             self.owner(Step::AlterColumn, &object, Some(before.owner), after.owner);
@@ -189,7 +195,7 @@ impl<'a> Planner<'a> {
         self.differences(before, after)
     }
 
-    /// Deletes the rows that those of the commit replace, under a [guard](rewrites).
+    /// Deletes the table's old rows, which the commit's rows replace, under a [guard](rewrites).
     fn rewrite(&mut self, before: &Relation, after: &Relation) {
         if self.knows_old_rows {
             self.replaced.push(before.oid);
@@ -205,25 +211,26 @@ impl<'a> Planner<'a> {
 
     fn differences(&mut self, before: &Relation, after: &Relation) -> SqlResult<()> {
         let name = self.new.relation(after);
-        let mut made = before.clone();
+        let mut created = before.clone();
         if after.kind == RelationKind::Table && !is_in_hierarchy(before) {
             self.columns(before, after, before.table_id != after.table_id)?;
             self.constraints(before, after);
             self.indexes(before, after);
             self.triggers(before, after);
-            // Partitions of the same commit are created first, and would lack them.
+            // Partitions from the same commit are created first, and would lack new indexes,
+            // constraints and triggers.
             let parts = |table: &Relation| {
                 (table.indexes.len(), table.constraints.len(), table.triggers.len())
             };
             self.require(after.partitions.is_empty() || parts(before) == parts(after));
-            made.columns.clone_from(&after.columns);
-            made.constraints.clone_from(&after.constraints);
-            made.indexes.clone_from(&after.indexes);
-            made.triggers.clone_from(&after.triggers);
+            created.columns.clone_from(&after.columns);
+            created.constraints.clone_from(&after.constraints);
+            created.indexes.clone_from(&after.indexes);
+            created.triggers.clone_from(&after.triggers);
         } else if after.kind == RelationKind::View && before.view != after.view {
             self.view(after, "CREATE OR REPLACE");
-            made.view.clone_from(&after.view);
-            made.columns.extend(after.columns.iter().skip(before.columns.len()).cloned());
+            created.view.clone_from(&after.view);
+            created.columns.extend(after.columns.iter().skip(before.columns.len()).cloned());
         } else if let Some((old, new)) = before.sequence.as_ref().zip(after.sequence.as_ref()) {
             if (old.type_oid, sequence_options(old)) != (new.type_oid, sequence_options(new)) {
                 let (of, options) = (self.new.type_name(new.type_oid, -1)?, sequence_options(new));
@@ -238,7 +245,7 @@ impl<'a> Planner<'a> {
                 let column = column.as_deref().unwrap_or("NONE");
                 self.add(Step::Finish, format!("ALTER SEQUENCE {name} OWNED BY {column}"));
             }
-            made.sequence.clone_from(&after.sequence);
+            created.sequence.clone_from(&after.sequence);
         }
         let object =
             format!("{} {name}", if after.sequence.is_some() { "SEQUENCE" } else { "TABLE" });
@@ -246,10 +253,11 @@ impl<'a> Planner<'a> {
         self.grants((&object, ""), owners, &relation_grants(before), &relation_grants(after));
         let object = format!("{} {name}", keyword(after));
         self.comment(&object, before.comment.as_ref(), after.comment.as_ref());
-        // The rest is done above, follows from other objects' statements, or is internal.
-        let mut inheritance = made.inheritance.clone();
+        // The fields copied here are handled above, follow from other objects' statements, or are
+        // internal.
+        let mut inheritance = created.inheritance.clone();
         inheritance.had_children = after.inheritance.had_children;
-        let made = Relation {
+        let created = Relation {
             name: after.name.clone(),
             schema: after.schema,
             owner: after.owner,
@@ -262,9 +270,9 @@ impl<'a> Planner<'a> {
             writers_wait_until: after.writers_wait_until,
             index_builds: after.index_builds.clone(),
             inheritance,
-            ..made
+            ..created
         };
-        self.require(made == *after);
+        self.require(created == *after);
         Ok(())
     }
 
@@ -352,7 +360,8 @@ impl<'a> Planner<'a> {
         for new in &after.triggers {
             let (table, name) = (self.new.relation(after), quote_identifier(&new.name));
             let old = before.triggers.iter().find(|old| is_same(old, new));
-            // Before the rows, whose statements turn off the triggers that the table has after the commit.
+            // Created before the row changes, which disable the triggers that the table has after
+            // the commit.
             if old.is_none() {
                 let text = catalog::triggers::definition(&self.new.scope(after), new.oid, false);
                 self.require(text.is_some());

@@ -1,5 +1,5 @@
-//! Renames. Only the first and the last name of an object are known, so a commit that passes a name from one object to another,
-//! as a swap does, first gives all renamed objects temporary names.
+//! DDL for renames. Only an object's names before and after a commit are known. If a name passes
+//! from one object to another, as in a swap, all renamed objects first get temporary names.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -11,7 +11,8 @@ use super::super::history::Redefinition;
 use super::relations::keyword;
 use super::{Planner, Step};
 
-/// An object or a part of it, where its name must be unique, and that name. The scope of a schema is 0.
+/// The id of an object or column, the OID of the namespace in which its name is unique (0 for a
+/// schema), and the name.
 type Name<'a> = ((Oid, i32), Oid, &'a str);
 
 fn names(object: &Descriptor) -> Vec<Name<'_>> {
@@ -28,7 +29,8 @@ fn names(object: &Descriptor) -> Vec<Name<'_>> {
     names
 }
 
-/// Whether an object that the commit keeps takes a name from another, or is renamed on its way to another schema.
+/// Whether the commit gives one object's name to another existing object, or both renames an object
+/// and moves it to another schema.
 pub fn reuses_names(changes: &[Redefinition]) -> bool {
     let (mut old, mut new) = (BTreeSet::new(), BTreeSet::new());
     for (before, after) in
@@ -47,7 +49,8 @@ pub fn reuses_names(changes: &[Redefinition]) -> bool {
 }
 
 impl Planner<'_> {
-    /// Gives an object a temporary name, which needs no quotes, if this commit calls for that.
+    /// If the commit reuses names, renames an object to a temporary name and returns that name,
+    /// which needs no quotes.
     pub(super) fn vacate(
         &mut self,
         step: Step,
@@ -59,7 +62,8 @@ impl Planner<'_> {
         Some(name)
     }
 
-    /// The quoted name that a column or a constraint has before its last rename.
+    /// Like [`Planner::vacate`] for a column or a constraint. Returns the quoted name to use in the
+    /// final rename.
     pub(super) fn vacate_part(
         &mut self,
         table: Oid,
@@ -80,10 +84,10 @@ impl Planner<'_> {
         let rename = |to: &str| format!("ALTER {kind} {first} RENAME TO {to}");
         let vacated = self.vacate(Step::VacateRelation, after.oid, rename);
         let name = vacated.as_ref().unwrap_or(&before.name);
-        // An owned sequence follows its table.
+        // An owned sequence changes schema with its table.
         let is_owned = after.sequence.as_ref().is_some_and(|one| one.owned_by.is_some());
         if before.schema != after.schema && !is_owned {
-            // Its schema has the new name by then.
+            // If the old schema was renamed, it already has its new name at this step.
             let schema =
                 if self.new.catalog.schema(before.schema).is_some() { self.new } else { self.old };
             let target = self.new.catalog.schema(after.schema).map_or("", |one| &one.name);
