@@ -26,7 +26,7 @@ pub struct Processor {
     sessions: Arc<DashMap<i32, SessionHandle>>,
 }
 
-/// Counts a session while it is served.
+/// Removes a session from the processor's list when dropped.
 struct Counted(Arc<DashMap<i32, SessionHandle>>, i32);
 
 impl Drop for Counted {
@@ -51,7 +51,8 @@ impl Processor {
 
 impl session::ManagedProcessor for Processor {
     fn drain(&self) {
-        // First this, then the sessions are woken: whoever does not see the one hears the other.
+        // Set the flag before waking the sessions, so that each one either sees the flag or is
+        // woken.
         self.draining.store(true, Ordering::SeqCst);
         for session in self.handles() {
             session.wake();
@@ -108,8 +109,9 @@ fn server_settings(server: ServerInfo) -> [(String, String); 6] {
     .map(|(name, value)| (name.to_owned(), value))
 }
 
-/// What `ALTER DATABASE … SET` and `ALTER ROLE … SET` say a session starts with; the role's before the database's, and
-/// what the client asked for before both. What does not hold is a warning.
+/// Applies the defaults from the configuration, `ALTER DATABASE … SET` and `ALTER ROLE … SET`, in
+/// rising priority. The client's startup parameters override them all. Returns a warning for each
+/// invalid default.
 fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlError> {
     state.reset_settings.extend(state.server.into_iter().flat_map(server_settings));
     let Ok(catalog) = services.latest_shared_catalog() else { return Vec::new() };
@@ -143,7 +145,7 @@ fn starting_settings(services: &Services, state: &mut SessionState) -> Vec<SqlEr
     warnings
 }
 
-/// Makes a new session act as the role that its client or its defaults name.
+/// Switches a new session to the role named by its startup parameters or defaults.
 fn assume_starting_role(services: &Services, state: &mut SessionState) -> SqlResult<()> {
     let Some(wanted) = state.reset_settings.get("role") else { return Ok(()) };
     let catalog = services.latest_shared_catalog()?;
@@ -169,7 +171,7 @@ pub async fn serve(
         .and_then(|catalog| catalog.role(state.session_user_oid).map(|role| role.superuser))
         .unwrap_or(false);
     if session_start == SessionStart::NewSession {
-        // A session of this number may have ended where nobody saw it.
+        // An earlier session with this process id may have ended without cleanup.
         services.session_ended(handle.process_id);
     }
     let mut state = state;

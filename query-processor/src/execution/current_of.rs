@@ -17,19 +17,20 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 use crate::errors::{self, no_cursor};
 use crate::execution::environment::StatementEnvironment;
 
-/// Where a cursor stands.
+/// The current row of a cursor.
 #[derive(Clone, Debug, Default)]
 pub struct CursorPosition {
-    /// The tables whose rows can be told, with the key of the current one.
+    /// The cursor's updatable tables, each with the key of its current row.
     tables: Vec<(Oid, Option<Vec<u8>>)>,
     is_on_row: bool,
     /// The snapshot at which the row was read.
     snapshot: Timestamp,
-    /// It was declared by an earlier transaction.
+    /// The cursor was declared by an earlier transaction.
     held: bool,
 }
 
-/// The query with the keys of its tables' rows behind its columns, and these tables; `None` if that would change it.
+/// Appends a row key column for each table of the query. Returns the new query and those tables, or
+/// `None` if the query is not updatable.
 pub fn with_keys(
     query: &Query,
     environment: &StatementEnvironment,
@@ -46,7 +47,7 @@ pub fn with_keys(
     }
     let mut names = Vec::new();
     select.from.iter().for_each(|item| tables_in(item, &mut names));
-    // Of a join without row locks PostgreSQL tells none.
+    // As in PostgreSQL, a join is updatable only with FOR UPDATE or FOR SHARE.
     if names.len() != 1 && query.locking.is_empty() || select.from.len() > 1 && names.is_empty() {
         return None;
     }
@@ -66,12 +67,12 @@ pub fn with_keys(
         select.items.push(SelectItem { expr, alias: None, location });
         tables.push(relation.oid);
     }
-    // What aggregates has no rows of its table to tell of, which the planner finds.
+    // The planner rejects the key columns if the query has aggregates.
     let fits = !tables.is_empty() && can_be_planned(&Statement::Query(Box::new(query.clone())));
     fits.then_some((query, tables))
 }
 
-/// Schema, name and what the query calls it.
+/// A table's schema, name and alias.
 type Named = (Option<String>, String, String);
 
 fn tables_in(item: &FromItem, found: &mut Vec<Named>) {
@@ -93,24 +94,24 @@ fn tables_in(item: &FromItem, found: &mut Vec<Named>) {
     }
 }
 
-/// The columns that were asked for.
+/// The query's columns without the hidden row keys.
 pub fn shown<'a>(columns: &'a [OutputColumn], tables: &[Oid]) -> &'a [OutputColumn] {
     &columns[..columns.len().saturating_sub(tables.len())]
 }
 
 impl CursorPosition {
-    /// Before the first row.
+    /// The position before the first row.
     pub fn before(tables: &[Oid]) -> CursorPosition {
         let tables = tables.iter().map(|table| (*table, None)).collect();
         CursorPosition { tables, ..CursorPosition::default() }
     }
 
-    /// As later transactions see it.
+    /// Marks the position as belonging to a held cursor whose transaction has committed.
     pub fn outliving(self) -> CursorPosition {
         CursorPosition { held: true, ..self }
     }
 
-    /// On `row`, whose last columns are the keys of `tables`, or on no row.
+    /// The position on `row`, whose last columns are the keys of `tables`, or on no row.
     pub fn at(
         row: Option<&Row>,
         tables: &[Oid],
@@ -135,7 +136,7 @@ impl CursorPosition {
 }
 
 impl CursorPosition {
-    /// The key of the row of `table` that the cursor stands on.
+    /// The key of the cursor's current row in `table`.
     fn row_of(&self, cursor: &str, table: Oid, name: &str) -> SqlResult<Option<Vec<u8>>> {
         let wrong = |message: String| Err(SqlError::new(sqlstate::INVALID_CURSOR_STATE, message));
         if self.held {
@@ -159,7 +160,7 @@ impl CursorPosition {
     }
 }
 
-/// What `sys.current_row` answers.
+/// Implements `sys.current_row`: the key of the cursor's current row, unless that row was deleted.
 pub fn current_row(
     environment: &StatementEnvironment,
     cursor: &str,
@@ -169,7 +170,7 @@ pub fn current_row(
         environment.session.cursor_position(cursor).ok_or_else(|| no_cursor(cursor))?;
     let relation = environment.catalog.relation(table);
     let name = relation.map(|relation| relation.name.clone()).unwrap_or_default();
-    // A cursor over a partitioned table stands on a row of one of its partitions.
+    // The current row of a cursor over a partitioned table is in one of the partitions.
     let mut of = table;
     while !cursor_position.tables.iter().any(|(known, _)| *known == of)
         && let Some(partition) =
@@ -199,7 +200,7 @@ fn was_deleted(
     if start >= end {
         return Ok(false);
     }
-    // Otherwise the row is the transaction's own.
+    // A row that storage lacks at `start` was written by this transaction.
     let Some(first) = storage.get(key, start)? else { return Ok(false) };
     let Some(last) = storage.get(key, end)? else { return Ok(true) };
     let mut earlier = (start, first);

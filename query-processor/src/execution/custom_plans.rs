@@ -1,7 +1,8 @@
 //! Chooses for each execution of a cached statement between its generic plan and a custom plan for the parameters' values.
 //!
-//! Planning costs as much as a short statement, so the generic plan itself decides how often it is worth doing: see
-//! [`Sensitivity`]. Where that is in doubt, the first executions try it, as in PostgreSQL.
+//! Planning costs as much as a short statement, so the generic plan's [`Sensitivity`] to its
+//! parameters decides whether to plan again. In doubtful cases the first executions try custom
+//! plans, as in PostgreSQL.
 
 use std::sync::Arc;
 
@@ -15,10 +16,12 @@ use crate::execution::environment::StatementEnvironment;
 
 /// Custom plans that are made before they are compared with the generic one.
 const TRIALS: u64 = 5;
-/// What planning costs for each relation, and once more, in the planner's unit.
+/// The estimated cost of planning, in the planner's unit, is this times one more than the number of
+/// relations.
 const PLANNING_COST: f64 = 2.5;
 
-/// A plan for all values of the parameters, and what is known of the plans for single ones.
+/// A plan that is valid for all parameter values, with statistics about the custom plans tried
+/// instead.
 pub struct GenericPlan {
     pub plan: Arc<Statement>,
     estimates_epoch: u64,
@@ -31,12 +34,12 @@ pub struct GenericPlan {
 struct Trials {
     count: u64,
     total_cost: f64,
-    /// One of them was not just the generic plan with constants in it.
+    /// Some custom plan differed from the generic plan in more than its constants.
     has_differed: bool,
 }
 
 impl GenericPlan {
-    /// `estimates_epoch` is from before the plan was made.
+    /// `estimates_epoch` must have been read before planning.
     pub fn new(plan: Statement, estimates_epoch: u64, environment: &StatementEnvironment) -> Self {
         let mode = || environment.planner_setting("plan_cache_mode");
         let dependence = match (!plan.parameters.is_empty()).then(mode).flatten().as_deref() {
@@ -47,19 +50,19 @@ impl GenericPlan {
         GenericPlan { plan: Arc::new(plan), estimates_epoch, dependence, trials: Mutex::default() }
     }
 
-    /// Whether the estimates that it rests on still hold. A lookup by a unique key rests on none.
+    /// Whether the statistics behind the plan are unchanged. A lookup by a unique key uses none.
     pub fn is_current(&self, environment: &StatementEnvironment) -> bool {
         self.plan.is_trivial
             || self.plan.relations.is_empty()
             || self.estimates_epoch == environment.estimates_epoch()
     }
 
-    /// Whether no values could get a custom plan.
+    /// Whether the generic plan is used for all parameter values.
     pub fn is_final(&self) -> bool {
         self.dependence.is_none()
     }
 
-    /// The plan that `make` plans for the values, if they should have one.
+    /// Calls `make` for a custom plan if these values justify one.
     pub fn custom_plan(
         &self,
         values: &[Datum],
@@ -77,7 +80,7 @@ impl GenericPlan {
         let mut custom = match make() {
             Ok(custom) => custom,
             Err(error) if error.sqlstate() == sqlstate::QUERY_CANCELED => return Err(error),
-            // Whatever is wrong with a value is for the execution to report, if it gets that far.
+            // An invalid value is reported by the execution, and only if it is evaluated.
             Err(_) => return Ok(None),
         };
         custom.root.columns = Arc::clone(&self.plan.root.columns);

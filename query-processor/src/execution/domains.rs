@@ -10,14 +10,14 @@ use types::{Datum, Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 
-/// The conditions that a statement has met, bound once each.
+/// The domain constraints that a statement has used, each bound once.
 #[derive(Default)]
 pub struct DomainChecks {
     bound: Mutex<HashMap<Oid, Arc<Expr>>>,
 }
 
 impl DomainChecks {
-    /// Fails if a value of the type under a domain is none of the domain.
+    /// Fails if `value`, which is of the domain's base type, violates the domain's constraints.
     pub fn check(
         &self,
         environment: &StatementEnvironment,

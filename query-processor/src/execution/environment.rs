@@ -469,7 +469,7 @@ impl EvalContext for StatementEnvironment {
     fn may_read(&self, relation: Oid, column: i16) -> bool {
         let Some(relation) = self.catalog.relation(relation) else { return true };
         let (catalog, role) = (&self.catalog, self.current_role);
-        // Of rows that others have written nothing is told.
+        // Row-level security may hide the row, so errors must not show its values.
         if row_security::enforced(catalog, relation, role).is_some() {
             return false;
         }
@@ -559,7 +559,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn guard(&self, gap: Gap) -> SqlResult<()> {
-        // Nobody else writes there.
+        // No other transaction writes to a temporary table.
         if !is_temporary(&gap.floor) {
             self.transaction.guard_gap(gap);
         }
@@ -595,7 +595,7 @@ impl Environment for StatementEnvironment {
 
     fn touch(&self, relation: &Relation) -> SqlResult<()> {
         self.transaction.note_target(relation.oid);
-        // Nobody else could define a temporary table anew meanwhile.
+        // No other transaction can alter a temporary table.
         if relation.is_temporary() {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::text_column;
 
-/// What was asked for.
+/// The options of an EXPLAIN statement.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub analyze: bool,
@@ -31,8 +31,8 @@ impl Options {
                 "costs" => options.inner.costs = on()?,
                 "timing" => timing = Some(on()?),
                 "summary" => summary = Some(on()?),
-                // There are no shared buffers and no write-ahead log of this session to count, and every plan is generic:
-                // nothing would be printed.
+                // These are accepted and add no output: there are no shared buffers or per-session
+                // WAL counters.
                 "buffers" | "settings" => {
                     on()?;
                 }
@@ -66,8 +66,8 @@ impl Options {
     }
 }
 
-/// The column that EXPLAIN returns with these options: of type `json` where that is the format. What is wrong with them is told
-/// when it runs.
+/// EXPLAIN's result column, which has type `json` for that format. Invalid options are reported
+/// later, at execution.
 pub fn column(items: &[OptionItem]) -> OutputColumn {
     let format = items.iter().rfind(|item| item.name == "format").map(format);
     let ty = match format {
@@ -115,7 +115,8 @@ fn format(item: &OptionItem) -> SqlResult<planner::ExplainFormat> {
     }
 }
 
-/// The plan as lines of text; with ANALYZE the statement is run, and its effects stay in the transaction.
+/// Returns the plan as lines of text. With ANALYZE the statement is run, and its effects stay in
+/// the transaction.
 pub fn run(
     make_plan: impl FnOnce() -> SqlResult<Arc<planner::plan::Statement>>,
     parameters: Vec<Datum>,
@@ -148,7 +149,7 @@ fn milliseconds(begun: Instant) -> f64 {
     begun.elapsed().as_secs_f64() * 1_000.0
 }
 
-/// What the executor counted, as EXPLAIN prints it.
+/// Converts the executor's counters to the form that EXPLAIN prints.
 fn converted(counted: executor::NodeActuals) -> planner::NodeActuals {
     planner::NodeActuals {
         rows: counted.rows,

@@ -11,7 +11,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 use crate::statistics::sample::Sample;
 
-/// `statistics` with current groups for the table's expressions.
+/// Recomputes the statistics of the table's expressions in `statistics`.
 pub fn with_expressions(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,

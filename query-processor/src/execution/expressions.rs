@@ -15,7 +15,7 @@ use types::{Datum, SqlResult, SqlType};
 
 use crate::execution::environment::StatementEnvironment;
 
-/// What a column gets when the input does not have it; `None` is NULL.
+/// Binds the default of a column that the input omits. `None` means NULL.
 pub fn default(
     relation: &Arc<Relation>,
     column: &Column,
@@ -80,7 +80,7 @@ pub fn index_of_key<'r>(relation: &'r Relation, key: &[u8]) -> Option<&'r catalo
     })
 }
 
-/// The columns of a stored key as `(a, b)=(1, 2)`; `None` if they cannot be told.
+/// Formats a stored key as `(a, b)=(1, 2)`. `None` if it cannot be decoded into columns.
 pub fn describe_key(
     catalog: &Catalog,
     relation: &Relation,

@@ -45,7 +45,7 @@ fn set_role(
     let user = session.session_user();
     let (role, value) = match value {
         Some(wanted) => (role_to_set(catalog, user, wanted)?, value),
-        // RESET returns to the role that the session started with, if it may still have that.
+        // RESET returns to the session's initial role, if the user may still assume it.
         None => session
             .with_settings(|settings| role_to_set(catalog, user, settings.reset_value("role")))
             .map_or((user, Some("none")), |role| (role, None)),
@@ -57,7 +57,7 @@ fn set_role(
     Ok(())
 }
 
-/// The role that the session user becomes by this value of `role`.
+/// Resolves a value of the `role` parameter, and checks that `user` may assume that role.
 pub fn role_to_set(catalog: &Catalog, user: Oid, value: &str) -> SqlResult<Oid> {
     if value.eq_ignore_ascii_case("none") {
         return Ok(user);

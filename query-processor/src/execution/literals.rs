@@ -24,7 +24,7 @@ pub struct LiteralReading {
 }
 
 impl StatementEnvironment {
-    /// What the value of a literal depends on at present.
+    /// The current values of everything that affects how a literal is parsed.
     pub fn literal_settings(&self) -> LiteralSettings {
         let formats = &self.formats;
         LiteralSettings {

@@ -6,7 +6,7 @@
 //! | between the snapshot and the horizon | then |
 //! | --- | --- |
 //! | nothing that the transaction has read changed | the snapshot moves to the horizon |
-//! | something changed, or there were too many reads to tell | the snapshot stays; a later read that differs at the horizon gets 40001 |
+//! | something changed, or there were too many reads to track | the snapshot stays; a later read that differs at the horizon gets 40001 |
 //! | the schema changed | snapshot and catalog move if nothing depends on the old catalog; otherwise 40001 |
 //!
 //! In each case the transaction sees one consistent snapshot, so its isolation level holds. Under READ COMMITTED with
@@ -75,7 +75,8 @@ pub fn stale_schema() -> SqlError {
     .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
 }
 
-/// Catches up under the present catalog; `false` if this database's schema has changed. May block.
+/// Catches up with the lock horizon, keeping the catalog. Returns `false` if this database's schema
+/// has changed. May block.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
@@ -127,8 +128,9 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
 }
 
 impl StatementEnvironment {
-    /// Under READ COMMITTED, has the session load a newer catalog. Unless `is_needed`, it does so only if no running statement
-    /// uses relations, because that statement could not be restarted afterwards. Returns whether it did.
+    /// Under READ COMMITTED, asks the session to load a newer catalog, and returns whether it did.
+    /// Unless `is_needed`, it asks only if no running statement uses relations, because such a
+    /// statement could not be restarted afterwards.
     pub fn follow_catalog_in_function(&self, is_needed: bool) -> SqlResult<bool> {
         let transaction = &self.transaction;
         let latest = transaction.tau_start().max(transaction.lock_horizon.wanted());

@@ -1,4 +1,5 @@
-//! Runs statements inside a transaction: connects the planner, the executor, DDL and functions to it. Knows no client.
+//! Runs statements inside a transaction: connects the planner, the executor, DDL and functions to
+//! it. Does no client I/O.
 
 pub(crate) mod bulk_load;
 pub(crate) mod current_of;

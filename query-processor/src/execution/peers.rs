@@ -27,12 +27,12 @@ impl StatementEnvironment {
         })
     }
 
-    /// Sessions of all nodes, with a warning for each node that does not answer.
+    /// Lists the sessions of all nodes, with a warning for each node that does not reply.
     pub fn list_sessions(&self, filter: SessionFilter) -> SqlResult<Vec<SessionActivity>> {
         self.ask_and_warn(Request::Sessions(filter)).map(Replies::into_sessions)
     }
 
-    /// Whether the signal reached the session.
+    /// Signals a session on any node. Returns whether it was found.
     pub fn signal_session(&self, process_id: i32, signal: Signal) -> SqlResult<bool> {
         let replies = self.ask_and_warn(Request::Signal { process_id, signal })?;
         // The session may have signalled itself.

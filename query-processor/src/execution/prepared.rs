@@ -18,31 +18,31 @@ use crate::execution::literals::LiteralReading;
 use crate::settings::Settings;
 use crate::statistics::usage::{Counters, Usage};
 
-/// Rows asked of the executor at a time.
+/// Rows requested from the executor at a time.
 pub const BATCH_ROWS: Threshold = Threshold::new(1_024, 1..=64);
 
 /// A statement that can be bound and executed.
 pub struct Prepared {
     /// The text that error positions point into.
     pub text: Arc<str>,
-    /// Which of the statements in the text made it, from 0.
+    /// The statement's index in `text`, which may hold several.
     pub position: usize,
     /// `None` is the empty statement.
     pub statement: Option<Arc<Statement>>,
-    /// As the client gave them; 0 is unknown.
+    /// The parameter types that the client specified; 0 is unspecified.
     pub given_types: Vec<Oid>,
-    /// Given or inferred.
+    /// The parameter types after inference.
     pub parameters: Vec<SqlType>,
-    /// What it returns; `None` if it returns no rows.
+    /// The result columns; `None` if the statement returns no rows.
     pub columns: Option<Arc<[OutputColumn]>>,
     pub from_sql: bool,
     pub prepared_at: i64,
-    /// Set once it is prepared, so that later plans have the same constants.
+    /// The settings at preparation time, so that later plans parse literals to the same values.
     pub literal_settings: Option<Arc<LiteralSettings>>,
-    /// Whether its last execution was quick enough for the connection's own thread.
+    /// Whether the last execution was short enough to run on the connection's thread.
     pub was_short: Arc<AtomicBool>,
     without_parameters: bool,
-    /// It is planned for its first rows.
+    /// Plan for a fast start, as for a cursor.
     pub is_cursor: bool,
     plan: Mutex<Option<CachedPlan>>,
     /// A new Parse might infer other parameter types than the plan has, or read other constants.
@@ -52,7 +52,8 @@ pub struct Prepared {
     counters: Mutex<Option<(CountedAs, Arc<Counters>)>>,
 }
 
-/// Whose statement in which database it is counted as; and the epoch of [`crate::statistics::usage::Usage`].
+/// The role, the database and the epoch of [`crate::statistics::usage::Usage`] that cached counters
+/// belong to.
 type CountedAs = (Oid, Oid, u64);
 
 struct CachedPlan {
@@ -64,7 +65,7 @@ struct CachedPlan {
 }
 
 impl Prepared {
-    /// Whether a client is told of columns, even of none: a query without columns has rows nevertheless.
+    /// Whether Describe returns a RowDescription. A query gets one even if it has no columns.
     pub fn answers_rows(&self) -> bool {
         let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
         self.columns.as_ref().is_some_and(|columns| is_query || !columns.is_empty())
@@ -98,7 +99,7 @@ impl Prepared {
         }
     }
 
-    /// What the statement's use is counted in; `range` is its place in the text.
+    /// The statement's entry in `pg_stat_statements`. `range` is its position in the text.
     pub fn counters(
         &self,
         usage: &Usage,
@@ -129,7 +130,7 @@ impl Prepared {
         self.generic_plans.load(Ordering::Relaxed)
     }
 
-    /// Executions that had a plan of their own.
+    /// Executions that used a custom plan.
     pub fn custom_plans(&self) -> i64 {
         self.custom_plans.load(Ordering::Relaxed)
     }
@@ -145,7 +146,7 @@ impl Prepared {
         fits.then(|| Arc::clone(&cached.generic))
     }
 
-    /// Whether preparing the same text for the same types would come to the same statement and plan.
+    /// Whether a new Parse of this text and these types would produce the same statement and plan.
     pub fn is_as_new(
         &self,
         text: &str,
@@ -158,7 +159,8 @@ impl Prepared {
             && self.known_plan(environment).is_some()
     }
 
-    /// The generic plan for this catalog, role, estimates and these settings; made again when one of them changed.
+    /// The generic plan. It is rebuilt when the catalog, the role, the statistics or a setting has
+    /// changed.
     pub fn plan(
         &self,
         environment: &StatementEnvironment,
@@ -219,14 +221,15 @@ impl Prepared {
         Ok(generic)
     }
 
-    /// A generic plan if there are no values.
+    /// Plans the statement for `values`, or generically if there are none.
     fn make_plan(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
     ) -> SqlResult<(planner::plan::Statement, LiteralReading)> {
         let statement = self.statement.as_ref().expect("only statements are planned");
-        // Parameters keep the types that the client was told, even if DDL changed their columns since.
+        // Parameters keep the types that were described to the client, even if DDL has changed
+        // their columns since.
         let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
         let types = if described.is_empty() { &self.given_types } else { &described };
         let settings = self.literal_settings.clone();
@@ -292,9 +295,9 @@ fn check_view_access(
     }
 }
 
-/// Whether the planner takes the statement: it reads or changes rows.
+/// Whether the statement goes through the planner, as opposed to being a utility statement.
 pub fn is_planned(statement: &Statement) -> bool {
-    // SELECT INTO is a definition.
+    // SELECT INTO is DDL.
     !ddl::is_ddl(statement)
         && matches!(
             statement,

@@ -14,8 +14,8 @@ use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
 impl StatementEnvironment {
-    /// Has the session bring privileges up to date before a statement of a volatile function, unless a running statement
-    /// depends on the catalog.
+    /// Asks the session to refresh privileges before a statement of a volatile function, unless a
+    /// running statement depends on the catalog.
     pub fn follow_access_in_function(&self) -> SqlResult<()> {
         if self.catalog_pin.is_free()
             && self.services.has_newer_access(&self.catalog)
@@ -27,7 +27,8 @@ impl StatementEnvironment {
     }
 }
 
-/// Fails with 42501 for the first relation or function that may not be used so, and with 55000 for one that holds nothing yet.
+/// Fails with 42501 for the first relation or function that the role lacks a privilege on, and with
+/// 55000 for an unpopulated materialized view.
 pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlResult<()> {
     let (catalog, role) = (&environment.catalog, environment.current_role);
     for used in &statement.relations {
@@ -67,7 +68,8 @@ pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) 
     })
 }
 
-/// Policies that do not fit the definitions of the snapshot cannot say which rows may be shown.
+/// Fails if the table's policies changed after the snapshot, because they may not match its
+/// definition at the snapshot.
 fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let role = used.check_as.unwrap_or(role);
     if !catalog.has_changed_policies(used.relation.oid)
@@ -84,7 +86,8 @@ fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult
     ))
 }
 
-/// `role` is the one whose privileges count, whoever owns the view that the relation is read through.
+/// Checks the privileges of `role` itself, even if the relation is read through another role's
+/// view.
 fn check_relation(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
     let privilege = match used.access {
         Access::Select => 'r',

@@ -1,8 +1,9 @@
 //! Sequence operations of a statement: finds the counter that applies.
 //!
-//! A temporary sequence counts in its session. One that the transaction has restarted counts in the transaction's own
-//! write of the counter, so that a rollback undoes the restart with all values drawn since. Others use the node's blocks,
-//! or in locking mode the block of the node that orders the sequence for the cluster.
+//! A temporary sequence keeps its counter in the session. A sequence that the transaction has
+//! restarted keeps it in the transaction's write set, so that a rollback undoes the restart and all
+//! values drawn since. Other sequences use the node's cached blocks, or in locking mode the block
+//! of the node that orders the sequence for the cluster.
 
 use catalog::{Catalog, Relation, Sequence};
 use protocol::TableId;
@@ -42,7 +43,8 @@ impl StatementEnvironment {
         })
     }
 
-    /// The definition that goes with the shared counter: the newest, even if it is later than the snapshot.
+    /// The newest definition of the sequence, even if it is later than the snapshot, because the
+    /// shared counter follows it.
     fn newest_definition(&self, oid: Oid, known: &Sequence) -> SqlResult<Sequence> {
         let storage = &self.services.storage;
         if storage.catalog_changed_at() <= self.catalog.version {
@@ -113,7 +115,8 @@ impl StatementEnvironment {
         self.with_restarted(oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
             let (services, newest) = (&self.services, self.newest_definition(oid, definition)?);
             services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
-            // Open transactions on other nodes take no new snapshot that would wait for the new epoch.
+            // Wait for the other nodes to apply the new epoch: their open transactions take no new
+            // snapshot that would.
             self.ask_cluster(Request::CatchUp(services.storage.changed_at())).map(drop)
         })
     }
@@ -139,7 +142,7 @@ impl StatementEnvironment {
         Ok(private.into_iter().filter_map(|state| state.or_else(|| shared.next())).collect())
     }
 
-    /// `RESTART`, as part of the transaction.
+    /// Applies `RESTART` as part of the transaction.
     pub fn restart_sequence(&self, oid: Oid, next: i64) -> SqlResult<()> {
         let (relation, definition) = self.sequence(oid)?;
         let counter = Counter::restarted(next);

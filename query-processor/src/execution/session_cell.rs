@@ -29,26 +29,27 @@ pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
 
 struct Inner {
     settings: Settings,
-    /// What to restore if the transaction (or back to a savepoint) rolls back.
+    /// The values to restore on ROLLBACK or ROLLBACK TO SAVEPOINT.
     undo: Vec<Undo>,
     current_user: (Oid, Arc<str>),
     notices: Vec<SqlError>,
     sequence_values: BTreeMap<Oid, i64>,
     last_sequence: Option<Oid>,
-    /// How often one of these two changed.
+    /// Counts changes of `sequence_values` and `last_sequence`.
     sequence_changes: u64,
     random: u64,
     prepared: Vec<PreparedRow>,
     cursors: Vec<CursorRow>,
     cursor_positions: BTreeMap<String, CursorPosition>,
-    /// The values the client was last told.
+    /// The values last sent in ParameterStatus messages.
     reported: BTreeMap<&'static str, String>,
-    /// The epoch of the settings when they were compared last.
+    /// The settings epoch when `reported` was last updated.
     reported_epoch: Option<u64>,
     resolved_role: Option<ResolvedRole>,
-    /// What plans are priced with, at an epoch of the settings.
+    /// The planner's cost parameters, cached for one settings epoch.
     cost_settings: Option<(u64, cost::Settings)>,
-    /// What statements of functions changed in this transaction, and how often they have.
+    /// The number of catalog or transaction changes made by functions, and the latest one in this
+    /// transaction.
     changed: (u64, Option<Changed>),
 }
 
@@ -57,18 +58,18 @@ struct Inner {
 pub struct CurrentRole {
     pub oid: Oid,
     pub name: Arc<str>,
-    /// The schemas of the search path that it may use.
+    /// The schemas of the search path on which the role has USAGE.
     pub search_path: Arc<[Oid]>,
 }
 
-/// The current role as long as nothing it depends on changes.
+/// A cached [`CurrentRole`], valid for one settings epoch and one catalog.
 struct ResolvedRole {
     epoch: u64,
     catalog: Weak<Catalog>,
     role: CurrentRole,
 }
 
-/// A value of something that SET changes.
+/// A value for a parameter or for the current role.
 #[derive(Clone)]
 enum Assignment {
     Setting(String, Option<String>),
@@ -77,7 +78,7 @@ enum Assignment {
 
 struct Undo {
     before: Assignment,
-    /// What COMMIT keeps; `None` after SET LOCAL.
+    /// The value that remains after COMMIT; `None` for SET LOCAL.
     lasting: Option<Assignment>,
 }
 
@@ -116,9 +117,10 @@ pub struct SessionCell {
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
-    /// What runs leaves nothing behind if its transaction does not happen, so that it may run again.
+    /// The running statements have no non-transactional effects, so they may be retried
+    /// automatically.
     pub may_retry: AtomicBool,
-    /// The id of the open transaction, once it has asked for one.
+    /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
     /// `set_config` has made the transaction read-only.
     read_only_requested: AtomicBool,
@@ -166,7 +168,7 @@ impl SessionCell {
         }
     }
 
-    /// Writes back what the next query processor needs.
+    /// Saves the state that the next query processor needs.
     pub fn save(&self, state: &mut SessionState) {
         let inner = self.inner.lock();
         state.settings = inner.settings.values().clone();
@@ -193,7 +195,7 @@ impl SessionCell {
         })
     }
 
-    /// The lock handle, if some of its requests are still on their way.
+    /// The lock handle, if some of its requests are still in flight.
     pub fn unsettled_locks(&self) -> Option<&Arc<locks::Handle>> {
         self.locks.get().filter(|handle| !handle.is_settled())
     }
@@ -267,12 +269,13 @@ impl SessionCell {
         read(&self.inner.lock().settings)
     }
 
-    /// Differs whenever a setting differs.
+    /// Changes whenever a setting changes.
     pub fn settings_epoch(&self) -> u64 {
         self.inner.lock().settings.epoch()
     }
 
-    /// Resolved again only when a setting, the role or the catalog changed. The role may have been renamed since it was set.
+    /// The current role, cached until a setting, the role or the catalog changes. The name is
+    /// looked up again, since the role may have been renamed.
     pub fn current_role(&self, catalog: &Arc<Catalog>) -> CurrentRole {
         let mut inner = self.inner.lock();
         let (epoch, oid) = (inner.settings.epoch(), inner.current_user.0);
@@ -291,7 +294,7 @@ impl SessionCell {
         role
     }
 
-    /// What plans are priced with, read again only when a setting changed.
+    /// The planner's cost parameters, cached until a setting changes.
     pub fn cost_settings(&self) -> cost::Settings {
         let mut inner = self.inner.lock();
         let epoch = inner.settings.epoch();
@@ -306,7 +309,7 @@ impl SessionCell {
         }
     }
 
-    /// Puts a checked setting in force until the transaction rolls back; `local`: until it ends at all.
+    /// Sets a validated parameter. A rollback undoes it; with `local`, so does a commit.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
         let mut inner = self.inner.lock();
         // A new default does not change the open transaction, so SHOW must not follow it.
@@ -317,7 +320,8 @@ impl SessionCell {
         inner.set(Assignment::Setting(name.to_owned(), value), local);
     }
 
-    /// Puts a checked setting in force and answers with the value before; whoever calls this puts that back.
+    /// Sets a validated parameter without an undo record. Returns the previous value, which the
+    /// caller must restore.
     pub fn put_setting(&self, name: &str, value: Option<String>) -> Option<String> {
         self.inner.lock().settings.put(name, value)
     }
@@ -334,12 +338,12 @@ impl SessionCell {
         }
     }
 
-    /// How many setting changes this transaction has made so far.
+    /// The number of setting changes in this transaction, for [`SessionCell::undo_settings`].
     pub fn setting_mark(&self) -> usize {
         self.inner.lock().undo.len()
     }
 
-    /// Takes back setting changes after `mark`.
+    /// Undoes the setting changes made after `mark`.
     pub fn undo_settings(&self, mark: usize) {
         let mut inner = self.inner.lock();
         while inner.undo.len() > mark {
@@ -348,7 +352,7 @@ impl SessionCell {
         }
     }
 
-    /// Where functions send what only the session's task can do.
+    /// Sets the channel on which functions send requests to the connection task.
     pub fn set_requester(&self, requester: Requester) {
         *self.requester.lock() = Some(requester);
     }
@@ -378,13 +382,14 @@ impl SessionCell {
         self.inner.lock().changed.clone()
     }
 
-    /// The transaction ended.
+    /// Undoes the transaction's SET LOCAL changes, and its other setting changes unless it
+    /// `committed`.
     pub fn transaction_ended(&self, committed: bool) {
         let mut inner = self.inner.lock();
         inner.changed.1 = None;
         inner.settings.formats().sent_tids.transaction_ended();
         let undo = std::mem::take(&mut inner.undo);
-        // A plain SET after a SET LOCAL of the same name stays; one before it is what comes back.
+        // Undo everything, then replay the plain SETs in order.
         let mut kept = Vec::new();
         for entry in undo.into_iter().rev() {
             inner.assign(entry.before);
@@ -429,7 +434,7 @@ impl SessionCell {
         self.inner.lock().sequence_values.get(&sequence).copied()
     }
 
-    /// The values and the last sequence, if they changed since there were so many changes; and how many there are now.
+    /// The current change count, and the sequence values if that count differs from `changes`.
     pub fn sequences_since(&self, changes: u64) -> (u64, Option<SequenceValues>) {
         let inner = self.inner.lock();
         let changed = inner.sequence_changes != changes;
@@ -449,7 +454,7 @@ impl SessionCell {
         inner.last_sequence = None;
     }
 
-    /// xorshift64*: fast, and good enough for `random()`, which promises nothing about secrecy.
+    /// The next value of `random()`: xorshift64*, which is fast and not cryptographically secure.
     pub fn random(&self) -> u64 {
         let mut inner = self.inner.lock();
         let mut x = inner.random;
@@ -480,7 +485,7 @@ impl SessionCell {
         self.inner.lock().cursors = rows;
     }
 
-    /// Where a cursor stands; `None`: there is no such cursor any more.
+    /// Records a cursor's current row. `None` means that the cursor is closed.
     pub fn set_cursor_position(&self, cursor: &str, cursor_position: Option<CursorPosition>) {
         let cursor_positions = &mut self.inner.lock().cursor_positions;
         match cursor_position {
@@ -499,7 +504,8 @@ impl SessionCell {
         self.inner.lock().cursors.clone()
     }
 
-    /// Settings that clients are told of and that differ from what they were told last; `None` if no setting has changed.
+    /// The reported parameters whose values differ from those last sent to the client. `None` if no
+    /// setting has changed.
     pub fn take_reports(&self) -> Option<Vec<(&'static str, String)>> {
         let mut inner = self.inner.lock();
         let epoch = inner.settings.epoch();
@@ -517,7 +523,7 @@ impl SessionCell {
         Some(changed)
     }
 
-    /// The client knows these values already, from the query processor before this one.
+    /// Marks the current values as sent, because the previous query processor has sent them.
     pub fn assume_reported(&self) {
         self.take_reports();
     }
@@ -537,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn local_settings_end_with_the_transaction_and_plain_ones_with_its_rollback() {
+    fn set_local_ends_at_commit_and_set_is_undone_by_rollback() {
         let cell = cell();
         cell.set("work_mem", Some("1024".to_owned()), false);
         cell.set("work_mem", Some("2048".to_owned()), true);
@@ -550,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_once() {
+    fn parameter_status_is_reported_once_per_change() {
         let cell = cell();
         assert_eq!(cell.take_reports().unwrap_or_default().len(), REPORTED.len());
         assert!(cell.take_reports().unwrap_or_default().is_empty());

@@ -9,7 +9,8 @@ use types::{Datum, Row};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions::describe_key;
 
-/// The rows for whoever reads them: others' statements have no text without the right to see it.
+/// Hides the query id and text of other roles' statements, unless the reader may read all
+/// statistics.
 pub fn visible_statements(environment: &StatementEnvironment, mut rows: Vec<Row>) -> Vec<Row> {
     let (catalog, role) = (&environment.catalog, environment.current_role);
     let sees_all = catalog::privileges::reads_all_statistics(catalog, role);
@@ -21,7 +22,8 @@ pub fn visible_statements(environment: &StatementEnvironment, mut rows: Vec<Row>
     rows
 }
 
-/// The rows as the views have them, for whoever reads them in this statement.
+/// Restricts `sys.transactions` and `sys.conflicts` to the reader's database, unless it may read
+/// all statistics, and decodes conflict keys.
 pub fn visible_history(
     environment: &StatementEnvironment,
     relation: &str,
@@ -45,8 +47,8 @@ pub fn visible_history(
     rows.into_iter().filter_map(show).collect()
 }
 
-/// The names of a table and of a key in it. The catalog's own rows are all called so, and what the reader may not read has no
-/// key.
+/// The table name and key text of a conflict. All system tables are shown as `pg_catalog`. The key
+/// is NULL unless the reader may read the table.
 fn described(environment: &StatementEnvironment, table: &Datum, key: &Datum) -> (Datum, Datum) {
     let nothing = (Datum::Null, Datum::Null);
     let (Datum::Oid(table), Datum::Bytea(key)) = (table, key) else { return nothing };

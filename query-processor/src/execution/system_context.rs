@@ -32,13 +32,13 @@ impl StatementEnvironment {
         self.wanted(key, if is_shared { Mode::Shared } else { Mode::Exclusive })
     }
 
-    /// A lock as this session would have it.
+    /// Builds an advisory lock request for this session.
     pub fn wanted(&self, key: AdvisoryKey, mode: Mode) -> LockRequest {
         let (process_id, database) = (self.handle.process_id, self.session.database_oid());
         LockRequest { process_id, database, key, mode }
     }
 
-    /// Takes a lock as a session that waits no longer than its settings say.
+    /// Calls `take` with a waiter that honours `lock_timeout` and interrupts.
     pub fn with_waiter<T>(&self, take: impl FnOnce(Waiter<'_>) -> SqlResult<T>) -> SqlResult<T> {
         let millis = self.session.with_settings(|settings| settings.integer("lock_timeout"));
         let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
@@ -86,7 +86,8 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn stored_bytes(&self, table: TableId, index: Option<u16>) -> u64 {
-        // The node stops counting in a large table, whose size ANALYZE knows.
+        // The node's estimate is capped for a large table, so use the size from ANALYZE if that is
+        // larger.
         let relation = self.catalog.relation_of_table(table).filter(|_| index.is_none());
         let analyzed = relation.and_then(|relation| self.analyzed(relation.oid));
         let estimate = || self.services.node.stored_bytes(table, index);
@@ -167,7 +168,7 @@ impl SystemContext for StatementEnvironment {
                     let message = "lastval is not yet defined in this session";
                     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 })?;
-                // For its privilege check.
+                // Called only for its privilege check.
                 catalog::call_function(
                     &self.catalog,
                     self,
@@ -207,7 +208,7 @@ impl SystemContext for StatementEnvironment {
         let wanted = self.advisory(request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
-            // The holder of the lock may need these keys.
+            // The lock's holder may be queued for the hot keys that this transaction holds.
             self.transaction.locks.release_permits();
         }
         let (taken, held) = self.with_waiter(|waiter| {

@@ -4,10 +4,11 @@
 //! shared catalog as of the snapshot  +  the session's own descriptors  =  the catalog of its statements
 //! ```
 //!
-//! Descriptors of temporary tables, views, sequences, types and functions are never stored: they are part of the
-//! session's state and lie over the shared catalog. So nobody else's catalog or plans change when one is made, no two
-//! sessions conflict over one, and they move with their session from one query processor to another. Rows are stored
-//! as those of other tables are ([`crate::services::temporary_tables`]); counters of sequences stay in the session.
+//! Descriptors of temporary tables, views, sequences, types and functions are never stored. They
+//! are part of the session state and overlay the shared catalog. So creating one invalidates no
+//! other session's catalog or plans, causes no conflict, and the objects move with the session
+//! between query processors. Rows are stored like those of other tables
+//! ([`crate::services::temporary_tables`]). Sequence counters stay in the session.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -23,7 +24,7 @@ use crate::services::Services;
 use crate::services::sequences::{self, Counter};
 use crate::statistics::analyzed::{self, Analyzed};
 
-/// What a session has of its own.
+/// The descriptors, sequence counters and statistics of a session's temporary objects.
 #[derive(Default)]
 pub struct TemporaryObjects {
     inner: Mutex<Inner>,
@@ -32,12 +33,12 @@ pub struct TemporaryObjects {
 #[derive(Default)]
 struct Inner {
     descriptors: Vec<Descriptor>,
-    /// A shared catalog with these descriptors over it, as long as neither changes.
+    /// The last shared catalog, and the cached result of overlaying `descriptors` on it.
     complete: Option<(Weak<Catalog>, Arc<Catalog>)>,
-    /// By sequence and generation of its definition, with the increment: one that is rolled back finds the counter that it
-    /// had.
+    /// Counter and increment by sequence and definition generation, so that a rolled-back ALTER
+    /// SEQUENCE finds the earlier counter.
     counters: BTreeMap<(Oid, u64), (Counter, i64)>,
-    /// With their encoded form, which is part of the state after every change.
+    /// The encoded form is cached, because the session state is reported after every change.
     statistics: HashMap<Oid, (Arc<Analyzed>, Bytes)>,
     /// How often descriptors, counters or statistics changed.
     changes: u64,
@@ -71,7 +72,7 @@ impl Inner {
 }
 
 impl TemporaryObjects {
-    /// What another query processor has left in the session's state.
+    /// Restores the objects from the state saved by another query processor.
     pub fn of(state: &SessionState) -> TemporaryObjects {
         let TemporaryState { descriptors, counters, statistics } = &state.temporary;
         let descriptors = descriptors.iter().filter_map(|bytes| Descriptor::decode(bytes));
@@ -96,13 +97,13 @@ impl TemporaryObjects {
         state.temporary = self.inner.lock().state();
     }
 
-    /// The session's part of the state, if it changed since there were so many changes; and how many there are now.
+    /// The current change count, and the encoded objects if that count differs from `changes`.
     pub fn since(&self, changes: u64) -> (u64, Option<TemporaryState>) {
         let inner = self.inner.lock();
         (inner.changes, (inner.changes != changes).then(|| inner.state()))
     }
 
-    /// The shared catalog with the session's objects over it.
+    /// Overlays the session's temporary objects on the shared catalog.
     pub fn over(&self, shared: Arc<Catalog>) -> Arc<Catalog> {
         let mut inner = self.inner.lock();
         if inner.descriptors.is_empty() {
@@ -119,7 +120,7 @@ impl TemporaryObjects {
         complete
     }
 
-    /// A transaction that defined temporary objects has committed.
+    /// Adopts the temporary objects of a committed transaction's catalog.
     pub fn keep(&self, catalog: &Catalog) {
         let mut inner = self.inner.lock();
         inner.descriptors = catalog.temporary_objects().collect();
@@ -141,12 +142,12 @@ impl TemporaryObjects {
         tables.collect()
     }
 
-    /// Where the session's rows are.
+    /// The key prefixes of the session's temporary tables.
     pub fn prefixes(&self) -> Vec<Vec<u8>> {
         self.tables().into_iter().map(prefix_of).collect()
     }
 
-    /// Has the rows of a session that has ended collected.
+    /// Schedules garbage collection of the rows of a session that has ended.
     pub fn discard_rows(&self, services: &Services) {
         let rows = self.prefixes();
         if !rows.is_empty() {
@@ -159,7 +160,7 @@ impl TemporaryObjects {
         self.inner.lock().statistics.get(&relation).map(|(analyzed, _)| Arc::clone(analyzed))
     }
 
-    /// Plans are made again with what ANALYZE has found.
+    /// Stores the result of ANALYZE, and invalidates cached plans.
     pub fn set_statistics(&self, relation: Oid, analyzed: Analyzed) {
         let mut inner = self.inner.lock();
         let encoded = analyzed::encode(&analyzed).into();

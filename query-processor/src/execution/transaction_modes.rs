@@ -5,7 +5,8 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::settings::MODES;
 
-/// What a read-only transaction may not run, whether or not it would find a row.
+/// Rejects a plan that writes to permanent tables in a read-only transaction, even if it would
+/// match no rows.
 pub fn check_read_only(plan: &planner::plan::Statement) -> SqlResult<()> {
     use planner::plan::{Access, StatementKind};
     let writes =
@@ -21,7 +22,7 @@ pub fn check_read_only(plan: &planner::plan::Statement) -> SqlResult<()> {
         StatementKind::Delete => "DELETE",
         StatementKind::Merge => "MERGE",
         StatementKind::Select if written => "SELECT",
-        // What a procedure may not do is refused where it does it.
+        // A procedure's writes are rejected when it attempts them.
         StatementKind::Select | StatementKind::Call => return Ok(()),
     };
     Err(crate::transaction::read_only_error(word))
@@ -38,7 +39,8 @@ pub fn read_write_set_too_late() -> SqlError {
 }
 
 impl StatementEnvironment {
-    /// Applies `set_config` to the transaction, or refuses it; whether the setting is one of [`MODES`].
+    /// Applies a `set_config` of a transaction mode, or rejects it. Returns whether `name` is one
+    /// of [`MODES`].
     pub fn change_transaction_mode(&self, name: &str, value: &str) -> SqlResult<bool> {
         if name == "transaction_isolation" && self.transaction.differs_from_level(value) {
             return Err(isolation_set_too_late());

@@ -1,7 +1,7 @@
 //! Trains and caches the centroids of approximate vector indexes.
 //!
-//! They lie among the index's own keys, whose two bytes behind the table are never used twice, and they never change. So
-//! what was read once under a number holds for good.
+//! Centroids are stored under the index's key prefix and never change. Index ids are never reused,
+//! so a cached entry stays valid.
 
 use std::sync::Arc;
 
@@ -19,15 +19,16 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::row_work;
 use crate::execution::environment::StatementEnvironment;
 
-/// Indexes whose centres are kept, before all are forgotten, and bytes of each; larger ones are read for each statement.
+/// The cache is cleared when it holds this many indexes. Centroids larger than the byte limit are
+/// read for each statement.
 const KEPT_MAX: Threshold = Threshold::new(64, 1..=2);
 const KEPT_BYTES_MAX: usize = 8 << 20;
-/// Lists of `USING hnsw` at most: the square root of the rows, up to this.
+/// An `hnsw` index has as many lists as the square root of its rows, up to this limit.
 const LISTS_MAX: u64 = 1_000;
-/// Lists of `USING ivfflat` unless it says otherwise, as in pgvector.
+/// The default number of lists of an `ivfflat` index, as in pgvector.
 const USUAL_LISTS: usize = 100;
 
-/// The centres of an index, from this statement, from memory, or from storage.
+/// The centroids of an index, from the statement's cache, the node's cache or storage.
 pub fn lists(
     environment: &StatementEnvironment,
     codec: &RowCodec,
@@ -39,7 +40,8 @@ pub fn lists(
     if let Some(found) = environment.vector_lists.lock().get(&own) {
         return Ok(Arc::clone(found));
     }
-    // What this transaction has defined may be rolled back, and its number be given again.
+    // DDL of this transaction may be rolled back and its index id reused, so it bypasses the node's
+    // cache.
     let is_settled = environment.session.changed().1.is_none();
     let kept = &environment.services.vector_lists;
     let key = (index.oid, index.number);
@@ -65,8 +67,8 @@ pub fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
         .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "index is not a vector index"))
 }
 
-/// Makes the centres of an index that is about to be built, from the rows that are there. An `hnsw` index on few
-/// rows gets none, which leaves it to the background job.
+/// Trains and stores the centroids of a new index from the existing rows. An `hnsw` index on few
+/// rows is left untrained for the background job.
 pub fn train(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,
@@ -83,7 +85,7 @@ pub fn train(
     keep(environment, relation, position, lists)
 }
 
-/// Centres from a sample of the rows that the index covers, and the number of those rows.
+/// Trains centroids on a sample of the indexed rows. Also returns the number of those rows.
 pub fn centres(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,
@@ -114,7 +116,7 @@ pub fn centres(
     Ok((lists, rows))
 }
 
-/// Gives an index of a table that is written anew the centres that it had.
+/// Copies the centroids of each vector index to a rewritten table.
 pub fn carry_over(
     environment: &Arc<StatementEnvironment>,
     old: &Relation,

@@ -89,11 +89,12 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
     };
     let (status, tau) = match services.run_internal_transaction(make).await {
         Ok(decided) => decided,
-        // Only the primary can decide it.
+        // This is a standby: only the primary can abort the transaction.
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
             return Ok(Status::InProgress);
         }
-        // It is the abort that is in doubt, not the transaction of the caller.
+        // Only the abort has an unknown outcome. 08007 would suggest that the caller's transaction
+        // has.
         Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
             return Err(errors::no_fresh_snapshot());
         }

@@ -8,7 +8,7 @@ pub fn protocol_violation(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::PROTOCOL_VIOLATION, message)
 }
 
-/// Reads a message's fields from its own bytes.
+/// A reader over the body of one message.
 pub struct Body {
     bytes: BytesMut,
     charset: Charset,
@@ -23,9 +23,9 @@ impl Body {
         protocol_violation("insufficient data left in message")
     }
 
-    /// A string up to its zero byte.
+    /// Reads a NUL-terminated string.
     pub fn string(&mut self) -> SqlResult<String> {
-        // The names of the unnamed statement and portal, which most messages speak of.
+        // Fast path for the empty name of the unnamed statement and portal.
         if self.bytes.first() == Some(&0) {
             self.bytes.advance(1);
             return Ok(String::new());
@@ -77,7 +77,7 @@ impl Body {
         (0..self.count()?).map(|_| self.i16()).collect()
     }
 
-    /// A counted list of values, each behind its length; `None` is NULL.
+    /// A counted list of length-prefixed values; `None` is NULL.
     pub fn values(&mut self) -> SqlResult<Vec<Option<BytesMut>>> {
         (0..self.count()?)
             .map(|_| match self.i32()? {
@@ -88,7 +88,7 @@ impl Body {
             .collect()
     }
 
-    /// Nothing may be left over.
+    /// Fails if bytes are left over.
     pub fn end(&self) -> SqlResult<()> {
         match self.bytes.is_empty() {
             true => Ok(()),

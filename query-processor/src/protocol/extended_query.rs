@@ -25,7 +25,7 @@ use crate::statements::Answer;
 use crate::statements::arguments::Arguments;
 use crate::wire::{self, Format};
 
-/// CloseComplete, which drivers let follow an answer.
+/// An encoded CloseComplete. Some drivers send Close between Execute and Sync.
 const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
 
 impl Session {
@@ -88,7 +88,8 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the unnamed statement is this one already: most drivers send the text each time.
+    /// Whether the unnamed statement already has this text and these types. Most drivers parse the
+    /// same text for each execution.
     async fn is_known(&mut self, text: &str, types: &[types::Oid]) -> SqlResult<bool> {
         let Some(last) = self.prepared.get("").filter(|last| *last.text == *text).cloned() else {
             return Ok(false);
@@ -243,7 +244,7 @@ impl Session {
         let name = body.string()?;
         let limit = body.i32()?;
         body.end()?;
-        // Zero and below is "no limit", as PostgreSQL takes it; the limit is never used to reserve memory.
+        // As in PostgreSQL, zero or less means no limit. The limit is never used to reserve memory.
         let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
         match self.portals.get(&name) {
             Some(portal) if matches!(portal.state, PortalState::Failed) => {
@@ -260,7 +261,8 @@ impl Session {
         let block_before = self.block.is_some();
         let result = self.execute_portal(&mut portal, limit).await;
         match &result {
-            // A statement that ended the transaction took all portals with it.
+            // The portal is kept, unless its statement ended the transaction and so closed all
+            // portals.
             Ok(()) if self.block.is_some() || !block_before => {
                 self.portals.insert(name, portal);
             }
@@ -364,7 +366,7 @@ impl Session {
         self.run_portal(portal, running, limit).await
     }
 
-    /// Starts whatever the portal holds; `None` if it is complete already.
+    /// Starts a portal's statement. Returns `None` if it has completed without rows.
     pub async fn start_portal(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -457,7 +459,8 @@ impl Session {
         Ok(())
     }
 
-    /// Runs the only statement since the last Sync again, whose commit failed, and tells the client what came of it.
+    /// Retries the only statement since the last Sync after its commit has failed, and sends the
+    /// final result or error.
     pub async fn retry_at_sync(
         &mut self,
         only: Option<Box<RetryableStatement>>,

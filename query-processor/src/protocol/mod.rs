@@ -1,6 +1,7 @@
 //! The PostgreSQL frontend/backend protocol after authentication: the message loop of a connection.
 //!
-//! Messages are framed by length first and each body is decoded alone, so a malformed message cannot reach into the next one.
+//! Messages are framed by length first and each body is decoded alone, so a malformed message
+//! cannot corrupt the next one.
 //! Responses are buffered until the client waits for them or the buffer is large.
 
 mod body;
@@ -36,7 +37,7 @@ impl Session {
     /// Serves messages until the client leaves, the session is ended, or the query processor drains.
     pub async fn run(mut self, draining: &AtomicBool) -> Served {
         let mut skip_to_sync = false;
-        // Messages came whose Sync has not come.
+        // Extended query messages have arrived since the last Sync.
         let mut awaits_sync = false;
         loop {
             if self.lifecycle.is_terminated() || self.lifecycle.is_disconnected() {
@@ -77,7 +78,7 @@ impl Session {
             }
             awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
                 || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
-            // A panic outside of planning and execution, too, ends this session only.
+            // A panic anywhere in a message ends only this session.
             let answered = AssertUnwindSafe(self.message(frame)).catch_unwind().await;
             match answered.unwrap_or_else(|_| Err(panicked())) {
                 Ok(Next::Continue) => skip_to_sync = false,
@@ -121,8 +122,8 @@ impl Session {
         (connection, state)
     }
 
-    /// Waits for bytes, a signal, or a timeout of an idle session. Output is sent first.
-    /// `rests`: the session could go on elsewhere.
+    /// Flushes the output, then waits for input, a signal or an idle timeout. `is_movable` means
+    /// that the session could move to another query processor now.
     async fn wait_for_input(&mut self, draining: &AtomicBool, rests: bool) -> Next {
         self.send_notifications();
         if self.lifecycle.is_terminated() {
@@ -131,7 +132,8 @@ impl Session {
         if rests {
             self.report_state();
         }
-        // Before the reply is sent: a client that has it must not find the session still active.
+        // Update `pg_stat_activity` first: a client that has the reply must not find the session
+        // still active.
         let state = match self.status() {
             wire::TransactionStatus::Idle => "idle",
             wire::TransactionStatus::Transaction => "idle in transaction",
@@ -148,7 +150,8 @@ impl Session {
         let timeout = limit.as_ref().map(|(millis, _)| *millis);
         let boundary = self.at_boundary();
         let handle = self.handle.clone();
-        // What is asked of the session from here on wakes it; what was asked before is seen below.
+        // Subscribe before checking: a later signal wakes the wait, and an earlier one is seen
+        // below.
         let signalled = handle.signalled();
         if self.stop_now(boundary) {
             return Next::End;
@@ -160,11 +163,12 @@ impl Session {
         let listens = !in_transaction && mailbox.listens();
         tokio::select! {
             biased;
-            // First, as it is what nearly always comes. Who sends all the time is interrupted all the same: signals are looked at
-            // here, all else before the next wait.
+            // Input is the common case, so it is polled first. A client that always has input
+            // cannot starve the other branches: signals are checked here, and the rest before the
+            // next wait.
             read = self.connection.read_more() => match read {
                 Ok(true) => {
-                    // A cancellation until now came while no statement ran.
+                    // A cancel request that arrived while no statement was running is ignored.
                     self.handle.clear_cancel();
                     if self.stop_now(boundary) { Next::End } else { Next::Continue }
                 }
@@ -186,7 +190,7 @@ impl Session {
         }
     }
 
-    /// For how many milliseconds the session may wait for its client from now on, and what it is told then.
+    /// The milliseconds that the session may stay idle from now, and the error to send after that.
     fn idle_limit(&self) -> Option<(u64, SqlError)> {
         let limits = self.cell.with_settings(|settings| settings.idle_limits());
         let (millis, code, message) = match &self.block {
@@ -205,7 +209,7 @@ impl Session {
         let ends = self.block.as_ref().and_then(|block| block.timeout(&self.cell));
         let Some(ends) = ends else { return idle };
         let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();
-        // One more, so that it has passed when it is looked at.
+        // Round up, so that the deadline has passed on waking.
         let left = u64::try_from(left).unwrap_or(u64::MAX).saturating_add(1);
         match idle {
             Some((millis, error)) if millis < left => Some((millis, error)),
@@ -213,7 +217,8 @@ impl Session {
         }
     }
 
-    /// Whether somebody asked this session to stop, now that nothing runs; tells the client why.
+    /// Whether the idle session must end because of a stop request. If so, sends the reason to the
+    /// client.
     fn stop_now(&mut self, boundary: bool) -> bool {
         let reason = self.handle.stop_reason();
         let stop = match reason {
@@ -261,7 +266,8 @@ impl Session {
             }
             b'C' => self.close_message(body).map(|()| Next::Continue),
             b'H' => {
-                // The client may take long to send the next message, which then needs a snapshot of its own.
+                // The client may pause before its next message, which must then take a new
+                // snapshot.
                 self.extended_query.keep_environment(None);
                 if self.connection.flush().await.is_err() {
                     self.lifecycle.disconnect();
@@ -277,7 +283,7 @@ impl Session {
                 Ok(Next::Continue)
             }
             b'X' => Ok(Next::End),
-            // Left over from a COPY that failed: to be ignored.
+            // COPY messages that follow a failed COPY are ignored.
             b'd' | b'c' | b'f' => Ok(Next::Continue),
             b'F' => {
                 if let Err(error) = Box::pin(self.function_call(body)).await {
@@ -296,7 +302,7 @@ impl Session {
         }
     }
 
-    /// The client's SQL as the parser must get it.
+    /// Rewrites the string literals in the client's SQL if `standard_conforming_strings` is off.
     fn sql_text(&self, text: String) -> Arc<str> {
         match self.settings().backslash_escapes {
             true => syntax::legacy_strings::to_escape_strings(&text).into(),
@@ -332,10 +338,10 @@ mod tests {
         size_of::<F>()
     }
 
-    /// It is moved for each message, with room for the largest of all that it may wait for: what is large and rare is
-    /// to be boxed there.
+    /// The future is moved for each message, and is as large as its largest await point. Large
+    /// futures on rare paths must be boxed.
     #[test]
-    fn the_work_of_a_message_is_small() {
+    fn message_future_stays_small() {
         let bytes = bytes_of(Session::message);
         assert!(bytes <= 2_048, "{bytes} bytes");
     }

@@ -19,7 +19,8 @@ use crate::statements::Answer;
 use crate::wire::{self, Format};
 
 impl Session {
-    /// A query string: its statements one after the other, in one implicit block unless they say otherwise.
+    /// Handles a Query message. Its statements run in one implicit block, unless they include
+    /// transaction control.
     pub async fn simple_query(&mut self, text: Arc<str>) {
         self.portals.remove("");
         let (begins, position) = (self.block.is_none(), self.connection.position());
@@ -43,7 +44,8 @@ impl Session {
         }
     }
 
-    /// Fails if the transaction did at its end, or may run again; all else has been told.
+    /// Parses and runs a query string. Returns commit errors and errors that allow a retry; other
+    /// errors are sent to the client here.
     async fn query_string(&mut self, text: &Arc<str>) -> SqlResult<()> {
         let parsed = match guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))
         {
@@ -73,7 +75,8 @@ impl Session {
         self.end_query_string().await
     }
 
-    /// Reports a statement's end. Whether the rest of the query string may follow; fails if all of it may run again.
+    /// Sends a statement's notices and error, and returns whether the query string continues. An
+    /// error that allows a retry is returned instead of sent.
     async fn goes_on_after(&mut self, result: SqlResult<()>, text: &str) -> SqlResult<bool> {
         self.send_notices();
         if let Err(error) = result {
@@ -91,7 +94,7 @@ impl Session {
         Ok(!self.lifecycle.is_disconnected())
     }
 
-    /// Ends the transaction unless a client's own goes on; then the last statement is complete.
+    /// Commits an implicit block, then sends the command tag of the last statement.
     async fn end_query_string(&mut self) -> SqlResult<()> {
         let completion = self.simple_query.take_deferred_tag();
         self.finish_implicit().await?;
@@ -101,7 +104,7 @@ impl Session {
         Ok(())
     }
 
-    /// `range`: where the statement is in the text, unless it is all of it.
+    /// `range` is the statement's position in `text`, or `None` if it is the only statement.
     async fn simple_statement(
         &mut self,
         statement: Statement,
@@ -150,7 +153,8 @@ impl Session {
         }
     }
 
-    /// What every statement begins with.
+    /// The common start of all statements: checks the block, logs, updates statistics and chooses
+    /// the snapshot's age.
     pub async fn begin_statement(
         &mut self,
         statement: &Statement,
@@ -170,7 +174,8 @@ impl Session {
         self.choose_age(statement).await
     }
 
-    /// Runs a text by the plan of an earlier one that had other constants; `None` if there is none, and nothing has happened.
+    /// Runs `text` with the cached plan of a statement that differs only in constants. Returns
+    /// `None` if it must be parsed normally.
     pub async fn run_cached(&mut self, text: &Arc<str>) -> Option<SqlResult<()>> {
         if self.check_not_failed().is_err() {
             return None;
@@ -197,7 +202,7 @@ impl Session {
             Err(error) => Err(error),
         };
         Some(result.map_err(|mut error| {
-            // It would point into the pattern.
+            // The position would refer to the parameterized text.
             error.fields_mut().location = None;
             error
         }))

@@ -19,7 +19,7 @@ use crate::session::block::{Block, BlockKind};
 use crate::statistics::database::Counter;
 use crate::transaction::{Transaction, notify};
 
-/// Looked up once: reading is what most transactions do.
+/// Registered once, to keep the metric lookup off the commit path.
 static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
     || metrics::counter!("quorate_txn_total", "type" => "ro", "outcome" => "committed"),
 );
@@ -44,7 +44,7 @@ impl Session {
         }
     }
 
-    /// Drops the open transaction: nothing of it happened.
+    /// Rolls back the open block, if any.
     pub fn roll_back(&mut self) {
         let Some(block) = self.block.take() else { return };
         self.end_portals(false);
@@ -62,7 +62,8 @@ impl Session {
             .increment(1);
     }
 
-    /// Commits the open transaction. On an error it did not happen, unless the error is 08007.
+    /// Commits the open block. After an error it is rolled back, except that 08007 leaves the
+    /// outcome unknown.
     pub async fn commit(&mut self) -> SqlResult<()> {
         let listening = self.begin_listening();
         let must_reach_all_nodes = self.must_reach_all_nodes();
@@ -71,7 +72,7 @@ impl Session {
         match (&notified, &result) {
             (None, _) => {}
             (Some(_), Ok(())) => Box::pin(self.deliver_notifications()).await,
-            // After an unknown outcome they may still come.
+            // The transaction may have committed, so its notifications may still arrive.
             (Some(_), Err(error))
                 if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {}
             (Some(key), Err(_)) => self.services.shared.notifications.refused(key),
@@ -157,7 +158,8 @@ impl Session {
         }
     }
 
-    /// `notified`: the key of the notifications that are committed.
+    /// Validates and submits the transaction. Sets `notification_key` to the key of its
+    /// notifications, if it has any.
     async fn try_commit(&mut self, notified: &mut Option<bytes::Bytes>) -> SqlResult<()> {
         let Some(block) = &self.block else { return Ok(()) };
         let Some(transaction) = block.transaction.clone() else {
@@ -256,7 +258,7 @@ impl Session {
         }
     }
 
-    /// Counts a refused commit, prepares its retry, and returns the client's error.
+    /// Counts a rejected commit, prepares its retry, and returns the client's error.
     fn refused(&mut self, transaction: &Transaction, refusal: Refusal) -> SqlResult<SqlError> {
         if let Refusal::Data { table, key, .. } = &refusal {
             match *table {
@@ -319,7 +321,8 @@ impl Session {
         Ok(())
     }
 
-    /// The transaction has committed or can no longer commit, so it stops counting as in progress.
+    /// Releases the transaction's id once it has committed or can no longer commit, so that it is
+    /// not reported as in progress.
     pub fn end_xid(&self) {
         if self.cell.take_xid().is_some() {
             self.live.set_transaction_number(None);

@@ -17,11 +17,12 @@ use crate::session::Session;
 use crate::session::block::dropped_prefixes;
 use crate::transaction::Transaction;
 
-/// The command tag that does not count the rows of the query.
+/// The tag of a command that fills a table but reports no row count.
 const REFRESHED: &str = "REFRESH MATERIALIZED VIEW";
 const TRUNCATED: &str = "TRUNCATE TABLE";
 
-/// Writes a definition's changes, does its work, and makes the transaction see both; returns the command tag.
+/// Writes the descriptors of an evaluated DDL statement and performs its work on rows. Returns the
+/// command tag.
 pub async fn apply(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
@@ -62,7 +63,7 @@ pub async fn apply(
     block.drops.extend(dropped_prefixes(&made.work));
     block.sequences_changed.extend(changed);
     block.defines_temporary |= defines_temporary;
-    // From here on the new definitions are in force.
+    // From here on the transaction sees the new definitions.
     transaction.finish_statement();
     let environment = session.environment().await?;
     let mut tag = made.tag.clone();
@@ -72,7 +73,7 @@ pub async fn apply(
             transaction.add_fresh_table(table);
         }
         let inserted = session.run_blocking(move || perform(&item, &context)).await?;
-        // A relation made from a query is answered as the query would be.
+        // CREATE TABLE AS and CREATE MATERIALIZED VIEW report the tag of their query.
         if let (Some(rows), true) = (inserted, made.tag != REFRESHED) {
             tag = crate::execution::prepared::tag(StatementKind::Select, rows);
         }
@@ -97,8 +98,8 @@ fn mark_truncations(transaction: &Transaction, made: &DdlEffects) -> SqlResult<(
 }
 
 impl Session {
-    /// Does what tables were made with: `ON COMMIT DROP` and `ON COMMIT DELETE ROWS`. Rows of such a table are never
-    /// sent to be stored.
+    /// Applies `ON COMMIT DROP` and `ON COMMIT DELETE ROWS`. The buffered rows of such tables are
+    /// discarded.
     pub async fn end_temporary_rows(&mut self, transaction: &Transaction) -> SqlResult<()> {
         let catalog = self.block.as_ref().and_then(|block| block.catalog.clone());
         let Some(catalog) = catalog.filter(|catalog| catalog.has_temporary_objects()) else {
@@ -116,7 +117,7 @@ impl Session {
             require_same_end(&catalog, &table)?;
             transaction.take_written(&prefix_of(table.table_id));
             if ahead.contains(&prefix_of(table.table_id)) {
-                // Some of them are stored already.
+                // Some rows were already committed ahead, so the table gets new storage.
                 let environment = self.environment().await?;
                 let services = Arc::clone(&environment.services);
                 let old = table.table_id;
@@ -179,16 +180,17 @@ impl Session {
         }
     }
 
-    /// Rows that the transaction committed ahead and nobody will name, now that it is rolled back.
+    /// Keeps the key prefixes that may be garbage collected, by removing those inside the session's
+    /// temporary tables.
     pub fn unnamed(&self, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-        // An index of a temporary table was being built: the shared catalog would not say that the table is there.
+        // Garbage collection consults the shared catalog, which does not list temporary tables.
         let kept = self.cell.temporary.prefixes();
         prefixes.retain(|prefix| !kept.iter().any(|table| prefix.starts_with(table)));
         prefixes
     }
 }
 
-/// What COMMIT has to do with temporary tables.
+/// The temporary tables with this ON COMMIT action.
 fn tables_with(catalog: &Catalog, wanted: OnCommit) -> Vec<Relation> {
     let tables = catalog.temporary_objects().filter_map(|descriptor| match descriptor {
         Descriptor::Relation(relation) if relation.on_commit == wanted => Some(*relation),

@@ -16,7 +16,7 @@ use crate::session::portal::{Running, Source, Step};
 use crate::session::{READ_AHEAD_BYTES, Session};
 use crate::wire;
 
-/// A planned statement with all that running it needs.
+/// A plan with its parameters, result formats and environment, ready to run.
 #[derive(Clone)]
 pub struct Ready {
     pub plan: Arc<planner::plan::Statement>,
@@ -28,7 +28,8 @@ pub struct Ready {
 }
 
 impl Ready {
-    /// The same statement under a newer catalog. Its parameters are decoded already, so their types must stay.
+    /// Replans the statement under a newer catalog. Its parameters are already decoded, so their
+    /// types must not change.
     pub fn planned_again(
         self,
         prepared: &Prepared,
@@ -47,7 +48,7 @@ impl Ready {
     }
 }
 
-/// Fails if the client was told of other columns.
+/// The plan's result columns. Fails if they differ from those described to the client.
 fn result_columns(
     prepared: &Prepared,
     plan: &planner::plan::Statement,
@@ -74,8 +75,8 @@ fn result_columns(
 }
 
 impl Session {
-    /// Runs something that may take long on a thread of its own. Meanwhile the socket is read: a client that goes
-    /// away cancels what runs.
+    /// Runs `work` on a worker thread. Meanwhile this task serves requests from functions and reads
+    /// the socket, so that a disconnect cancels the work.
     pub async fn run_blocking<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> SqlResult<T> + Send + 'static,
@@ -105,7 +106,7 @@ impl Session {
         }
     }
 
-    /// One step of a portal's statement.
+    /// Fetches the next batch of at most `limit` rows. `sent` is the number of rows fetched before.
     pub async fn step(
         &mut self,
         mut running: Box<Running>,
@@ -127,7 +128,8 @@ impl Session {
         .await
     }
 
-    /// Starts a planned statement. Statements that change rows run to their end before their first row is shown.
+    /// Plans and starts a statement. One that changes rows runs to completion before its first row
+    /// is returned.
     pub async fn start_planned(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -138,7 +140,7 @@ impl Session {
         self.start_planned_in(environment, prepared, parameters, formats).await
     }
 
-    /// As [`Session::start_planned`], in an environment that was not used yet.
+    /// As [`start_planned`], in an environment that has not run a statement yet.
     pub async fn start_planned_in(
         &mut self,
         environment: Arc<StatementEnvironment>,
@@ -154,7 +156,7 @@ impl Session {
         self.start_plan(prepared, environment, plan, parameters, formats).await
     }
 
-    /// As [`Session::start_planned`], in the environment that the plan was made or found in.
+    /// As [`start_planned`], with a plan that was made for `environment`.
     pub async fn start_plan(
         &mut self,
         prepared: &Prepared,
@@ -226,7 +228,7 @@ impl Session {
         self.run_to_end(running).await
     }
 
-    /// Keeps all rows of a statement.
+    /// Runs a statement to completion and buffers its rows.
     pub async fn run_to_end(&mut self, mut running: Box<Running>) -> SqlResult<Box<Running>> {
         let Source::Plan { kind, .. } = running.source else { return Ok(running) };
         let mut rows = std::collections::VecDeque::new();
@@ -234,7 +236,7 @@ impl Session {
             let step;
             (running, step) =
                 self.step(running, prepared::BATCH_ROWS.get(), rows.len() as u64).await?;
-            // A procedure without output arguments answers nothing.
+            // A procedure without output arguments returns no row.
             if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
                 rows.extend(step.rows);
             }
@@ -245,7 +247,8 @@ impl Session {
         }
     }
 
-    /// Says what a statement without a plan is counted as. EXECUTE counts as what was prepared, PREPARE and DEALLOCATE do not.
+    /// Chooses the `pg_stat_statements` entry of a utility statement. EXECUTE counts as the
+    /// prepared statement; PREPARE and DEALLOCATE are not counted.
     pub fn measure_utility(&mut self, statement: &Statement, text: &str) {
         if matches!(
             statement,

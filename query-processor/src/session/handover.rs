@@ -1,6 +1,7 @@
 //! Prepared statements and held cursors as plain data, for a session that moves to another query processor.
 //!
-//! Restoring them reads no catalog and needs no quorum: the client keeps the parameter and result types it was told.
+//! Restoring them reads no catalog and needs no quorum: they keep the parameter and result types
+//! that were described to the client.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::execution::prepared::Prepared;
 use crate::session::Session;
 use crate::session::portal::{CursorRows, Portal, PortalState};
 
-/// Between processes a session's state is one message. With more held rows than this, the session stays where it is.
+/// A session whose held cursors exceed this size cannot move between processes, because its state
+/// is sent as one message.
 pub const MAXIMUM_MOVED_CURSOR_BYTES: usize = 192 << 20;
 
 impl Prepared {
@@ -127,7 +129,7 @@ impl Session {
             && (self.reporter.is_none() || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES)
     }
 
-    /// Everything the next query processor needs. Call at a boundary only.
+    /// Serializes the session for the next query processor. Requires [`is_at_boundary`].
     pub fn take_state(&mut self) -> Box<SessionState> {
         let mut state = self.state.clone();
         self.cell.save(&mut state);
@@ -141,7 +143,7 @@ impl Session {
         state
     }
 
-    /// Takes over what came with the state of a session that has moved here.
+    /// Restores the prepared statements and held cursors of a session that has moved here.
     pub fn restore_state(&mut self) {
         for (name, saved) in std::mem::take(&mut self.state.prepared) {
             let statement = parse_prepared(&saved);

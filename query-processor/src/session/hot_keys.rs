@@ -11,15 +11,15 @@ use crate::session::execute::Ready;
 use crate::session::portal::{PortalState, Running};
 use crate::transaction::read_set::Comparison;
 
-/// Permits that one statement waits for; after that it runs on optimistically.
+/// The most permits that one statement waits for. After that it runs without queueing.
 const MAXIMUM_PERMITS: usize = 16;
 
 impl Session {
-    /// Runs a statement that changes rows while keys are contended: each time it is about to write one, it is undone,
-    /// waits for its permit, moves the snapshot behind the transactions it waited for, and runs again. Nothing of it has
-    /// been sent before it ends.
+    /// Runs a DML statement while some keys are hot. Each time it is about to write one, it is
+    /// undone, waits for the key's permit, moves its snapshot past the earlier holders and runs
+    /// again. The client sees nothing until it ends.
     pub async fn run_queued(&mut self, ready: Ready) -> SqlResult<Box<Running>> {
-        // Rows of an open cursor come from the old snapshot.
+        // An open cursor reads from the old snapshot, so the snapshot must not move.
         let cursors = self.portals.iter().any(|(_, p)| matches!(p.state, PortalState::Running(_)));
         let transaction = Arc::clone(&ready.environment.transaction);
         for _ in 0..MAXIMUM_PERMITS {
@@ -44,7 +44,8 @@ impl Session {
                 .await?
             };
             self.services.wait_until_past(transaction.tau_start()).await;
-            // A row that the transaction has changed on its way here is contended as well.
+            // A row that this transaction has already written was changed too, so that key is also
+            // hot.
             if let Comparison::Changed(read) = &moved
                 && transaction.has_written(read)
             {

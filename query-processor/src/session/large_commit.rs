@@ -18,7 +18,8 @@ use crate::transaction::Transaction;
 use crate::transaction::staging::StagedCommit;
 
 impl Session {
-    /// Waits for table locks first: once it is prepared, the transaction must not wait for anybody.
+    /// Stages a large transaction. It waits for table leases first, because a staged transaction
+    /// must not block on others.
     pub async fn stage(
         &mut self,
         transaction: &Arc<Transaction>,
@@ -53,7 +54,8 @@ impl Session {
         }
     }
 
-    /// The transaction has committed, whatever happens here. Waiting keeps loads from running ahead of storage.
+    /// Applies a committed staged transaction. Errors here do not affect its outcome. Waiting for
+    /// it keeps loads from running ahead of storage.
     pub async fn resolve(&mut self, mut staged: StagedCommit, tau: Timestamp) {
         if let Some(claims) = staged.take_temporary() {
             self.apply_temporary_writes(claims).await;
@@ -82,7 +84,8 @@ impl Session {
         self.handle.stop(StopReason::Terminate);
     }
 
-    /// After a refusal that is no conflict, the abort would be refused too, and is left to the background.
+    /// Aborts a staged transaction after a conflict. After any other rejection the abort would fail
+    /// too, and is left to the background job.
     pub async fn abort_staged(&mut self, staged: StagedCommit, refusal: &Refusal) {
         if !matches!(
             refusal,
@@ -99,7 +102,7 @@ impl Session {
         }
     }
 
-    /// What a revalidation of the request must know; `None` if some node may not log its locks.
+    /// The data needed to revalidate the request; `None` if some node may not log its locks.
     pub fn revalidation_scope(
         &self,
         transaction: &Transaction,

@@ -26,7 +26,8 @@ use crate::session::{READ_AHEAD_BYTES, Session};
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 
-/// Claims that COMMIT validates on the connection's task, if the transaction is also younger than a second.
+/// COMMIT validates up to this many claims on the connection task, if the transaction is also
+/// younger than a second.
 const INLINE_CLAIMS: Threshold = Threshold::new(64, 1..=4);
 
 impl Session {
@@ -124,7 +125,7 @@ impl Session {
         self.replace_environment(environment).await.map(Some)
     }
 
-    /// The environment of the same statement under the transaction's present catalog.
+    /// A new environment for the same statement, with the transaction's current catalog.
     async fn replace_environment(
         &mut self,
         environment: &StatementEnvironment,
@@ -180,7 +181,7 @@ impl Session {
     /// Runs a statement to its end, so that no row is sent before all are locked.
     async fn attempt(&mut self, ready: Ready) -> SqlResult<Result<Box<Running>, Restart>> {
         let environment = Arc::clone(&ready.environment);
-        // For the cursor of a function, undoing must spare the writes of the function's caller.
+        // For a function's cursor, an undo must keep the writes of the calling statement.
         let _caller =
             self.functions.is_active().then(|| environment.transaction.suspend_statement());
         let start = environment.begin_attempt(if ready.plan.is_trivial {
@@ -198,8 +199,8 @@ impl Session {
         }
     }
 
-    /// Takes table locks for a utility statement. Returns whether it may go on in this environment; if not, it must
-    /// resolve its names again in a new one.
+    /// Takes table locks for a utility statement. Returns `false` if the catalog changed meanwhile:
+    /// the caller must then resolve its names again in a new environment.
     pub async fn lock_relations(
         &mut self,
         environment: &StatementEnvironment,
@@ -220,7 +221,8 @@ impl Session {
             || self.catch_up_statement(environment, changes).await?.is_none())
     }
 
-    /// As [`Session::lock_relations`], for DDL. Writers must wait for any change that would abort them.
+    /// As [`lock_relations`], for DDL. The modes are raised so that writers wait for any change
+    /// that would abort them.
     pub async fn lock_for_ddl(
         &mut self,
         environment: &StatementEnvironment,
@@ -237,7 +239,8 @@ impl Session {
         self.lock_relations(environment, &relations, Wait::Queue).await
     }
 
-    /// The first half of a READ COMMITTED transaction's validation: up to the `tau_start` of its commit.
+    /// Validates a READ COMMITTED transaction's earlier statements up to its last snapshot. The
+    /// adjudicators validate the rest at commit.
     pub(super) async fn validate_statements(
         &mut self,
         transaction: &Arc<Transaction>,
@@ -272,7 +275,7 @@ impl Session {
         for (since, tables) in tables {
             let mut probe =
                 request_at(new_commit_id(self.services.clock.now().latest), since, Vec::new());
-            // Rows that the transaction has committed ahead are its own.
+            // Fresh tables hold only rows that this transaction has committed ahead.
             let shared = tables.into_iter().filter(|table| !transaction.is_fresh_table(*table));
             probe.ranges.extend(shared.map(rows_of));
             if probe.ranges.is_empty() {
@@ -302,7 +305,8 @@ impl Session {
         }
     }
 
-    /// Waits until other nodes know of this session's locks and releases, so that a client can rely on the order.
+    /// Waits until other nodes have applied this session's lock requests and releases, so that a
+    /// client can rely on their order.
     pub async fn settle_locks(&mut self) {
         if let Some(handle) = self.cell.unsettled_locks() {
             Box::pin(handle.settled()).await;

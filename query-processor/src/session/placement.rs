@@ -1,14 +1,15 @@
 //! Chooses the thread for a statement that is not trivial.
 //!
-//! Handing a statement to a worker thread and back costs as much as a short range scan or join. So a self-contained statement
-//! stays on the connection's thread if its previous execution was short. If that guess is wrong, the statement's next batch goes to
-//! a worker, and a batch that runs for long is given its thread by the [governor](crate::governor).
+//! Handing a statement to a worker thread and back costs as much as a short range scan or join. So
+//! a self-contained statement stays on the connection's thread if its previous execution was short.
+//! If that guess is wrong, its next batch goes to a worker, and during a long batch the
+//! [governor](crate::governor) moves the other connections to another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Unoptimized code is ten times slower.
+/// The longest execution that counts as short. Debug builds are ten times slower.
 const SHORT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10 } else { 1 });
 
 /// The placement of one execution. By default it runs on a worker thread.
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_complete_short_execution_makes_the_next_one_inline() {
+    fn placement_is_inline_only_after_a_complete_short_execution() {
         let history = Arc::default();
         let mut first = Placement::by_history(&history);
         first.record_batch(SHORT / 4, false);

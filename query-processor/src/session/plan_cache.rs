@@ -15,10 +15,10 @@ use types::{Oid, oid};
 use crate::errors::guarded;
 use crate::execution::prepared::{self, Prepared};
 
-/// Patterns that a session remembers; then it begins anew.
+/// The cache is cleared when it holds this many patterns.
 const MAXIMUM_PATTERNS: Threshold = Threshold::new(64, 1..=8);
 
-/// What a session knows of the patterns it has seen.
+/// The statement patterns that a session has seen.
 #[derive(Default)]
 pub struct PlanCache(HashMap<Pattern, Known>);
 
@@ -30,7 +30,7 @@ enum Known {
 }
 
 impl PlanCache {
-    /// The statement with parameters, if the pattern was seen before and may have them.
+    /// The parameterized statement, if the pattern was seen before and can be parameterized.
     pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
         let Some(known) = self.0.get_mut(pattern) else {
             if self.0.len() == MAXIMUM_PATTERNS.get() {
@@ -61,7 +61,7 @@ fn with_parameters(pattern: &Pattern, now: i64) -> Option<Prepared> {
     let mut parsed = guarded(|| Ok(syntax::parse(&pattern.text).ok())).ok()??;
     let statement = parsed.pop().filter(|_| parsed.is_empty())?.statement;
     let is_plain = match &statement {
-        // The number of a column cannot be a parameter.
+        // A column number in ORDER BY cannot be a parameter.
         Statement::Query(query) => {
             let is_number = |by: &OrderBy| matches!(by.expr, Expr::Parameter { .. });
             statement.as_of().is_none() && !query.order_by.iter().any(is_number)

@@ -25,18 +25,18 @@ pub struct Portal {
     pub created_at: i64,
     /// Made by DECLARE.
     pub is_cursor: bool,
-    /// Rows handed out so far: the cursor's position.
+    /// The number of rows returned so far, which is the cursor's position.
     pub position: u64,
     /// The rows that a cursor has read.
     pub kept: Option<CursorRows>,
-    /// The tables whose rows' keys stand behind the columns that a client sees, for `WHERE CURRENT OF`.
+    /// For `WHERE CURRENT OF`: the tables whose row keys follow the visible columns.
     pub tables: Vec<Oid>,
     /// How many savepoints were open at its creation. A rollback to one of them closes it.
     pub savepoint_depth: usize,
 }
 
-/// The portals of a session by name. The unnamed one, which nearly every statement uses, lies apart: it is looked up, put back
-/// and taken away by each message.
+/// The portals of a session, by name. The unnamed portal is kept outside the map, because nearly
+/// every statement uses it.
 #[derive(Default)]
 pub struct Portals {
     unnamed: Option<Box<Portal>>,
@@ -53,7 +53,7 @@ impl Portals {
         self.get(name).is_some()
     }
 
-    /// Puts a portal in the place of what had its name.
+    /// Adds a portal, replacing any of the same name.
     pub fn insert(&mut self, name: String, portal: Box<Portal>) {
         if name.is_empty() {
             self.unnamed = Some(portal);
@@ -66,7 +66,7 @@ impl Portals {
         if name.is_empty() { self.unnamed.take() } else { self.named.remove(name) }
     }
 
-    /// In the order of their names.
+    /// Iterates in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Portal)> {
         let unnamed = self.unnamed.iter().map(|portal| ("", &**portal));
         unnamed.chain(self.named.iter().map(|(name, portal)| (name.as_str(), &**portal)))
@@ -148,17 +148,17 @@ impl CursorRows {
     }
 }
 
-/// How far a portal has got.
+/// The execution state of a portal.
 pub enum PortalState {
     Ready,
     Running(Box<Running>),
-    /// All rows are handed out.
+    /// All rows have been returned.
     Finished,
     /// Its statement raised an error.
     Failed,
 }
 
-/// A statement under way.
+/// A statement that has started, and the formats of its result.
 pub struct Running {
     pub columns: Arc<[OutputColumn]>,
     pub formats: Vec<Format>,
@@ -166,23 +166,24 @@ pub struct Running {
     pub source: Source,
 }
 
-/// Where rows come from.
+/// The source of a running statement's rows.
 pub enum Source {
-    /// The mutex is never locked: it lets a reference to a portal cross threads while the execution itself has one owner.
+    /// The mutex is never locked. It only makes a portal `Sync`, which `Execution` is not.
     Plan { execution: Box<Mutex<Execution>>, kind: StatementKind, placement: Placement },
-    /// Computed at once: SHOW, EXPLAIN, RETURNING through a portal.
+    /// Buffered rows, as of SHOW, EXPLAIN or RETURNING. With `counts`, the row count is appended to
+    /// `tag`.
     Rows { rows: VecDeque<Row>, tag: String, counts: bool },
 }
 
-/// What one step gave.
+/// One batch of a statement's result.
 pub struct Step {
     pub rows: Vec<Row>,
-    /// Set when the statement is complete: its tag.
+    /// The command tag, set in the last batch.
     pub tag: Option<String>,
 }
 
 impl Running {
-    /// Whether the client is told of columns even if there are none: a query has rows nevertheless.
+    /// Whether the statement is a query, which gets a RowDescription even if it has no columns.
     pub fn is_query(&self) -> bool {
         match &self.source {
             Source::Plan { kind, .. } => *kind == StatementKind::Select,
@@ -192,7 +193,8 @@ impl Running {
 }
 
 impl Source {
-    /// Runs up to `limit` rows further, at least one. After the step that gave the tag there is no other.
+    /// Fetches up to `limit` rows; `limit` must be positive. Must not be called after a step has
+    /// returned the tag.
     pub fn step(&mut self, limit: usize, sent: u64) -> SqlResult<Step> {
         match self {
             Source::Plan { execution, kind, placement } => {

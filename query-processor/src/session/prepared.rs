@@ -10,11 +10,11 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::execution::prepared::Prepared;
 use crate::session::Session;
 
-/// The prepared statements of a session, and which of them changed since that was asked last.
+/// The prepared statements of a session, by name.
 #[derive(Default)]
 pub struct PreparedStatements {
     by_name: BTreeMap<String, Arc<Prepared>>,
-    /// Kept only where somebody asks.
+    /// The names changed since the last state report. Tracked only in a query processor process.
     changed: Option<BTreeSet<String>>,
 }
 
@@ -58,14 +58,15 @@ impl PreparedStatements {
         }
     }
 
-    /// The node knows them all.
+    /// Forgets the changes, because the node already has all statements.
     pub(super) fn told(&mut self) {
         if let Some(changed) = &mut self.changed {
             changed.clear();
         }
     }
 
-    /// As they are handed over.
+    /// Takes the statements changed since the last report, in serialized form. `None` marks a
+    /// removed one.
     pub(super) fn take_changed(&mut self) -> Vec<(String, Option<PreparedStatement>)> {
         let changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
         let now = |name: String| {
@@ -92,7 +93,8 @@ impl Session {
         .routine("FetchPreparedStatement"))
     }
 
-    /// Puts what `pg_prepared_statements` and `pg_cursors` show where statements can read it.
+    /// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the cell, where a running
+    /// statement can read them.
     pub fn publish_names(&self) {
         let prepared = self.prepared.iter().filter(|(name, _)| !name.is_empty());
         let rows = prepared.map(|(name, prepared)| catalog::PreparedRow {

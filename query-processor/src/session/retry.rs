@@ -18,39 +18,40 @@ use types::{Datum, SqlError, sqlstate};
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
 
-/// How often a transaction runs again at most. Each time it first takes its permit for the key that it lost on.
+/// The most retries of one transaction. Each retry first joins the hot-key queue of the key that
+/// conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
 /// A series of migrations aborts a writer once each, so this many retries after DDL count as one.
 const DDL_RETRIES: u32 = 10;
 
-/// What [`Session::retry_cost`] is subtracted from.
+/// The retry budget of one transaction, from which [`RetryState::take_cost`] is subtracted.
 pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
 /// A transaction that begins this soon after a conflict counts as the retry.
 const RETRY_WINDOW: Duration = Duration::from_millis(500);
 
-/// A statement that has its answer, while its transaction is not at its end.
+/// An executed statement whose response is buffered and whose transaction has not committed yet.
 pub struct RetryableStatement {
     pub prepared: Arc<Prepared>,
     pub parameters: Vec<Datum>,
     pub formats: Vec<i16>,
-    /// Where the answer begins and ends in what the client is sent.
+    /// The start and end of the response in the output stream.
     pub begins: u64,
     pub ends: u64,
 }
 
-/// Whether a statement leaves nothing behind if its transaction does not happen.
+/// Whether a rollback undoes all effects of the statement.
 pub fn is_retryable(statement: &Statement) -> bool {
     match statement {
-        // A procedure may commit on its way.
+        // A procedure may commit.
         Statement::Call(_) => false,
         _ => prepared::is_planned(statement) || ddl::is_ddl(statement),
     }
 }
 
 impl Session {
-    /// Whether what ran may run again, after a commit that failed with this error.
+    /// Whether the transaction may be retried automatically after this error.
     pub fn may_retry_after(&self, error: &SqlError) -> bool {
         error.sqlstate() == sqlstate::SERIALIZATION_FAILURE
             && self.cell.may_retry.load(Ordering::Relaxed)
@@ -62,7 +63,7 @@ impl Session {
         if self.lock_retry.take_lost_to_ddl() { 1 } else { DDL_RETRIES }
     }
 
-    /// Remembers the only statement since the last Sync, if its transaction can fail.
+    /// Remembers the only statement since the last Sync for a retry, if its commit can fail.
     pub fn answered(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -101,7 +102,7 @@ impl RetryState {
         (at.elapsed() < RETRY_WINDOW).then_some(key)
     }
 
-    /// Notes an Execute message; whether it is the first since Sync.
+    /// Records an Execute message. Returns whether it is the first since Sync.
     pub fn begin_execute(&mut self) -> bool {
         self.only_statement = None;
         !std::mem::replace(&mut self.has_executed, true)

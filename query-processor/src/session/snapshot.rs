@@ -142,8 +142,8 @@ impl Session {
         Ok(environment)
     }
 
-    /// As [`Session::environment`], for a message that belongs to the same statement as the one before: it takes over what that
-    /// one left.
+    /// As [`statement_environment`], but reuses the environment of the statement's previous
+    /// protocol message if it is still valid.
     pub async fn reused_environment(&mut self) -> SqlResult<Arc<StatementEnvironment>> {
         let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
         let fits = |found: &Arc<StatementEnvironment>| {
@@ -156,7 +156,7 @@ impl Session {
         }
     }
 
-    /// When the statement began that the next message belongs to: now, unless an earlier message was of it.
+    /// The start time of the statement that the next message belongs to.
     pub fn statement_time(&self) -> i64 {
         self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
     }
@@ -171,7 +171,7 @@ impl Session {
         }
     }
 
-    /// The catalog as the open transaction sees it, or as of now.
+    /// The open transaction's catalog, or the latest one outside a transaction.
     pub fn current_catalog(&self) -> SqlResult<Arc<Catalog>> {
         match self.block.as_ref().and_then(|block| block.catalog.clone()) {
             Some(catalog) => Ok(catalog),
@@ -189,7 +189,8 @@ impl Session {
             && !self.portals.iter().any(|(_, one)| matches!(one.state, PortalState::Running(_)))
     }
 
-    /// Whether a statement failed with this error because its snapshot was behind a lock, and may run again.
+    /// Whether a statement may be retried because it failed with a snapshot older than its lock
+    /// horizon.
     pub fn may_retry_stale_read(&self, error: &SqlError) -> bool {
         let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
         self.may_retry_after(error)
@@ -201,7 +202,8 @@ impl Session {
         environment.catalog_pin.set_free(!self.functions.is_active());
     }
 
-    /// Catches up with advisory locks while no statement that uses relations is running, or under READ COMMITTED with all commits.
+    /// Catches up with advisory locks, or under READ COMMITTED with all commits. No statement that
+    /// uses relations may be running.
     pub async fn catch_up_with_locks(&mut self) -> SqlResult<()> {
         let Some(block) = &self.block else { return Ok(()) };
         let Some((transaction, catalog)) = block.transaction.clone().zip(block.catalog.clone())

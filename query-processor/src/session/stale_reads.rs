@@ -1,13 +1,14 @@
 //! Historical and bounded-staleness reads: `AS OF SYSTEM TIME` and `quorate.max_staleness`.
 //!
-//! Storage here has everything up to its watermark, and keeps superseded versions for a while. A transaction that reads
-//! at or below the watermark needs nobody else: no promise, no leader, no majority. It cannot write.
+//! Local storage has all commits up to its watermark, and keeps superseded versions for a while. A
+//! transaction that reads at or below the watermark needs no other node: no closed timestamp,
+//! leader or quorum. It cannot write.
 //!
-//! | asked for | snapshot |
+//! | request | snapshot |
 //! | --- | --- |
-//! | nothing | all that was acknowledged before, on whatever node (`Services::fresh_snapshot`) |
-//! | `quorate.max_staleness`, in a transaction that only reads | what storage here has, unless that is older |
-//! | `AS OF SYSTEM TIME '-5s'` | exactly then; waits if storage here is not as far |
+//! | default | includes every commit acknowledged by any node (`Services::fresh_snapshot`) |
+//! | `quorate.max_staleness`, in a read-only transaction | the local watermark, unless that is too old |
+//! | `AS OF SYSTEM TIME '-5s'` | exactly that time; waits until local storage has reached it |
 //!
 //! Privileges are the newest that this node knows. A commit that changes them is acknowledged only after every reachable
 //! node has applied it, so these reads need not wait to learn of a REVOKE.
@@ -28,7 +29,7 @@ use crate::services::timestamp_of;
 use crate::session::Session;
 use crate::session::block::BlockKind;
 
-/// What AS OF SYSTEM TIME was given.
+/// The evaluated argument of AS OF SYSTEM TIME.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Moment {
     Relative(Interval),
@@ -39,7 +40,7 @@ enum Moment {
 }
 
 impl Session {
-    /// Decides of when the snapshot is, before a statement takes it.
+    /// Chooses the age of the block's snapshot, before a statement takes it.
     pub async fn choose_age(&mut self, statement: &Statement) -> SqlResult<()> {
         let asked = statement.as_of();
         let allowed = self.cell.with_settings(|settings| settings.max_staleness_millis());
@@ -59,7 +60,8 @@ impl Session {
                 block.age = Age::AtMost(Duration::from_millis(allowed));
                 block.read_only = true;
             }
-            // What was sent together with a query that may be old, and is none: it needs a transaction of its own.
+            // A write that follows a stale read in the same implicit block needs a transaction of
+            // its own.
             (_, Age::AtMost(_)) if !only_reads => self.finish_implicit().await?,
             _ => {}
         }
@@ -87,7 +89,7 @@ impl Session {
 
     /// Waits until every reachable node has applied the session's last commit.
     pub async fn reach_all_nodes(&mut self) {
-        // The commit stands whatever the answers are.
+        // The transaction has committed, whatever the replies are.
         let _ = self.services.ask_cluster(Request::CatchUp(self.state.last_commit)).await;
     }
 
@@ -125,7 +127,8 @@ impl Session {
         Ok(())
     }
 
-    /// The time that an expression says, relative to the transaction's own.
+    /// Evaluates AS OF SYSTEM TIME to a timestamp. An interval is relative to the transaction's
+    /// start.
     fn moment(&mut self, expression: &Expr) -> SqlResult<Timestamp> {
         let started_at = self.ensure_block().started_at;
         let formats = self.cell.with_settings(|settings| settings.formats().clone());
@@ -151,7 +154,7 @@ impl Session {
     }
 }
 
-/// Whether a query leaves no trace and takes no lock, as far as its text says.
+/// Whether the query's text has no writes, row locks or INTO clause.
 fn only_reads(query: &ast::Query) -> bool {
     let writes = |with: &ast::With| {
         with.tables.iter().any(|table| !matches!(*table.statement, Statement::Query(_)))
@@ -172,7 +175,8 @@ fn not_constant(expression: &Expr) -> SqlError {
     .at(location_of(expression))
 }
 
-/// There is no snapshot yet to look up functions and operators in, so only the usual forms are known.
+/// Evaluates the usual forms only, because there is no snapshot yet in which to look up functions
+/// and operators.
 fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
     let located = |error: SqlError| error.at(location_of(expression));
     match expression {
@@ -228,7 +232,7 @@ fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
     }
 }
 
-/// `-5s` is an interval, `1766092800000000000` are nanoseconds, and everything else is a time.
+/// `-5s` is an interval, `1766092800000000000` is in nanoseconds, and anything else is a timestamp.
 fn from_text(text: &str, input: &InputContext<'_>) -> SqlResult<Moment> {
     let text = text.trim();
     if let Ok(nanos) = text.parse::<u64>()
@@ -257,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_times_and_nanoseconds_are_told_apart() {
+    fn as_of_parses_intervals_timestamps_and_nanoseconds() {
         let back = |seconds: i64| Interval { months: 0, days: 0, microseconds: -seconds * SECOND };
         assert_eq!(given("'-5s'").ok(), Some(Moment::Relative(back(5))));
         assert_eq!(given("interval '-1 minute'").ok(), Some(Moment::Relative(back(60))));
@@ -269,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_need_a_snapshot_is_refused() {
+    fn as_of_rejects_expressions_that_need_a_snapshot() {
         for text in ["a", "(SELECT now())", "clock()", "now() * 2", "'yesterdayish'"] {
             assert!(given(text).is_err(), "{text}");
         }

@@ -1,4 +1,5 @@
-//! What a session notices of its cluster's role in a global database.
+//! The effects of a global database on a session: read-only errors on a standby, and paused commits
+//! on a primary.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ impl Session {
         }
     }
 
-    /// On a standby, adds to a read-only error where writes go.
+    /// On a standby, adds a hint with the primary's address to a read-only error.
     pub fn name_primary(&self, error: &SqlError) -> Option<SqlError> {
         if error.sqlstate() != sqlstate::READ_ONLY_SQL_TRANSACTION
             || !self.services.node.is_standby()

@@ -81,7 +81,7 @@ impl SimpleQueryState {
         self.is_multi_statement
     }
 
-    /// Keeps the tag if it has to wait for the commit; whether it does.
+    /// Holds back the tag if it must wait for the commit. Returns whether it did.
     pub fn defer_tag(&mut self, tag: &str) -> bool {
         if self.is_last_statement {
             self.deferred_tag = Some(tag.to_owned());
@@ -99,7 +99,7 @@ impl SimpleQueryState {
     }
 }
 
-/// What one message of the extended protocol leaves for the next.
+/// The state carried between the messages of the extended query protocol.
 #[derive(Default)]
 pub struct ExtendedQueryState {
     environment: Option<Arc<StatementEnvironment>>,
@@ -130,7 +130,8 @@ impl ExtendedQueryState {
     }
 }
 
-/// Serves a function's request. It runs utility statements, which are a layer above the session.
+/// Serves a function's request. It is a function pointer because it runs utility statements, which
+/// are a layer above the session.
 pub type FunctionHandler =
     for<'a> fn(&'a mut Session, Request) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
@@ -191,12 +192,12 @@ impl StatementTimer {
         *self = StatementTimer { began: Some(Instant::now()), range: None, counters: None };
     }
 
-    /// Where the statement is in the query string; `None` if it is all of it.
+    /// Sets the statement's position in the query string; `None` if it is the only statement.
     pub fn set_range(&mut self, range: Option<Range<usize>>) {
         self.range = range;
     }
 
-    /// Chooses the entry to count in, unless an enclosing statement has.
+    /// Chooses the `pg_stat_statements` entry, unless an enclosing statement has chosen one.
     pub fn count_as(&mut self, counters: impl FnOnce(Option<Range<usize>>) -> Arc<Counters>) {
         if self.began.is_some() && self.counters.is_none() {
             self.counters = Some(counters(self.range.take()));

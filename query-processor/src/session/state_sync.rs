@@ -14,14 +14,15 @@ use crate::session::Session;
 use crate::session::handover::saved_cursor;
 use crate::session::portal::Portals;
 
-/// What the node was told last.
+/// Tracks the state last reported to the node, so that only changes are sent.
 pub struct StateReporter {
     slot: Arc<Slot>,
     taken: Option<u64>,
     settings: Option<(u64, types::Oid)>,
     sequences: u64,
     temporary: u64,
-    /// Held cursors whose rows the node has. The statement tells a cursor from a later one of the same name.
+    /// The held cursors whose rows the node has. The statement distinguishes a cursor from a later
+    /// one of the same name.
     cursors: BTreeMap<String, Weak<Prepared>>,
 }
 
@@ -60,7 +61,7 @@ impl StateReporter {
 }
 
 impl Session {
-    /// The node already has what the session was restored from.
+    /// Marks the restored state as reported, since it came from the node.
     pub fn assume_state_reported(&mut self) {
         self.prepared.told();
         if let Some(reporter) = &mut self.reporter {
@@ -68,16 +69,17 @@ impl Session {
         }
     }
 
-    /// Whether the node knows all temporary tables, and so discards their rows itself. A query processor process must
-    /// leave that to the node: it cannot tell a session that ends from one that moves.
+    /// Whether the node knows all temporary tables, and so discards their rows itself. A query
+    /// processor process must leave that to the node, because it cannot distinguish a session that
+    /// ends from one that moves.
     pub fn node_tracks_temporary_tables(&self) -> bool {
         let is_current =
             |reporter: &StateReporter| self.cell.temporary.since(reporter.temporary).1.is_none();
         self.reporter.as_ref().is_some_and(is_current)
     }
 
-    /// Tells the node with the next output what the session is now. Called when it waits for its client and is
-    /// at a boundary.
+    /// Queues a state update that goes to the node with the next output. Called when the session is
+    /// idle at a boundary.
     pub fn report_state(&mut self) {
         let Some(reporter) = &mut self.reporter else { return };
         let taken = reporter.slot.received() - self.connection.unread() as u64;
@@ -116,16 +118,17 @@ impl Session {
     }
 }
 
-/// What a session is since it rests, as far as it differs from what was told last.
+/// The changes of an idle session's state since its previous report.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateUpdate {
-    /// Bytes of the client that were used, since the session came to this processor.
+    /// The client's bytes consumed since the session came to this query processor.
     pub taken: u64,
     pub last_commit: Timestamp,
-    /// Commits that the processor had asked for by then: all of the session's are among them.
+    /// The number of commits that the query processor had requested, which includes all of this
+    /// session's.
     pub commits: u64,
     pub settings: Option<ChangedSettings>,
-    /// Gone where there is none.
+    /// The changed prepared statements. `None` marks a removed one.
     pub prepared: Vec<(String, Option<PreparedStatement>)>,
     pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
     pub temporary: Option<TemporaryState>,
@@ -152,7 +155,7 @@ pub struct ChangedSettings {
 }
 
 impl StateUpdate {
-    /// Puts what changed into the node's copy.
+    /// Applies the update to the node's copy of the state.
     pub fn apply(self, state: &mut SessionState) {
         state.last_commit = self.last_commit;
         if let Some(changed) = self.settings {
@@ -189,7 +192,7 @@ impl StateUpdate {
     }
 }
 
-/// What the session has to say about itself with its next output.
+/// Passes a state update from the session to its channel, and the count of received bytes back.
 #[derive(Default)]
 pub struct Slot(Mutex<Inner>);
 
@@ -204,7 +207,7 @@ impl Slot {
         self.0.lock().update = Some(update);
     }
 
-    /// Bytes of the client that came so far.
+    /// The client's bytes received so far.
     pub fn received(&self) -> u64 {
         self.0.lock().received
     }

@@ -30,7 +30,7 @@ const RELEASE_TIME: Duration = Duration::from_millis(500);
 const RETRY_WINDOW: Duration = Duration::from_secs(10);
 const BARRIER_ATTEMPTS: usize = 10;
 
-/// What to do if another transaction holds a lease.
+/// Whether to wait if another transaction holds a lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
     UntilFree,
@@ -102,14 +102,14 @@ impl Session {
         wait: Wait,
     ) -> SqlResult<Locked> {
         let ids = environment.transaction.tables.unleased(locks);
-        // A read-only transaction may be reading the past, and keeps its snapshot.
+        // A read-only transaction may be a historical read, and keeps its snapshot.
         if ids.is_empty() || environment.read_only || environment.transaction.is_snapshot_fixed() {
             return Ok(Locked::SameCatalog);
         }
         self.lease_ids(environment, ids, wait).await
     }
 
-    /// As [`Session::lease_tables`], for lock ids.
+    /// As [`lease_tables`], for lock ids.
     pub async fn lease_ids(
         &mut self,
         environment: &StatementEnvironment,
@@ -192,7 +192,7 @@ impl Session {
             return Ok(());
         }
         metrics::counter!("quorate_table_lock_waits_total").increment(1);
-        // The holder of the lease may need these keys.
+        // The lease's holder may be queued for the hot keys that this transaction holds.
         transaction.locks.release_permits();
         let environment = Box::pin(self.environment()).await?;
         let mut poller = Poller::new(&environment);
@@ -278,7 +278,8 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // An earlier holder's claim is already in the way, so a separate one costs nothing.
+        // An earlier holder's claim already blocks this snapshot, so a separate claim does no
+        // further harm.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

@@ -23,7 +23,7 @@ impl Arguments {
         Arguments { types: prepared.parameters.iter().map(|ty| ty.oid).collect(), values }
     }
 
-    /// A statement that takes these arguments.
+    /// Wraps `statement` as a prepared statement with these parameter types.
     pub(super) fn prepare(&self, text: &Arc<str>, statement: Statement, now: i64) -> Prepared {
         let prepared = Prepared::new(
             Arc::clone(text),

@@ -1,8 +1,8 @@
 //! DECLARE, FETCH, MOVE and CLOSE. A cursor is a named portal.
 //!
-//! Execution only goes forward, so a cursor moves backward in the rows it has kept: all of them with SCROLL, otherwise a window.
-//! A
-//! WITH HOLD cursor reads all its rows where it is declared, so that it owes nothing to its transaction, which it outlives.
+//! Execution only goes forward, so a cursor moves backward within its buffered rows: all rows with
+//! SCROLL, otherwise a window. A WITH HOLD cursor reads all its rows at DECLARE, so that it can
+//! outlive its transaction.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Session {
         let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
         let mut prepared =
             arguments.prepare(text, Statement::Query(Box::new(query)), self.services.now());
-        // Under a row goal, rows are locked one at a time.
+        // A fast-start plan would lock rows one at a time.
         prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
         let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
         if plan.ctes.iter().any(|cte| cte.modifies) {
@@ -100,7 +100,8 @@ impl Session {
         let mut portal =
             self.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
         if !portal.is_cursor {
-            // Execute messages also advance this portal, and keep no rows.
+            // Execute messages also advance this portal without buffering rows, so the buffer
+            // starts empty.
             portal.kept = Some(CursorRows {
                 is_window: true,
                 evicted: portal.position as i64,
@@ -208,7 +209,8 @@ impl Session {
         });
     }
 
-    /// OPEN of a function, which has read the rows at `snapshot`. The name is that of the only column in the answer.
+    /// Opens a function's cursor over rows read at `snapshot`. The only column of the reply is
+    /// named after the cursor.
     pub fn open_inner(&mut self, opened: NewCursor, snapshot: Timestamp) -> SqlResult<Rows> {
         let name = opened.name.unwrap_or_else(|| self.portals.generate_name());
         if self.portals.contains(&name) {
@@ -253,7 +255,7 @@ impl Session {
         Ok(Rows { columns, ..Rows::default() })
     }
 
-    /// FETCH and MOVE of a function, from whatever cursor the session has.
+    /// Runs a function's FETCH or MOVE on any cursor of the session.
     pub async fn fetch_inner(
         &mut self,
         cursor: String,
@@ -293,7 +295,8 @@ impl Session {
     }
 }
 
-/// Row locks belong to the transaction and to rows as they are now; a cursor that keeps rows has neither.
+/// Rejects row locks in a holdable, scrollable or insensitive cursor, whose buffered rows may be
+/// stale or outlive the locks.
 fn check_read_only(declare: &ast::DeclareCursor) -> SqlResult<()> {
     let Some(locking) = declare.query.locking.first() else { return Ok(()) };
     let strength = match locking.strength {
@@ -334,8 +337,8 @@ fn needed_rows(direction: ast::FetchDirection, position: i64) -> (i64, i64) {
     }
 }
 
-/// The rows, counted from 1, that a step gives in its order, and where the cursor stands then: 0 is before the first of
-/// `count` known rows, `count + 1` behind the last.
+/// The rows that a fetch returns, counted from 1 and in fetch order, and the cursor's new position.
+/// Position 0 is before the first of the `count` known rows, and `count + 1` is after the last.
 fn walk(
     direction: ast::FetchDirection,
     position: i64,
@@ -377,8 +380,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_of_three_rows_goes_where_postgresql_goes() {
-        // From, step, rows given, where it stands then.
+    fn cursor_movement_matches_postgresql() {
+        // Start position, fetch direction, rows returned, end position.
         let cases: &[(i64, FetchDirection, &[i64], i64)] = &[
             (0, Forward(2), &[1, 2], 2),
             (2, Forward(1), &[3], 3),

@@ -54,7 +54,8 @@ impl Session {
         if emptied.is_empty() {
             return crate::session::ddl::apply(self, environment, made).await.map(Answer::Tag);
         }
-        // The statement may run. Triggers go first, and what they define must not be lost.
+        // TRUNCATE has passed its checks. BEFORE triggers run first and may run DDL, so it is
+        // evaluated again after them.
         made.notices.into_iter().for_each(|notice| self.cell.notice(notice));
         let tables = emptied.clone();
         self.run_blocking(move || truncate::before(&environment, &tables)).await?;
@@ -68,7 +69,8 @@ impl Session {
         Ok(answer)
     }
 
-    /// The error for a definition in a read-only transaction, which is told by its command tag. Only an attempt knows that.
+    /// The error for DDL in a read-only transaction. It names the command tag, which is known only
+    /// after evaluating the statement.
     async fn refused_definition(&mut self, statement: &Statement) -> SqlError {
         let has_effects = matches!(statement, Statement::DropDatabase(_));
         let tag = match self.environment().await {
@@ -115,7 +117,7 @@ impl Session {
         }
     }
 
-    /// Refuses in a transaction block what makes or drops a database.
+    /// Rejects CREATE DATABASE and DROP DATABASE inside a transaction block.
     pub fn check_alone(&self, statement: &Statement) -> SqlResult<()> {
         let name = match statement {
             Statement::CreateDatabase(_) => "CREATE DATABASE",

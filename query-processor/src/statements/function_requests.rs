@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::statements::Answer;
 
 impl Session {
-    /// Serves one request of a function, between two steps of waiting for it.
+    /// Serves one request of a function that the connection task is waiting for.
     pub fn serve(&mut self, request: Request) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async move {
             let Request { operation, reply } = request;
@@ -37,7 +37,7 @@ impl Session {
                 }
             };
             self.functions.leave();
-            // A function that no longer waits was cancelled.
+            // The send fails only if the function was cancelled.
             let _ = reply.send(answered);
         })
     }

@@ -30,7 +30,7 @@ use crate::session::table_locks::{Locked, Wait};
 use crate::statements::{Answer, tag};
 use crate::transaction::table_locks::TableLock;
 
-/// What the adjudicators are told.
+/// The claim that the adjudicators check at COMMIT for this lock mode.
 fn schema_use(mode: LockMode, table: TableId) -> Option<SchemaUse> {
     Some(match mode {
         LockMode::AccessShare | LockMode::RowShare => return None,
@@ -149,7 +149,7 @@ impl Session {
             }
             let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
             let locks: Vec<TableLock> = locks.collect();
-            // Leases are exclusive. A second holder of SHARE goes without one.
+            // Leases are exclusive, so a second holder of SHARE continues without one.
             let is_shared = lock.mode == LockMode::Share;
             let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
             match self.lease_tables(&environment, &locks, wait).await? {
@@ -174,7 +174,8 @@ impl Session {
     }
 }
 
-/// A claim of the definition would abort other holders of SHARE, and the writers that SHARE UPDATE EXCLUSIVE allows.
+/// Enforces SHARE or SHARE UPDATE EXCLUSIVE without claiming the table's definition. That claim
+/// would abort other holders of SHARE, and the writers that SHARE UPDATE EXCLUSIVE allows.
 fn claim_without_excluding(
     environment: &StatementEnvironment,
     relations: &[Arc<Relation>],

@@ -177,7 +177,7 @@ pub async fn checkpoint(session: &mut Session) -> SqlResult<Answer> {
     tag("CHECKPOINT")
 }
 
-/// Only the owner of the table or of the database may; others get a warning.
+/// Whether the role owns the table or the database. If not, sends a warning.
 fn may_maintain(environment: &StatementEnvironment, relation: &Relation, command: &str) -> bool {
     let is = |owner| has_privileges_of(&environment.catalog, environment.current_role, owner);
     let may = is(relation.owner) || is(catalog::databases::DATABASE_OWNER);

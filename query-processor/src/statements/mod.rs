@@ -34,7 +34,7 @@ use crate::settings::{IDENTITY, find};
 use crate::statements::arguments::Arguments;
 use crate::statements::set::show_all_columns;
 
-/// What a utility statement answers.
+/// The result of a utility statement.
 pub enum Answer {
     Tag(String),
     Rows {
@@ -43,7 +43,7 @@ pub enum Answer {
         tag: String,
         counts: bool,
     },
-    /// Another statement's rows: EXECUTE.
+    /// EXECUTE: the caller must run this prepared statement.
     Planned {
         prepared: Arc<Prepared>,
         parameters: Vec<Datum>,
@@ -106,7 +106,7 @@ impl Session {
         self.utility_with(statement, text, Arguments::default()).await
     }
 
-    /// As [`Session::utility`], with the parameters of a Bind message.
+    /// As [`run_utility`], with the parameters of a Bind message.
     pub async fn utility_with(
         &mut self,
         statement: &Statement,

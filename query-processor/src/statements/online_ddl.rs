@@ -21,12 +21,12 @@ use crate::session::Session;
 use crate::session::block::BlockKind;
 use crate::statements::Answer;
 
-/// What concerns fewer rows is done by the transaction that defines it.
+/// DDL on a table with fewer rows runs inside its own transaction, without a job.
 pub const SMALL_ROWS: Threshold = Threshold::new(1_000, 1..=8);
-/// Finished jobs are shown for so long.
+/// How long the records of finished jobs are kept.
 const KEPT_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
 
-/// What `CREATE INDEX ASYNC` returns.
+/// The result column of `CREATE INDEX ASYNC`.
 pub fn job_column() -> OutputColumn {
     OutputColumn { ty: SqlType::new(oid::INT8), ..text_column("job_id") }
 }
@@ -38,14 +38,15 @@ fn build(statement: &Statement) -> IndexBuild {
     }
 }
 
-/// Whether the statement changes more than the one index or constraint that a failed job takes back.
+/// Whether the statement changes more than the one index or constraint that a failed job would
+/// undo.
 fn has_further_effects(statement: &Statement) -> bool {
     let Statement::AlterTable(alter) = statement else { return false };
     alter.actions.len() > 1 || matches!(alter.actions[..], [AlterTableAction::AddColumn { .. }])
 }
 
 impl Session {
-    /// Whether the statement is a transaction by itself, which it may commit when it likes.
+    /// Whether the statement is the only one in its transaction, and so may commit on its own.
     pub fn is_alone(&self) -> bool {
         let has_effects = |block: &crate::session::block::Block| {
             block.transaction.as_ref().is_some_and(|transaction| transaction.has_effects())
@@ -73,8 +74,9 @@ impl Session {
         ))
     }
 
-    /// The jobs that do a definition's work on rows: all of it, where it was asked for or a table has many rows, which
-    /// others may be writing. None: the transaction does it.
+    /// The background jobs that do all of the statement's work on rows. Jobs are used on request
+    /// (CONCURRENTLY or ASYNC) or for a large table. If the list is empty, the transaction does the
+    /// work.
     pub fn jobs_for(
         &self,
         statement: &Statement,
@@ -118,7 +120,7 @@ impl Session {
                 _ => return Ok(Vec::new()),
             };
             let Some(relation) = catalog.relation(table) else { return Ok(Vec::new()) };
-            // Nobody else knows of a temporary table.
+            // A job cannot see a temporary table.
             if relation.is_temporary() {
                 return Ok(Vec::new());
             }
@@ -135,7 +137,7 @@ impl Session {
                 .any(|index| index.is_vector() && jobs.iter().any(|job| job.object == index.oid)),
             _ => false,
         });
-        // What a table and its descendants get comes to all of them or to none.
+        // A change to a table and its descendants must be atomic.
         let concerns_parts = made.changes.iter().any(|change| match change {
             DescriptorChange::Put(Descriptor::Relation(relation)) => {
                 relation.is_partitioned() || relation.has_children() && made.changes.len() > 1
@@ -146,7 +148,8 @@ impl Session {
         Ok(if is_wanted && is_possible { jobs } else { Vec::new() })
     }
 
-    /// Commits the definition without its work on rows, and waits until jobs have done that unless the statement does not.
+    /// Commits the new definitions and their jobs, then waits for the jobs unless the statement is
+    /// ASYNC.
     pub async fn define_online(
         &mut self,
         statement: &Statement,
@@ -156,7 +159,7 @@ impl Session {
     ) -> SqlResult<Answer> {
         let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
         let tag = match rewritten {
-            // The definition changes when the new rows are there.
+            // A rewrite changes the definition only after it has written the new rows.
             Some(job) => {
                 let others = job_record::read(&self.services, job.object)?;
                 if others.is_some_and(|others| others.state == State::Running) {
@@ -192,7 +195,8 @@ impl Session {
             let environment = self.environment().await?;
             let waited = self.run_blocking(move || wait(&environment, job.object)).await;
             if let Err(error) = waited {
-                // Nobody waits for it any more; if it has failed by itself, it is gone already.
+                // Abandon the job, since the wait has ended. A job that failed is already cleaned
+                // up.
                 schema_change::abandon(&self.services, job.object).await?;
                 return Err(error);
             }
@@ -201,7 +205,7 @@ impl Session {
     }
 }
 
-/// What a job makes, as SQL.
+/// The job's description in `sys.jobs`, as SQL.
 fn describe(environment: &StatementEnvironment, job: &Job) -> SqlResult<String> {
     let function = match job.task {
         Task::Rewrite(_) => {
@@ -222,7 +226,8 @@ fn describe(environment: &StatementEnvironment, job: &Job) -> SqlResult<String> 
     }
 }
 
-/// The definition no longer depends on the rows, and nobody relies on what is made yet.
+/// Removes the work on rows from `effects`, and marks the jobs' indexes and constraints as not yet
+/// valid.
 fn postpone(made: &mut DdlEffects, jobs: &[Job]) {
     made.work.clear();
     let is_pending = |object: Oid| jobs.iter().any(|job| job.object == object);

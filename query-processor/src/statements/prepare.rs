@@ -11,7 +11,7 @@ use crate::session::Session;
 use crate::statements::{Answer, arguments, tag};
 use crate::wire;
 
-/// Prepared statements and portals of one session.
+/// The most prepared statements that one session may hold.
 const MAXIMUM_PREPARED: usize = 10_000;
 
 impl Session {

@@ -58,7 +58,7 @@ impl Session {
                             _ => Ok((String::new(), String::new())),
                         })?;
                 }
-                // One that is not PostgreSQL's is empty from then on, not unknown.
+                // As in PostgreSQL, a custom parameter becomes empty after RESET, not unknown.
                 let is_known =
                     self.cell.with_settings(|settings| settings.get(&canonical).is_some());
                 let left = (find(name).is_none() && is_known).then(String::new);
@@ -118,7 +118,7 @@ impl Session {
             })
     }
 
-    /// `role` and `session_authorization`; whether `name` was one of them.
+    /// Sets `role` or `session_authorization`. Returns `false` for any other parameter.
     pub fn set_identity(
         &mut self,
         name: &str,
@@ -177,7 +177,7 @@ impl Session {
         }
     }
 
-    /// The level that was asked for; what is given is snapshot isolation or better.
+    /// The isolation level that the client requested. The actual level may be stronger.
     pub fn shown_isolation(&self) -> String {
         let setting = self.cell.with_settings(|settings| {
             let own = settings.values().get("transaction_isolation").cloned();
@@ -195,7 +195,7 @@ pub fn on_off(on: bool) -> &'static str {
     if on { "on" } else { "off" }
 }
 
-/// The values of a SET as one text.
+/// Joins the values of a SET into one string.
 fn set_text(name: &str, items: &[SetItem]) -> SqlResult<String> {
     let is_list = matches!(
         name.to_ascii_lowercase().as_str(),

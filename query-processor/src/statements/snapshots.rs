@@ -28,7 +28,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
         };
         block.age = Age::At(tau);
-        // Taking the snapshot pins it, so the exporter may end.
+        // Taking the snapshot pins it, so the exporting transaction may end.
         self.environment().await?.transaction.fix_snapshot();
         tag("SET")
     }

@@ -1,7 +1,8 @@
-//! The bulk path of index builds and table rewrites: their pairs are sorted first and committed in large batches.
+//! The bulk path of index builds and table rewrites: sorts their key-value pairs, then commits them
+//! in large batches.
 //!
-//! Nothing is read before a write. Duplicate keys are neighbours after the sort, and each batch lies behind the one before, so
-//! storage finds its range empty and writes it as one file.
+//! Nothing is read before a write. Duplicate keys are adjacent after the sort. Each batch follows
+//! the previous one in key order, so storage finds its range empty and writes it as one file.
 
 use std::sync::Arc;
 
@@ -35,8 +36,8 @@ pub fn new_sorter(services: &Services) -> PairSorter {
     )
 }
 
-/// Sorts the entries that an index has for the rows that `environment` sees. `progress` is told of the rows read so far, and
-/// ends the scan by returning `false`.
+/// Sorts the index entries of all rows visible to `environment`. `progress` receives the number of
+/// rows read so far, and stops the scan by returning `false`.
 pub fn sort_index(
     environment: &StatementEnvironment,
     relation: &Arc<Relation>,
@@ -70,7 +71,7 @@ pub fn sort_index(
     }
 }
 
-/// Cuts the sorted pairs of one relation into commits. They end before the first duplicate key.
+/// Splits the sorted pairs of one relation into commits, stopping at the first duplicate key.
 pub struct Batches {
     sorted: SortedPairs,
     relation: Arc<Relation>,
@@ -92,7 +93,7 @@ impl Batches {
         Ok(Batches { sorted, relation, batch_bytes, done_bytes: 0, last_key: Vec::new() })
     }
 
-    /// The next unchecked writes; none at the end.
+    /// The next batch of writes, which need no conflict check. Empty at the end.
     pub fn next(&mut self) -> SqlResult<Vec<Write>> {
         let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
         while bytes.len() < self.batch_bytes.after(self.done_bytes)
@@ -119,14 +120,15 @@ impl Batches {
         Ok(lengths.into_iter().map(write).collect())
     }
 
-    /// In other indexes a repeated key is the same entry again.
+    /// Whether `key` is in a unique index. In other indexes a repeated key is the same entry twice.
     fn is_unique(&self, key: &[u8]) -> bool {
         let is_in = |number| key.starts_with(&prefix(self.relation.table_id, number));
         is_in(PRIMARY_INDEX)
             || self.relation.indexes.iter().any(|index| index.unique && is_in(index.number))
     }
 
-    /// After the last batch is visible to `environment`: the error for the duplicate key that it ended before, if it did.
+    /// The unique violation for the duplicate key that stopped the batches, if any. The last batch
+    /// must be visible to `environment`.
     pub fn duplicate(&self, environment: &StatementEnvironment) -> SqlResult<Option<SqlError>> {
         let Some((key, value)) = self.sorted.peek() else { return Ok(None) };
         let target = environment.target(self.relation.oid)?;

@@ -12,17 +12,19 @@ use types::{Datum, Row, SqlResult, SqlType};
 
 use crate::execution::environment::StatementEnvironment;
 
-/// From one form to the other.
+/// The mapping from a table's old row layout to its new one.
 pub struct Conversion {
     old: RowCodec,
-    /// For columns that were added with a constant value.
+    /// Supplies the values of columns that were added with a constant default.
     new: RowCodec,
-    /// Per new column: over the old row, or the old column of the same number.
+    /// For each new column, an expression over the old row. `None` copies the old column of the
+    /// same number.
     columns: Vec<Option<Expr>>,
 }
 
 impl Conversion {
-    /// `texts` are expressions over the old row, for the first of the new columns; `None` keeps a column.
+    /// `texts` has the SQL expression over the old row for each leading new column. `None` keeps
+    /// the column's value.
     pub fn new(
         environment: &StatementEnvironment,
         old: &Arc<Relation>,
@@ -39,7 +41,8 @@ impl Conversion {
         Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })
     }
 
-    /// The row in its new form, and its key if it has no primary key there: the one that it had, if that was none either.
+    /// Returns the converted row, and the row id to use if the new table has no primary key. A row
+    /// keeps the id that it already has.
     pub fn convert(
         &self,
         key: &[u8],

@@ -21,15 +21,16 @@ use crate::execution::environment::StatementEnvironment;
 use crate::services::peers::{Request, SessionFilter, Signal};
 use crate::services::sequences;
 
-/// How long a database's other sessions have to end before it is called in use, as in PostgreSQL.
+/// How long to wait for a database's other sessions to end before reporting it as in use, as in
+/// PostgreSQL.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Rows copied at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
 impl StatementEnvironment {
-    /// How many other sessions of reachable nodes are connected to a database when they have had time to end; `ends_them`:
-    /// after they were told to.
+    /// Waits for the other sessions in `database` to end, and returns how many remain on reachable
+    /// nodes. With `terminate`, it signals them first.
     pub fn sessions_in(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
         let begun = Instant::now();
         loop {
@@ -55,7 +56,8 @@ impl StatementEnvironment {
     }
 }
 
-/// Puts into a new database what its template has: the standard schemas, or all definitions and rows.
+/// Copies the template's definitions and rows into a new database. An empty template yields the
+/// standard schemas.
 pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) -> SqlResult<()> {
     let write = |key: Bytes, value: Bytes| {
         environment.write(Write { key, value: Some(value), class: Some(ConflictClass::Exclusive) })
@@ -89,8 +91,8 @@ pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) ->
     Ok(())
 }
 
-/// New numbers for what the whole cluster knows by number: relations, where their rows are, and what jobs are for. Types
-/// keep theirs, which rows may contain.
+/// Allocates new OIDs for the objects that are identified cluster-wide: relations, table ids,
+/// indexes and constraints. Types keep their OIDs, because rows may contain them.
 fn numbers(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
     let mut new = HashMap::new();
     for relation in source.relations().filter(|relation| !relation.is_virtual()) {
@@ -113,7 +115,7 @@ fn numbers(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<Ha
     Ok(new)
 }
 
-/// Copies all that is stored for a table, its indexes included.
+/// Copies a table's rows and index entries.
 fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> SqlResult<()> {
     environment.transaction.add_fresh_table(to);
     let start = from.0.to_be_bytes();
@@ -131,14 +133,14 @@ fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> 
         environment.check_interrupts_now()?;
         for row in rows {
             let key = [&to.0.to_be_bytes()[..], &row.key[start.len()..]].concat();
-            // Nobody else can write there.
+            // No other transaction can write to the new table, so there is no conflict check.
             environment.write(Write { key: key.into(), value: Some(row.value), class: None })?;
         }
     }
     Ok(())
 }
 
-/// Removes the definitions of a database that is dropped, and what its sequences have counted.
+/// Deletes the descriptors and sequence counters of a dropped database.
 pub fn empty(environment: &StatementEnvironment, database: Oid) -> SqlResult<()> {
     let (services, tau) = (&environment.services, environment.transaction.tau_start());
     let dropped = services.catalog_of(database, tau)?;

@@ -67,7 +67,8 @@ pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
     environment.transaction.write(Log::Definitions.deletion(job.created_at, job.relation.into()))
 }
 
-/// Everybody sees the cluster's events. A statement's event needs the privileges of its role, or of `pg_read_all_stats`.
+/// All roles see the cluster's events. A statement's event requires the privileges of its role, or
+/// of `pg_read_all_stats`.
 pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     let tau = environment.transaction.tau_start().max(services.storage.watermark());
@@ -99,7 +100,7 @@ fn row(event: Event) -> Row {
     ]
 }
 
-/// The permanent objects that change, with what changes in them; `None` if there are none.
+/// Lists the permanent objects that change, each with its changes. `None` if there are none.
 fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
     let (mut objects, mut unnamed) = (Vec::new(), 0);
     for change in changes {
@@ -181,7 +182,7 @@ fn name_of(catalog: &Catalog, object: &Descriptor) -> String {
     }
 }
 
-/// The columns, indexes, constraints and triggers that come or go.
+/// The columns, indexes, constraints and triggers that are added or dropped.
 fn relation_changes(old: &Relation, new: &Relation) -> Vec<String> {
     let parts = |relation: &Relation| -> Vec<String> {
         let columns = relation.columns.iter().filter(|column| !column.dropped);
@@ -199,7 +200,7 @@ fn relation_changes(old: &Relation, new: &Relation) -> Vec<String> {
         .collect()
 }
 
-/// Attributes and memberships. Of a password, only that it changes.
+/// Changes of attributes and memberships. A password change is reported without the password.
 fn role_changes(catalog: &Catalog, old: Option<&Role>, new: &Role) -> Vec<String> {
     let attributes = |role: &Role| {
         [

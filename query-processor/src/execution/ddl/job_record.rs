@@ -17,10 +17,10 @@ use crate::services::Services;
 
 const FORMAT: u8 = 1;
 
-/// Between two looks at a job, growing from the one to the other.
+/// The first and the longest interval between two polls of a job.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
-/// Who works at a job.
+/// The node process that has claimed a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerName {
     pub node: u32,
@@ -28,40 +28,40 @@ pub struct WorkerName {
     pub start: u128,
 }
 
-/// What is to be done.
+/// The kind of work that a job does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Task {
-    /// Fill an index.
+    /// Backfill an index.
     Index,
-    /// See whether all rows pass a check or have their parents.
+    /// Validate a check or foreign key constraint.
     Constraint {
-        /// One that was there, not valid, stays if they do not.
+        /// A new constraint is dropped if validation fails. An existing one stays NOT VALID.
         is_new: bool,
     },
-    /// Give the relation rows of another form.
+    /// Rewrite the table's rows to a new definition.
     Rewrite(RewritePlan),
 }
 
-/// Work on the rows of one relation.
+/// A background schema change on the rows of one relation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Job {
     pub relation: Oid,
     pub task: Task,
     /// The index, constraint or rewritten table, which is also the job's number.
     pub object: Oid,
-    /// `CREATE INDEX … ON …`, for people.
+    /// The job as SQL, such as `CREATE INDEX … ON …`, for display.
     pub description: String,
     /// Microseconds since 2000-01-01 UTC, as all times here.
     pub created_at: i64,
     pub finished_at: Option<i64>,
     pub state: State,
-    /// Who works at it.
+    /// `None` until a worker claims the job.
     pub worker: Option<WorkerName>,
-    /// The key of the first row without an entry.
+    /// The key of the first row that is not processed yet.
     pub next: Vec<u8>,
-    /// Rows passed.
+    /// Rows processed so far.
     pub rows: u64,
-    /// Rows of the table when the work began, as far as known.
+    /// The table's estimated row count when the work began.
     pub rows_expected: Option<f64>,
 }
 
@@ -74,7 +74,7 @@ pub enum State {
         message: String,
         detail: Option<String>,
     },
-    /// What it worked for was dropped.
+    /// The job's object was dropped.
     Cancelled,
 }
 
@@ -88,7 +88,7 @@ impl State {
         }
     }
 
-    /// How it ended, for who waits for it; `None` while it runs.
+    /// The result for a statement that waits for the job. `None` while it runs.
     pub fn outcome(&self) -> Option<SqlResult<()>> {
         let cancelled = "canceling the job because its object was dropped";
         match self {
@@ -123,12 +123,14 @@ impl Job {
         }
     }
 
-    /// Whether this, which is stored, is `job` and has not ended. A table that is changed again has a new job in the same place.
+    /// Whether this stored record is `job` and is still running. A later change of the same table
+    /// reuses the key for a new job.
     pub fn is_open(&self, job: &Job) -> bool {
         self.created_at == job.created_at && self.state == State::Running
     }
 
-    /// Claims are decided by conflicts; progress is nobody else's business.
+    /// The write that stores the job. Claiming it needs a conflict `class`; a progress update needs
+    /// none.
     pub fn write(&self, class: Option<ConflictClass>) -> SqlResult<Write> {
         let mut value = vec![FORMAT];
         value = postcard::to_extend(self, value).map_err(|error| {
@@ -190,7 +192,7 @@ fn key(object: Oid) -> Bytes {
     key.into()
 }
 
-/// The job as of now.
+/// Reads the job at the watermark.
 pub fn read(services: &Services, object: Oid) -> SqlResult<Option<Job>> {
     read_at(services, object, services.storage.watermark())
 }
@@ -200,7 +202,7 @@ pub fn read_at(services: &Services, object: Oid, tau: Timestamp) -> SqlResult<Op
     Ok(value.and_then(|value| Job::decode(&value)))
 }
 
-/// Writes `job` in place of what was seen; `false` if that is not there any more.
+/// Compare-and-swap: stores `job` if the record still equals `seen`. Returns whether it did.
 pub async fn replace(services: &Services, seen: &Job, job: &Job) -> SqlResult<bool> {
     services
         .run_internal_transaction(|tau| {
@@ -230,9 +232,9 @@ pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlRe
     }
 }
 
-/// What `sys.jobs` shows to the current role.
+/// The rows of `sys.jobs` that the current role may see.
 pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    // Storage may have a job's end before new snapshots have what the job has made.
+    // Storage may show a job as finished before new snapshots include its result.
     let tau = environment.services.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
         Ok(jobs) => {
@@ -245,12 +247,12 @@ pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
     }
 }
 
-/// Removes what was told long ago.
+/// The write that deletes the record of a finished job.
 pub fn removal(job: &Job) -> Write {
     Write { key: key(job.object), value: None, class: None }
 }
 
-/// Waits for a job's end; what it ended with. On a thread that may block.
+/// Blocks the thread until the job ends, and returns its result.
 pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
     let services: &Arc<Services> = &environment.services;
     let mut pause = LOOKS.0;
@@ -268,7 +270,7 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
         }
         environment.check_interrupts_now()?;
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
-        // Jobs that end on other nodes are found by looking.
+        // Only local jobs wake this wait. Jobs on other nodes are found by polling.
         let _ = services.block_on(ended);
         pause = (pause * 2).min(LOOKS.1);
     }
@@ -279,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_are_read_as_they_were_written() {
+    fn job_record_round_trips_and_rejects_unknown_format() {
         let mut job =
             Job { next: vec![0, 1, 255], rows: 7, ..Job::new(1_000, Task::Index, 1_001, 5) };
         job.state = State::Failed {

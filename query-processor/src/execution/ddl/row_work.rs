@@ -29,7 +29,7 @@ use crate::execution::vector_indexes;
 /// Rows handled at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-/// Puts descriptors and the names they hold into the transaction.
+/// Writes changed descriptors and their name rows to the transaction.
 pub fn write_descriptors(
     environment: &StatementEnvironment,
     changes: &[DescriptorChange],
@@ -51,14 +51,14 @@ pub fn write_descriptors_as(
             DescriptorChange::Remove(oid) => (*oid, None),
         };
         let before = environment.catalog.descriptor(oid);
-        // The session keeps these.
+        // Temporary objects are kept in the session, not in storage.
         if after.or(before.as_ref()).is_some_and(Descriptor::is_temporary) {
             continue;
         }
         environment.catalog.check_writable(oid, after)?;
         let database = environment.catalog.database;
         if database != BOOTSTRAP_DATABASE {
-            // The database must still be there when this commits.
+            // Conflict with a concurrent DROP DATABASE.
             let (key, class) = (catalog::descriptor_key(database), ConflictClass::KeyShare);
             environment.transaction.check(Check { key, class });
         }
@@ -96,7 +96,8 @@ fn relation(environment: &StatementEnvironment, oid: Oid) -> SqlResult<Arc<Relat
     environment.catalog.relation(oid).cloned().ok_or_else(|| missing(oid))
 }
 
-/// Does one piece of work, on a thread that may block; the number of a query's rows if it was to insert them.
+/// Performs one work item, blocking the thread. Returns the row count if the item fills a table
+/// from a query.
 pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlResult<Option<u64>> {
     let maintained = match work {
         RowWork::BuildIndex { table, .. }
@@ -215,7 +216,7 @@ fn build_index(environment: &Arc<StatementEnvironment>, table: Oid, index: Oid) 
     loaded.map_err(|error| while_creating(&relation.indexes[position], error))
 }
 
-/// A duplicate is told in the words of CREATE INDEX.
+/// Rewords a unique violation as CREATE INDEX reports it.
 pub fn while_creating(index: &catalog::Index, error: SqlError) -> SqlError {
     if error.sqlstate() != sqlstate::UNIQUE_VIOLATION {
         return error;
@@ -275,7 +276,7 @@ fn rewrite(
         .map_err(|error| while_rewriting(&new, error))
 }
 
-/// A duplicate among rows that were there is told in the words of CREATE INDEX.
+/// Rewords a unique or exclusion violation among existing rows as index creation reports it.
 pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
     let name = error.fields().constraint.clone();
     if let Some(name) = name.as_ref().filter(|_| error.sqlstate() == sqlstate::EXCLUSION_VIOLATION)
@@ -293,7 +294,7 @@ pub fn while_rewriting(relation: &Relation, error: SqlError) -> SqlError {
     }
 }
 
-/// Plans and runs a query of all rows there are, for the system itself.
+/// Plans and runs an internal query, bypassing row-level security.
 fn query_all(environment: &Arc<StatementEnvironment>, text: &str) -> SqlResult<Vec<Row>> {
     query_rows(environment, catalog::bound::query(&environment.catalog, text)?)
 }
@@ -309,7 +310,7 @@ fn query_rows(
     Ok(rows)
 }
 
-/// Runs a plan to its end; how many rows it changed.
+/// Runs a plan to completion and returns the number of rows that it changed.
 fn execute(
     environment: &Arc<StatementEnvironment>,
     plan: planner::plan::Statement,
@@ -366,7 +367,7 @@ fn validate_check(environment: &Arc<StatementEnvironment>, table: Oid, oid: Oid)
     .constraint(&constraint.name))
 }
 
-/// No two rows may exclude each other.
+/// Fails if two existing rows violate the exclusion constraint.
 fn validate_exclusion(
     environment: &Arc<StatementEnvironment>,
     table: Oid,
@@ -402,7 +403,7 @@ fn validate_exclusion(
     })
 }
 
-/// Rows of a partition, or of its own partitions, must be those that the tables above want there.
+/// Fails if a row of the partition, or of its sub-partitions, is outside the partition bounds.
 fn validate_partition(
     environment: &Arc<StatementEnvironment>,
     table: Oid,
@@ -563,7 +564,8 @@ fn validate_foreign_key(
     .constraint(&constraint.name))
 }
 
-/// Inserts the rows of a query that its user may read; how many there were.
+/// Inserts the result of a query, checking the user's privileges on its sources. Returns the row
+/// count.
 fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> SqlResult<u64> {
     let relation = relation(environment, table)?;
     let schema = environment.catalog.schema(relation.schema).ok_or_else(|| missing(table))?;

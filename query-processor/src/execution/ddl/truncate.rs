@@ -10,7 +10,7 @@ use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 
-/// The tables with such triggers among those that a TRUNCATE statement empties.
+/// The truncated tables that have TRUNCATE triggers.
 pub fn fires(made: &DdlEffects) -> Vec<Oid> {
     let tables = made.changes.iter().filter_map(|change| {
         let DescriptorChange::Put(Descriptor::Relation(table)) = change else { return None };

@@ -13,13 +13,13 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use super::StatementEnvironment;
 
 impl StatementEnvironment {
-    /// Where functions and operators are looked for.
+    /// The schemas in which functions and operators are looked up.
     fn schemas_of_calls(&self, schema: Option<&str>) -> Vec<Oid> {
         match schema {
             Some(schema) => {
                 self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()
             }
-            // Functions in the temporary schema are called by their full names only.
+            // Functions in the temporary schema must be called by their qualified names.
             None => {
                 let schemas = self.search_path.iter().copied();
                 schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
@@ -28,7 +28,7 @@ impl StatementEnvironment {
     }
 }
 
-/// The catalog's types, by the names that the search path needs.
+/// Type names are qualified unless the search path makes them visible.
 impl TypeCatalog for StatementEnvironment {
     fn facts(&self, type_oid: Oid) -> Option<TypeFacts> {
         self.catalog.facts(type_oid)

@@ -32,7 +32,7 @@ pub enum Runner {
     /// On the connection's task, which must not wait for other transactions.
     Connection,
     Thread,
-    /// In a function, which has no way to wait but on its thread.
+    /// Inside a function, which can only wait by blocking its thread.
     Function,
 }
 
@@ -109,7 +109,7 @@ impl Attempt {
         ended.restart
     }
 
-    /// Forgets what an earlier statement in the same environment has left.
+    /// Clears the state left by an earlier statement in the same environment.
     pub fn forget(&self) {
         *self.state.lock() = State::default();
     }
@@ -130,8 +130,12 @@ impl Attempt {
         state.runner.is_some()
     }
 
-    /// Which row has moved where is not known, so every row of a table with key changes counts. `key_changes` finds these
-    /// tables, given the snapshot and the keys of the candidates. If it cannot tell, all rows count.
+    /// Whether a restarted statement may process the row at `key`: it qualified in the first run,
+    /// or its table had key changes. Individual key changes are not tracked, so all rows of such a
+    /// table qualify.
+    ///
+    /// `key_changes` finds these tables from the candidates' snapshot and keys. If it returns
+    /// `None`, all rows qualify.
     pub(super) fn is_candidate(
         &self,
         key: &Bytes,
@@ -255,7 +259,7 @@ impl StatementEnvironment {
     }
 }
 
-/// What [`StatementEnvironment::undo_attempt`] goes back to.
+/// The state that [`undo_attempt`] restores.
 pub struct AttemptStart {
     mark: Mark,
     settings: usize,

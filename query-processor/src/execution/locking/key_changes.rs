@@ -1,4 +1,4 @@
-//! Tells a statement that runs again whether rows have changed their keys since its first run.
+//! Finds the tables in which primary keys changed between two runs of a restarted statement.
 //!
 //! Storage has the same versions after a change of a primary key as after a DELETE and an INSERT. A waiting statement must
 //! follow the first and not the second. So a transaction that moves a row takes a key share on a key that stands for the row's
@@ -17,7 +17,8 @@ use crate::services::commit::lock_log::{self, Lock};
 use crate::services::commit::revalidation::published_by;
 use crate::services::staged::blocks::BlockReader;
 
-/// No index has the number zero. LOCK TABLE uses the bare prefix.
+/// The marker uses index number zero, which no index has. The extra byte distinguishes it from the
+/// key of LOCK TABLE.
 fn marker_key(table: TableId) -> Bytes {
     [&prefix(table, 0)[..], &[1]].concat().into()
 }

@@ -29,7 +29,7 @@ use crate::execution::locking::waits::Outcome;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
-/// The class in which a key is validated from the time that it was locked.
+/// The conflict class in which a key is validated, from the time that it was locked.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -49,7 +49,8 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
 }
 
 impl StatementEnvironment {
-    /// A read-only transaction locks nothing: its write or lock is refused next.
+    /// The keys that need a lock. There are none in a read-only transaction, whose write or row
+    /// lock is rejected next.
     fn shared_keys(&self, keys: &[Bytes]) -> Keys {
         let is_shared = |key: &&Bytes| !self.read_only && self.transaction.is_shared(key);
         keys.iter().filter(is_shared).cloned().collect()

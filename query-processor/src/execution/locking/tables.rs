@@ -14,7 +14,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::locking::waits::Outcome;
 
-/// What has changed since the statement's snapshot, now that its tables are locked.
+/// The commits since the statement's snapshot, as found after locking its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Changes {
     None,
@@ -40,7 +40,7 @@ pub fn is_lockable(relation: &Relation) -> bool {
     !relation.is_temporary() && !relation.is_virtual() && relation.sequence.is_none()
 }
 
-/// Shorter than any row's key.
+/// The lock key of a table. It is shorter than any row key, so the two cannot collide.
 fn lock_key(relation: Oid) -> Bytes {
     Bytes::copy_from_slice(&relation.to_be_bytes())
 }
@@ -70,12 +70,12 @@ impl StatementEnvironment {
         Ok(changes)
     }
 
-    /// As [`StatementEnvironment::lock_plan`], from a function.
+    /// As [`lock_plan`], but blocks the thread of a running function.
     pub fn lock_plan_in_function(&self, plan: &Statement) -> SqlResult<Changes> {
         self.block_on_lock(self.lock_plan(plan))
     }
 
-    /// `None` if the lock is busy.
+    /// Locks one table. Returns `None` if the lock is busy and `wait` forbids waiting.
     pub async fn lock_table(
         &self,
         relation: Oid,
@@ -91,7 +91,8 @@ impl StatementEnvironment {
         self.check_locked_table(relation, mode).map(Some)
     }
 
-    /// Locks a table that the executor has reached through another.
+    /// Locks a table that the executor reaches indirectly, such as a partition or the parent of a
+    /// foreign key.
     pub(crate) fn lock_table_in_place(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
         if !self.transaction.is_locking() || !is_lockable(relation) {
             return Ok(());

@@ -9,7 +9,8 @@ use types::{Oid, SqlError, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 
 impl StatementEnvironment {
-    /// A row of another database is shown with the id of its table in storage.
+    /// The relation that a lock belongs to. A row lock in another database is shown with its
+    /// storage table id.
     fn relation_of_lock(&self, entry: &Entry) -> Oid {
         let Some(table) = table_of(&entry.key) else { return 0 };
         let stored = self.catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
@@ -19,7 +20,8 @@ impl StatementEnvironment {
     /// All table locks, and the row locks that are waited for.
     pub fn shown_locks(&self) -> Vec<AdvisoryLock> {
         let entries = self.services.block_on(self.services.locks.list(true));
-        // A strong table lock is granted node by node.
+        // A strong table lock is granted node by node. While some node still queues it, only the
+        // wait is shown.
         let is_partial = |held: &Entry| {
             let is_same = |other: &Entry| {
                 (other.owner, &other.key, other.mode) == (held.owner, &held.key, held.mode)
@@ -41,7 +43,8 @@ impl StatementEnvironment {
         entries.iter().filter(|entry| !is_partial(entry)).map(shown).collect()
     }
 
-    /// The sessions that hold or queue for a row or table lock that this one waits for.
+    /// The sessions that hold, or are queued ahead for, a row or table lock that `process_id` waits
+    /// for.
     pub fn lock_blockers(&self, process_id: i32) -> Vec<i32> {
         let entries = self.services.block_on(self.services.locks.list(false));
         let own = entries.into_iter().filter(|entry| entry.owner.process_id == process_id);

@@ -19,16 +19,17 @@ use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::statistics::activity::LiveSession;
 use crate::transaction::held_locks::BATCH_KEYS;
 
-/// A writer of a hot key goes on without its permit after one holder has kept it for this long.
+/// A writer leaves a hot-key queue after one holder has kept the permit for this long.
 const STALLED_HOLDER: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between requests while a shard has no leader.
+/// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Members of overlapping cycles may each choose another. A waiter that has found this many gives up or overtakes itself.
+/// Members of overlapping cycles may each choose a different victim. After this many detections, a
+/// waiter makes itself the victim or overtakes the queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
 /// A table lock is checked at least this often, because another waiter's shorter `deadlock_timeout` may make it overtake.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Statements that may wait on threads of their own, per core. It leaves threads for the holders.
+/// The limit, per core, on threads blocked in a lock wait. It leaves threads for the lock holders.
 const WAITING_THREADS_PER_CORE: usize = 192;
 
 static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
@@ -69,11 +70,11 @@ impl Drop for WaitingThread {
 pub enum Outcome {
     Granted,
     Busy,
-    /// A limit on the number of locks is reached. The transaction may go on without them.
+    /// A limit on the number of locks is reached. The transaction may continue without these locks.
     NoRoom,
 }
 
-/// The wait for one key. It shows in `pg_stat_activity` while it lives.
+/// The wait for one key, which `pg_stat_activity` shows until this is dropped.
 struct Waiting {
     began: Instant,
     next_check: Instant,
@@ -109,8 +110,9 @@ impl StatementEnvironment {
         self.services.block_on(request)
     }
 
-    /// Locks `keys` in order; after [`Outcome::Busy`] it holds none of the last batch. On return, storage has the commits
-    /// of the earlier holders, and under READ COMMITTED so has the transaction's snapshot.
+    /// Locks `keys` in order. After [`Outcome::Busy`], no key of the last batch is held. On return,
+    /// storage includes the commits of the earlier holders, and under READ COMMITTED so does the
+    /// transaction's snapshot.
     pub async fn acquire(&self, keys: &[Bytes], mode: Mode, wait: Wait) -> SqlResult<Outcome> {
         let (held, mut outcome) = (&self.transaction.locks, Outcome::Granted);
         for batch in keys.chunks(BATCH_KEYS.get()) {
@@ -123,7 +125,8 @@ impl StatementEnvironment {
                 outcome = Outcome::NoRoom;
                 break;
             }
-            // One round to all leaders is enough unless a key is locked. Then the order matters, to avoid deadlocks.
+            // First try all leaders at once without waiting. If a key is busy, lock in order to
+            // avoid deadlocks.
             let tries_all = missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
             outcome = match tries_all && self.services.node.others_commit() {
                 true => self.request(&missing, mode, Wait::No).await?,
@@ -270,14 +273,15 @@ impl StatementEnvironment {
         waiting: &mut Waiting,
     ) -> SqlResult<()> {
         let (own, services) = (self.handle.process_id, &self.services);
-        // Measured, so that a step of the clock cannot postpone the check.
+        // Use monotonic time, so that a clock step cannot postpone the check.
         let now = request.since + i64::try_from(waiting.began.elapsed().as_micros()).unwrap_or(0);
         let check = |entries: &[Entry]| {
             deadlock::check(own, entries, now, |other| services.shared.locks.blockers_of(other))
         };
         let entries = services.locks.list(false).await;
         let verdict = check(&entries);
-        // Nodes answer at different times, so a cycle counts only if its waits are all still there.
+        // Nodes reply at different times, so a cycle counts only if a second listing shows the same
+        // waits.
         let is_confirmed = async |cycle: &[i32]| {
             let again = services.locks.list(false).await;
             let is_member = |entry: &&Entry| cycle.contains(&entry.owner.process_id);

@@ -1,11 +1,12 @@
-//! Keeps present privileges from opening definitions that have been superseded since the snapshot.
+//! Prevents current privileges from giving access to definitions that were replaced after the
+//! snapshot.
 //!
-//! Today's grant on a view or a function is for what it does today. An old text at any depth below it, or in a policy, may
-//! show more.
+//! A grant on a view or a function covers its current definition. An older definition of it, of
+//! anything that it uses, or of a policy may reveal more.
 //!
 //! | transaction | may use a superseded definition if |
 //! | --- | --- |
-//! | a read of the past | the session's own role has the right to it, whoever's rights lead there |
+//! | a historical read | the session's own role has the privilege, even if it is reached through an owner's rights |
 //! | any other | no role involved has gained a privilege since the snapshot, so the use was allowed then; otherwise 40001 |
 
 use catalog::privileges::{has_privileges_of, is_superuser};
@@ -46,7 +47,8 @@ impl StatementEnvironment {
         Ok(())
     }
 
-    /// Checks a function that is about to run. The client could itself do what one does that it calls with its own rights.
+    /// Checks a function that is about to run. A direct call with the caller's rights is exempt,
+    /// since the client could run the body itself.
     pub fn check_superseded_call(&self, routine: &Routine) -> SqlResult<()> {
         let may_show_more =
             self.routine_depth > 0 || routine.security_definer && !self.catalog.is_past();
@@ -73,11 +75,12 @@ impl StatementEnvironment {
             .detail("Its definition has changed since that time."))
     }
 
-    /// `owners` are the roles whose rights the statement uses besides those of the session.
+    /// Fails if a role involved has gained a privilege since the snapshot. `owners` are the view
+    /// and function owners whose rights the statement uses.
     fn require_no_gain(&self, name: &str, owners: impl Iterator<Item = Oid>) -> SqlResult<()> {
         let (catalog, role) = (&*self.catalog, self.session.current_user().0);
         let mut roles = owners.chain([self.session.login(), role, self.current_role]);
-        // No definition hides anything from a superuser.
+        // A superuser can read everything anyway.
         match !is_superuser(catalog, role) && roles.any(|role| catalog.has_gained_access(role)) {
             true => Err(changed_since_snapshot(name)),
             false => Ok(()),

@@ -64,7 +64,7 @@ impl StatementEnvironment {
         Arc::clone(self.caller.frame.insert(frame))
     }
 
-    /// Refuses DDL after which a suspended statement would write rows that do not fit their table.
+    /// Rejects DDL that changes the layout of a table that a calling statement is writing.
     pub fn check_tables_in_use(&self, changed: &Catalog, command: &str) -> SqlResult<()> {
         let layout = |table: &Arc<Relation>| {
             let columns = table.live_columns().map(|column| (column.number, column.not_null));

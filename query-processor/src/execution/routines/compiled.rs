@@ -1,7 +1,8 @@
 //! Keeps the parsed bodies and the plans of functions for the duration of a client's statement.
 //!
-//! A function in a select list or a row trigger is called once per row. Its entry is replaced when the catalog, a setting or the
-//! role has changed, so a plan is never used under other conditions than it was made and checked for.
+//! A function in a select list or a row trigger is called once per row. Its entry is replaced when
+//! the catalog, a setting or the role changes, so a plan is used only under the conditions for
+//! which it was made and checked.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -22,7 +23,7 @@ use crate::execution::routines::statements::parse;
 pub type Plans = Arc<Mutex<HashMap<String, Arc<CachedStatement>>>>;
 
 pub struct CachedStatement {
-    /// Custom plans are made from it.
+    /// Kept for making custom plans.
     pub syntax: Statement,
     pub generic: GenericPlan,
 }
@@ -68,7 +69,7 @@ fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResul
 }
 
 impl StatementEnvironment {
-    /// The body of a function that is about to run in this environment.
+    /// The parsed body and cached plans of a function that is about to run in `environment`.
     pub(super) fn compiled(&self, routine: &Routine) -> SqlResult<Arc<Compiled>> {
         let conditions = (self.current_role, self.change_epoch, self.session.settings_epoch());
         // Plans over transition tables belong to one firing of the trigger.
@@ -85,7 +86,7 @@ impl StatementEnvironment {
         Ok(compiled)
     }
 
-    /// Text from a function as the parser must get it under `standard_conforming_strings`.
+    /// Rewrites the string literals in a function's text if `standard_conforming_strings` is off.
     pub(super) fn with_escapes<'t>(&self, text: &'t str) -> Cow<'t, str> {
         let is_legacy = text.contains('\\')
             && self

@@ -53,7 +53,8 @@ impl Call {
         apply_cast(&*self.environment(), &path, &value, -1, false).ok()
     }
 
-    /// Missing fields are NULL, and surplus ones are dropped.
+    /// Converts a record to the given field types. Missing fields are NULL, and surplus ones are
+    /// dropped.
     pub(super) fn coerce_fields(
         &self,
         values: &[(Oid, Datum)],

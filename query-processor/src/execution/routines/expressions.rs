@@ -17,7 +17,7 @@ const ARRAY_APPEND: Oid = 378;
 #[derive(Clone)]
 pub struct SimpleExpression {
     plan: Arc<Statement>,
-    /// It stands for the element that the plan's expression appends.
+    /// Evaluates only the element that the plan's `array_append` call adds.
     is_element: bool,
     environment: Arc<StatementEnvironment>,
     settings_epoch: u64,
@@ -36,7 +36,7 @@ fn only_expression(plan: &Statement) -> Option<&Expr> {
     if let [only] = list.as_slice() { Some(only) } else { None }
 }
 
-/// The parameter and the element of a call that appends one to the other.
+/// If `expression` appends to an array parameter, returns the parameter's number and the element.
 fn appended(expression: &Expr) -> Option<(usize, &Expr)> {
     let Expr::Call(call) = expression else { return None };
     let [Expr::Parameter { number, .. }, element] = call.arguments.as_slice() else { return None };

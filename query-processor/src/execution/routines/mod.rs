@@ -1,7 +1,8 @@
 //! Calls user-defined functions and procedures in the caller's transaction.
 //!
-//! A volatile function sees what the transaction has written up to now, and what it writes joins the transaction with
-//! each of its statements. A stable or immutable one may not write, and sees what its caller's statement sees.
+//! A volatile function sees all earlier writes of the transaction, and each of its statements adds
+//! its writes to the transaction. A stable or immutable function may not write, and has the same
+//! view as the calling statement.
 
 mod builtin_triggers;
 pub(crate) mod caller;
@@ -27,10 +28,10 @@ use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::routines::compiled::{Body, Plans};
 use crate::execution::routines::statements::{Call, Source, fields_of, refused};
 
-/// Functions may call functions this deep.
+/// The deepest nesting of function calls.
 const MAXIMUM_DEPTH: u32 = 256;
 
-/// Runs the body of DO. Places in errors are within the body.
+/// Runs the body of DO. Error positions are relative to the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
     let surroundings = Surroundings { returns: Returns::Nothing, variables: Vec::new() };
     let block = procedures::compile(&environment.with_escapes(body), &surroundings)?;
@@ -50,7 +51,7 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
     Interpreter::new(&call, &signature, Vec::new()).run(&block).map(|_| ())
 }
 
-/// Runs a function that a user made.
+/// Runs a user-defined function.
 pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> SqlResult<Vec<Row>> {
     let oid = called.routine;
     let routine = environment.catalog.routine(oid).cloned().ok_or_else(|| {
@@ -67,7 +68,7 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     with_stack(environment, || execute(environment, &routine, called))
 }
 
-/// Runs one level of a function, with a stack of its own if those before have used much of theirs.
+/// Runs one nested call, on a new stack if little of the current one is left.
 pub fn with_stack<T>(
     environment: &StatementEnvironment,
     run: impl FnOnce() -> SqlResult<T>,
@@ -139,7 +140,7 @@ fn execute(
     Ok(values.into_iter().map(row).collect())
 }
 
-/// `routine` is `declared` with the types of this call.
+/// `routine` is `declared` with its polymorphic types resolved for this call.
 fn run_plpgsql(
     mut environment: StatementEnvironment,
     declared: &Routine,
@@ -170,7 +171,7 @@ fn run_plpgsql(
             value: match argument.mode {
                 't' => Datum::Null,
                 'o' => {
-                    // A CALL gives something in its place.
+                    // CALL passes a placeholder for each OUT parameter.
                     let _ = routine.procedure.then(|| given.next());
                     Datum::Null
                 }
@@ -208,7 +209,7 @@ fn bound(
     Ok(routine)
 }
 
-/// The settings of a function's SET clauses, in force while this lives.
+/// Applies a function's SET clauses until it is dropped.
 pub struct Settled<'a> {
     session: &'a crate::execution::session_cell::SessionCell,
     before: Vec<(String, Option<String>)>,

@@ -16,28 +16,28 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::transaction::Transaction;
 
-/// How often a waiting function looks whether it was cancelled.
+/// How often a waiting function checks for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What holds after a statement of a function changed it.
+/// The catalog and transaction that apply after a function's utility statement.
 #[derive(Clone)]
 pub struct Changed {
     pub catalog: Arc<Catalog>,
     /// Under READ COMMITTED, the catalog is known to be current as of this.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// How much of what the transaction drops was known then.
+    /// The length of the block's list of dropped key prefixes at that point.
     pub drops: usize,
 }
 
-/// What a function wants.
+/// The operation that a function asks its session to perform.
 pub enum Operation {
     Run {
         statement: Arc<Statement>,
         text: Arc<str>,
         role: (Oid, Arc<str>),
     },
-    /// With the snapshot at which its rows were read.
+    /// Opens a cursor over rows that were read at the given snapshot.
     Open(procedures::NewCursor, protocol::Timestamp),
     Fetch {
         cursor: String,
@@ -47,11 +47,11 @@ pub enum Operation {
     Close {
         cursor: String,
     },
-    /// A lock was taken after DDL of another transaction.
+    /// Reloads the catalog, because a lock was taken after another transaction's DDL.
     CatchUp,
-    /// Another transaction may have changed privileges.
+    /// Refreshes privileges, which another transaction may have changed.
     FollowAccess,
-    /// An exception handler takes back definitions.
+    /// Undoes DDL for an exception handler.
     Restore {
         catalog: Arc<Catalog>,
         drops: usize,
@@ -70,7 +70,8 @@ pub fn channel() -> (Requester, Requests) {
     mpsc::channel(1)
 }
 
-/// Called on the function's thread. OPEN answers with the cursor's name as its only column.
+/// Sends a request and blocks the function's thread until the reply. For OPEN, the only column of
+/// the reply is named after the cursor.
 pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
     let gone = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
@@ -105,7 +106,7 @@ pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResul
     }
 }
 
-/// Whether a function may have the session run the statement.
+/// Fails unless the utility statement is allowed inside a function.
 pub fn check(statement: &Statement) -> SqlResult<()> {
     let refused = |what: &str| {
         Err(SqlError::new(

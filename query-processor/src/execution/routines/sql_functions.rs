@@ -6,7 +6,8 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::routines::statements::{Call, Source};
 
-/// Runs the body, whose last statement gives the result. `fields` are those of a result that is a row of known shape.
+/// Runs the body, whose last statement gives the result. `fields` are the result's field types, if
+/// it is a row of known shape.
 pub fn run<'t>(
     call: &Call,
     routine: &Routine,

@@ -28,9 +28,9 @@ use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::session_requests;
 use crate::transaction::nesting::Suspension;
 
-/// Bytes of the rows that one statement hands to its function.
+/// The size limit for the rows that one statement returns to its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
-/// Plans that one function keeps.
+/// The number of plans cached per function.
 const MAXIMUM_PLANS: Threshold = Threshold::new(1_000, 1..=8);
 /// Rows taken from a statement at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
@@ -49,22 +49,22 @@ pub enum Source<'a> {
     },
 }
 
-/// The statements of one call.
+/// Runs the SQL statements of one function call.
 pub struct Call {
-    /// With the settings epoch at which it was created.
+    /// The environment, and the settings epoch at which it was created.
     environment: Mutex<(Arc<StatementEnvironment>, u64)>,
     volatile: bool,
     conflicts: VariableConflict,
     /// The statements come from a bound definition.
     is_stored: bool,
-    /// The caller's statement, from the first time that the function needs one of its own.
+    /// The calling statement, suspended when the function first starts a statement of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
     plans: Plans,
     marks: Mutex<Vec<Place>>,
 }
 
-/// What an exception handler goes back to.
+/// The state that an exception handler rolls back to.
 struct Place {
     mark: crate::transaction::Mark,
     settings: usize,
@@ -95,7 +95,7 @@ impl Call {
         }
     }
 
-    /// For SQL, which may come from a bound definition.
+    /// For SQL text. `is_stored` means that it comes from a bound definition.
     pub fn for_sql(environment: StatementEnvironment, volatile: bool, is_stored: bool) -> Call {
         let mut call = Call::new(Arc::new(environment), volatile, VariableConflict::UseColumn);
         call.is_stored = is_stored;
@@ -115,7 +115,7 @@ impl Call {
         Call::new(Arc::new(environment), volatile, conflicts.unwrap_or(VariableConflict::Error))
     }
 
-    /// Uses and adds to the plans of the function's earlier calls.
+    /// Shares the plan cache with the function's other calls.
     pub(super) fn sharing(self, plans: &Plans) -> Call {
         Call { plans: Arc::clone(plans), ..self }
     }
@@ -181,7 +181,7 @@ impl Call {
             }
             key.extend(variable.qualifiers.iter().map(String::as_str));
         }
-        // Forgets plans that rest on what a statement has changed since.
+        // This clears the plan cache if the catalog or a setting has changed.
         let environment = self.environment();
         let known = self.plans.lock().get(&key).cloned();
         if let Some(known) = known.filter(|known| known.generic.is_current(&environment)) {
@@ -236,7 +236,7 @@ impl Call {
         self.make_plan(statement, variables, &[]).map(Arc::new)
     }
 
-    /// A generic plan if there are no values.
+    /// Plans the statement for `values`, or generically if there are none.
     fn make_plan(
         &self,
         statement: &Statement,
@@ -339,7 +339,7 @@ impl Call {
         Ok((command, answered?))
     }
 
-    /// The lines of EXPLAIN as rows.
+    /// Runs EXPLAIN and returns its lines as rows.
     fn explain(&self, explain: &ast::Explain, variables: &[Binding]) -> SqlResult<Rows> {
         if !self.volatile {
             return Err(refused("EXPLAIN is not allowed in a non-volatile function"));
@@ -437,7 +437,8 @@ pub fn parse(sql: &str) -> SqlResult<Vec<syntax::ParsedStatement>> {
     syntax::parse(sql).map_err(|failure| SqlError::new(failure.sqlstate, failure.message))
 }
 
-/// Places point into the function's text, not into the statement that the client sees.
+/// Removes the error's position, which refers to the function's text and not to the client's
+/// statement.
 pub(super) fn without_place(mut failure: SqlError) -> SqlError {
     failure.fields_mut().location = None;
     failure
@@ -614,7 +615,8 @@ impl Host for Call {
     }
 }
 
-/// Runs a query that a built-in function was given as text, seeing what the statement around it sees.
+/// Runs a query that a built-in function received as text, with the same view as the calling
+/// statement.
 pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);

@@ -14,10 +14,11 @@ use crate::execution::routines::compiled::Body;
 use crate::execution::routines::statements::{Call, Source, refused};
 use crate::execution::routines::{Settled, with_stack};
 
-/// Transition tables have numbers that no relation gets.
+/// Transition tables get the two highest OIDs, which no relation has.
 const FIRST_TRANSITION: Oid = Oid::MAX - 1;
 
-/// Rows of one statement that a trigger's function may read by a name.
+/// A statement's old or new rows, which a trigger function reads under the name given in
+/// REFERENCING.
 #[derive(Clone)]
 pub struct TransitionTable {
     pub relation: Arc<Relation>,
@@ -49,7 +50,7 @@ fn fields_of(relation: &Relation) -> Vec<(String, SqlType)> {
     relation.live_columns().map(|column| (column.name.clone(), typed(column))).collect()
 }
 
-/// A row as the record that the function sees: without dropped columns.
+/// Converts a table row to the record that the function sees, without dropped columns.
 fn record(relation: &Relation, row: Option<&Row>) -> Datum {
     let Some(row) = row else { return Datum::Null };
     let fields = relation
@@ -61,7 +62,7 @@ fn record(relation: &Relation, row: Option<&Row>) -> Datum {
     Datum::Record(fields.collect())
 }
 
-/// The function's record as a row of the table.
+/// Converts the function's record to a table row, with NULL for dropped columns.
 fn row_of(relation: &Relation, fields: Row) -> Row {
     let mut fields = fields.into_iter();
     let value = |column: &catalog::Column| match column.dropped {
@@ -156,7 +157,8 @@ pub fn applies(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlRe
     condition_holds(&call, firing, condition)
 }
 
-/// Runs a trigger's function; for a trigger before a row, the row to go on with.
+/// Runs a trigger's function. For a BEFORE or INSTEAD OF row trigger, returns the row to write, or
+/// `None` to skip it.
 pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResult<Option<Row>> {
     let trigger = firing.trigger;
     if let Some(function) = functions::tables::function(trigger.function) {

@@ -48,7 +48,8 @@ impl Call {
             {
                 restricted(&format!("set parameter \"{}\"", set.name))
             }
-            // Its query could run later, with the rights of whoever fetches from it.
+            // The cursor's query would run later, with the privileges of the role that fetches from
+            // it.
             Statement::Declare(_) if environment.is_role_fixed() => restricted("declare a cursor"),
             Statement::Do(block)
                 if block.language.as_deref().is_none_or(|name| name == "plpgsql") =>
@@ -121,7 +122,7 @@ impl Call {
         self.query(&format!("INSERT INTO {target} {query}"), variables, 0)
     }
 
-    /// The variables that stand in a CALL for the procedure's output parameters.
+    /// The variables that a CALL passes for the procedure's output parameters.
     pub(super) fn output_arguments(
         &self,
         sql: &str,

@@ -22,7 +22,7 @@ fn bad(message: &str) -> SqlError {
     SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message)
 }
 
-/// Cuts incoming bytes into rows of raw fields.
+/// Splits incoming bytes into rows of raw fields.
 #[derive(Default)]
 pub struct BinaryReader {
     buffer: Vec<u8>,
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_read_however_they_are_cut_and_nonsense_is_refused() {
+    fn binary_reader_handles_split_input_and_rejects_bad_signature() {
         let mut bytes = header();
         bytes.extend_from_slice(&[0, 2, 0, 0, 0, 1, b'x', 255, 255, 255, 255]);
         bytes.extend_from_slice(&trailer());

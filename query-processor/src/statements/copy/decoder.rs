@@ -27,7 +27,8 @@ impl InputDecoder {
         self.pending.len()
     }
 
-    /// Appends the converted bytes to `output`. After an error it has all lines before the bad one.
+    /// Appends the converted bytes to `output`. After an error, `output` has all lines before the
+    /// invalid one.
     pub fn decode(&mut self, bytes: &[u8], last: bool, output: &mut Vec<u8>) -> SqlResult<()> {
         if self.is_started && self.charset.is_identity() {
             output.extend_from_slice(bytes);

@@ -20,18 +20,19 @@ use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused}
 use crate::statements::find_relation;
 use crate::wire::Format;
 
-/// Rows inserted between two looks at interrupts.
+/// Rows inserted between two interrupt checks.
 const INSERT_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-/// What COPY FROM needs for each row.
+/// The state of one COPY FROM.
 pub struct Importer {
     environment: Arc<StatementEnvironment>,
     pipeline: InsertPipeline,
     reader: Reader,
     options: CopyOptions,
-    /// Position in the table's row, type and modifier of each input column.
+    /// The input columns, in input order.
     columns: Vec<(usize, Oid, i32, String)>,
-    /// Defaults of columns that the input does not have (and of `DEFAULT` markers), over no input.
+    /// Default expressions by row position, for columns that the input omits and for `DEFAULT`
+    /// markers.
     defaults: Vec<(usize, Expr)>,
     width: usize,
     table: String,
@@ -41,7 +42,8 @@ pub struct Importer {
     skipped_rows: u64,
     /// How many of `defaults`, at its end, apply only to a DEFAULT marker.
     marker_defaults: usize,
-    /// One if a function of a default or of the filter must see the rows before its own.
+    /// Rows per insert batch. It is 1 if a default or the filter calls a volatile function, which
+    /// must see the earlier rows.
     batch_rows: usize,
 }
 
@@ -167,7 +169,7 @@ impl Importer {
         Ok(rows)
     }
 
-    /// Inserts the rows that these bytes complete. `last`: no more will come.
+    /// Inserts the rows that `bytes` completes. `last` marks the end of the input.
     pub fn take(&mut self, bytes: &[u8], last: bool) -> SqlResult<()> {
         limits::reserve(bytes.len());
         let reader = match &mut self.reader {
@@ -353,7 +355,7 @@ impl Importer {
         error.context(format!("{}, column {name}: \"{shown}\"", self.place()))
     }
 
-    /// A NULL of the input, unless its column is of a domain that refuses it.
+    /// Returns NULL, or fails if the column's domain forbids it.
     fn check_null(&self, type_oid: Oid) -> SqlResult<Datum> {
         use functions::{EvalContext, TypeCatalog, type_catalog::TypeKind};
         let facts = self.environment.catalog.facts(type_oid);

@@ -5,7 +5,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
 
-/// A field as read: NULL, or text; `DEFAULT` if it was the default marker.
+/// One parsed field. `Default` is the marker given by the DEFAULT option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Field {
     Null,
@@ -13,7 +13,7 @@ pub enum Field {
     Text(String),
 }
 
-/// Cuts incoming bytes into rows of fields.
+/// Splits incoming bytes into rows of fields.
 pub struct LineReader {
     options: CopyOptions,
     /// Column names, for the FORCE options.
@@ -56,7 +56,7 @@ impl LineReader {
         self.line_number
     }
 
-    /// The next row; `None` if more bytes are needed. `last`: no more will come.
+    /// The next row; `None` if more bytes are needed. `last` marks the end of the input.
     pub fn next_row(&mut self, last: bool) -> SqlResult<Option<Vec<Field>>> {
         if self.finished {
             self.start = self.buffer.len();
@@ -118,7 +118,8 @@ impl LineReader {
                     _ => 1,
                 };
                 let (next, terminator) = (position + length, rest[position + length - 1]);
-                // Clients end the data with their own line end, alone or after the end marker.
+                // Clients may append their own kind of line end to the data, alone or after the end
+                // marker.
                 let is_final = last && next == rest.len() || &rest[..position] == b"\\.";
                 if *self.terminator.get_or_insert(terminator) != terminator && !is_final {
                     return Err(stray_line_end(terminator, self.options.format));
@@ -332,7 +333,7 @@ fn write_csv(out: &mut Vec<u8>, text: &str, options: &CopyOptions, forced: bool)
     out.push(options.quote);
 }
 
-/// Whether a value would be taken for the byte order mark of a file when it is loaded again.
+/// Whether the value would be mistaken for a byte order mark when the output is loaded again.
 fn looks_like_mark(line: &[u8], text: &str) -> bool {
     line.is_empty() && text.starts_with('\u{feff}')
 }
@@ -374,7 +375,7 @@ mod tests {
         let options = CopyOptions::read(&[item], true)?;
         let mut reader = LineReader::new(options, Vec::new());
         let mut rows = Vec::new();
-        // Byte by byte: rows do not depend on how the input is cut.
+        // Feed single bytes, to show that rows do not depend on how the input is split.
         for byte in input {
             reader.input().extend_from_slice(&[*byte]);
             while let Some(row) = reader.next_row(false)? {
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn text_rows_are_read_however_they_are_cut() {
+    fn text_reader_handles_escapes_and_split_input() {
         let rows =
             read("text", b"1\ta\\tb\\\\\n\\N\t\\x41\\101\r\nx\ty\n\\.\nrest").expect("valid");
         assert_eq!(rows[0], [text("1"), text("a\tb\\")]);
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_rows_keep_quoted_newlines_and_tell_empty_from_null() {
+    fn csv_reader_keeps_quoted_newlines_and_separates_empty_from_null() {
         let rows = read("csv", b"1,\"a\n\"\"b\"\"\",\n\"\",x,y\n").expect("valid");
         assert_eq!(rows[0], [text("1"), text("a\n\"b\""), Field::Null]);
         assert_eq!(rows[1], [text(""), text("x"), text("y")]);
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn text_and_csv_rows_round_trip() {
         for format in ["text", "csv"] {
             let item = syntax::ast::OptionItem {
                 namespace: None,

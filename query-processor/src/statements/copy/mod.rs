@@ -1,8 +1,9 @@
 //! COPY FROM STDIN and COPY TO STDOUT.
 //!
-//! COPY FROM reads frames on the connection's task and hands chunks of them to a thread that cuts rows, reads values
-//! and writes. Into a table that the same transaction created or truncated, rows are committed ahead in bulk, so that a
-//! load is not bounded by the transaction's limits. COPY TO streams.
+//! COPY FROM reads messages on the connection task and passes chunks to a worker thread, which
+//! parses and inserts rows. If the same transaction created or truncated the table, rows are
+//! committed ahead in bulk, so the load is not bounded by the transaction's limits. COPY TO streams
+//! its rows.
 
 mod binary;
 mod decoder;
@@ -163,7 +164,7 @@ async fn insert(
         .await
 }
 
-/// The columns that COPY names, or all that have data of their own.
+/// The columns in COPY's column list, or all non-generated columns if it has none.
 fn copied<'a>(relation: &'a Relation, wanted: &[String]) -> SqlResult<Vec<&'a Column>> {
     if wanted.is_empty() {
         return Ok(relation.live_columns().filter(|column| !column.is_generated()).collect());

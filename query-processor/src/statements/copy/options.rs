@@ -5,7 +5,7 @@ use syntax::ast::{OptionItem, OptionValue};
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
-/// How rows are written.
+/// The FORMAT option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyFormat {
     Text,
@@ -13,16 +13,16 @@ pub enum CopyFormat {
     Binary,
 }
 
-/// What is done with a first line of names.
+/// The HEADER option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Header {
     No,
     Yes,
-    /// The names must be those of the columns.
+    /// The header must match the column names.
     Match,
 }
 
-/// Which columns a list option names.
+/// The columns named by a FORCE option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Columns {
     None,
@@ -53,7 +53,7 @@ pub struct CopyOptions {
     pub force_not_null: Columns,
     pub force_null: Columns,
     pub default: Option<String>,
-    /// Rows that cannot be read are left out instead of failing the statement.
+    /// Rows with invalid data are skipped instead of failing the statement.
     pub ignore_errors: bool,
     /// Each skipped row is reported.
     pub verbose: bool,
@@ -200,7 +200,7 @@ impl CopyOptions {
                         }
                     }
                 }
-                // What it promises holds anyway: rows become visible with the transaction.
+                // FREEZE is accepted and has no effect.
                 "freeze" => {
                     boolean(item)?;
                 }
