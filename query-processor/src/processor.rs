@@ -13,10 +13,14 @@ use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionStat
 use types::{Severity, SqlError, SqlResult};
 
 use crate::execution::identity::role_to_set;
+use crate::protocol::run_session;
 use crate::services::Services;
 use crate::session::Session;
+use crate::session::handover::restore_state;
+use crate::session::output::{send_error, send_reports};
 use crate::session::state_sync::StateReporter;
 use crate::settings::Settings;
+use crate::statements::function_requests::serve_function_request;
 use crate::wire;
 
 /// One query processor of the node.
@@ -27,9 +31,9 @@ pub struct Processor {
 }
 
 /// Removes a session from the processor's list when dropped.
-struct Counted(Arc<DashMap<i32, SessionHandle>>, i32);
+struct Registration(Arc<DashMap<i32, SessionHandle>>, i32);
 
-impl Drop for Counted {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.0.remove(&self.1);
     }
@@ -88,9 +92,9 @@ impl session::QueryProcessor for Processor {
         let services = Arc::clone(&self.services);
         let draining = Arc::clone(&self.draining);
         self.sessions.insert(handle.process_id, handle.clone());
-        let counted = Counted(Arc::clone(&self.sessions), handle.process_id);
+        let registration = Registration(Arc::clone(&self.sessions), handle.process_id);
         Box::pin(async move {
-            let _counted = counted;
+            let _registration = registration;
             serve(services, connection, state, handle, session_start, draining, None).await
         })
     }
@@ -175,38 +179,50 @@ pub async fn serve(
         services.session_ended(handle.process_id);
     }
     let mut state = state;
-    let (refused, role_error) = match session_start {
+    let (warnings, role_error) = match session_start {
         SessionStart::NewSession => (
             starting_settings(&services, &mut state),
             assume_starting_role(&services, &mut state).err(),
         ),
         SessionStart::Resumed => (Vec::new(), None),
     };
-    let mut session =
-        Session::new(services, state, handle, connection, superuser, reporter, Session::serve);
+    let mut session = Session::new(
+        services,
+        state,
+        handle,
+        connection,
+        superuser,
+        reporter,
+        serve_function_request,
+    );
     match (session_start, role_error) {
-        (_, Some(error)) => session.send_error(&error.severity(Severity::Fatal), ""),
+        (_, Some(error)) => send_error(&mut session, &error.severity(Severity::Fatal), ""),
         (SessionStart::NewSession, None) => {
-            session.live.counters().add(crate::statistics::database::Counter::Sessions, 1);
-            session.send_reports();
-            for warning in refused {
-                session.cell.notice(warning);
-            }
-            session.send_notices();
-            let secret = match <[u8; 4]>::try_from(session.handle.key().0.as_slice()) {
-                Ok(four) => SecretKey::I32(i32::from_be_bytes(four)),
-                Err(_) => SecretKey::Bytes(session.handle.key().0.clone().into()),
-            };
-            let process_id = session.state.process_id;
-            wire::put(&mut session.connection.output, &BackendKeyData::new(process_id, secret));
-            let status = session.status();
-            wire::ready(&mut session.connection.output, status);
+            send_startup_messages(&mut session, warnings);
         }
         (SessionStart::Resumed, None) => {
             session.cell.assume_reported();
-            session.restore_state();
+            restore_state(&mut session);
         }
     }
     let governor = session.governor.clone();
-    governor.govern(std::pin::pin!(session.run(&draining))).await
+    governor.govern(std::pin::pin!(run_session(session, &draining))).await
+}
+
+/// Sends the messages that follow authentication, up to the first ReadyForQuery.
+fn send_startup_messages(session: &mut Session, warnings: Vec<SqlError>) {
+    session.live.counters().add(crate::statistics::database::Counter::Sessions, 1);
+    send_reports(session);
+    for warning in warnings {
+        session.cell.notice(warning);
+    }
+    session.client.send_notices(&session.cell);
+    let key = &session.client.handle().key().0;
+    let secret = match <[u8; 4]>::try_from(key.as_slice()) {
+        Ok(four) => SecretKey::I32(i32::from_be_bytes(four)),
+        Err(_) => SecretKey::Bytes(key.clone().into()),
+    };
+    let key_data = BackendKeyData::new(session.process_id(), secret);
+    wire::put(session.client.output(), &key_data);
+    wire::ready(session.client.output(), session.block.status());
 }

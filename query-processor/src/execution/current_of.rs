@@ -73,9 +73,9 @@ pub fn with_keys(
 }
 
 /// A table's schema, name and alias.
-type Named = (Option<String>, String, String);
+type TableName = (Option<String>, String, String);
 
-fn tables_in(item: &FromItem, found: &mut Vec<Named>) {
+fn tables_in(item: &FromItem, found: &mut Vec<TableName>) {
     match item {
         FromItem::Table(table) => {
             let name = &table.relation.name;
@@ -95,7 +95,7 @@ fn tables_in(item: &FromItem, found: &mut Vec<Named>) {
 }
 
 /// The query's columns without the hidden row keys.
-pub fn shown<'a>(columns: &'a [OutputColumn], tables: &[Oid]) -> &'a [OutputColumn] {
+pub fn visible_columns<'a>(columns: &'a [OutputColumn], tables: &[Oid]) -> &'a [OutputColumn] {
     &columns[..columns.len().saturating_sub(tables.len())]
 }
 
@@ -107,7 +107,7 @@ impl CursorPosition {
     }
 
     /// Marks the position as belonging to a held cursor whose transaction has committed.
-    pub fn outliving(self) -> CursorPosition {
+    pub fn into_held(self) -> CursorPosition {
         CursorPosition { held: true, ..self }
     }
 
@@ -138,23 +138,23 @@ impl CursorPosition {
 impl CursorPosition {
     /// The key of the cursor's current row in `table`.
     fn row_of(&self, cursor: &str, table: Oid, name: &str) -> SqlResult<Option<Vec<u8>>> {
-        let wrong = |message: String| Err(SqlError::new(sqlstate::INVALID_CURSOR_STATE, message));
+        let invalid = |message: String| Err(SqlError::new(sqlstate::INVALID_CURSOR_STATE, message));
         if self.held {
-            return wrong(format!("cursor \"{cursor}\" is held from a previous transaction"));
+            return invalid(format!("cursor \"{cursor}\" is held from a previous transaction"));
         }
         let mut found = self.tables.iter().filter(|(known, _)| *known == table);
         let Some((_, key)) = found.next() else {
-            return wrong(format!(
+            return invalid(format!(
                 "cursor \"{cursor}\" is not a simply updatable scan of table \"{name}\""
             ));
         };
         if found.next().is_some() {
-            return wrong(format!(
+            return invalid(format!(
                 "cursor \"{cursor}\" has multiple FOR UPDATE/SHARE references to table \"{name}\""
             ));
         }
         if !self.is_on_row {
-            return wrong(format!("cursor \"{cursor}\" is not positioned on a row"));
+            return invalid(format!("cursor \"{cursor}\" is not positioned on a row"));
         }
         Ok(key.clone())
     }
@@ -181,11 +181,11 @@ pub fn current_row(
     let Some(key) = cursor_position.row_of(cursor, of, &name)? else { return Ok(None) };
     let (transaction, interval) =
         (&environment.transaction, (cursor_position.snapshot, environment.snapshot()));
-    let is_gone = transaction.is_read_committed()
+    let is_deleted = transaction.is_read_committed()
         && transaction.is_shared(&key)
         && was_deleted(&*environment.services.storage, &key, interval)
             .map_err(errors::from_read)?;
-    Ok((!is_gone).then_some(key))
+    Ok((!is_deleted).then_some(key))
 }
 
 /// Whether the stored row at `start` was deleted by `end`, even if its key is in use again.

@@ -133,7 +133,7 @@ pub fn run(
         return Ok(planner::explain(&plan, &inner, None));
     }
     let begun = Instant::now();
-    let constraint_reads = environment.constraint_reads.get_or_init(Arc::default);
+    let constraint_reads = environment.count_constraint_reads();
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(&plan), parameters, context)?;
@@ -141,7 +141,7 @@ pub fn run(
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
-    let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(converted);
+    let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
     Ok(planner::explain(&plan, &inner, Some(&actuals)))
 }
 
@@ -150,7 +150,7 @@ fn milliseconds(begun: Instant) -> f64 {
 }
 
 /// Converts the executor's counters to the form that EXPLAIN prints.
-fn converted(counted: executor::NodeActuals) -> planner::NodeActuals {
+fn node_actuals(counted: executor::NodeActuals) -> planner::NodeActuals {
     planner::NodeActuals {
         rows: counted.rows,
         loops: counted.loops,

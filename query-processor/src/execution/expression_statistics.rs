@@ -9,6 +9,7 @@ use types::SqlResult;
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
+use crate::execution::privileges::table_owner::as_owner;
 use crate::statistics::sample::Sample;
 
 /// Recomputes the statistics of the table's expressions in `statistics`.
@@ -24,7 +25,7 @@ pub fn with_expressions(
             .groups
             .retain(|group| group.object != object.oid || group.expression().is_none());
         for (position, sql) in object.expressions.iter().enumerate() {
-            statistics.groups.extend(environment.as_owner(relation, |owner| {
+            statistics.groups.extend(as_owner(environment, relation, |owner| {
                 let expr = planner::bind_expression_for_relation(relation, sql, None, &**owner)?;
                 sample
                     .of_expression(object, position, |row| expressions::value(&expr, row, &**owner))

@@ -7,7 +7,7 @@ use catalog::privileges::{can_set_role, is_superuser};
 use catalog::scope::role_name;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::execution::environment::StatementEnvironment;
+use crate::execution::environment::role::EffectiveRole;
 use crate::execution::session_cell::SessionCell;
 use crate::settings::SESSION_USER_OID;
 
@@ -77,25 +77,19 @@ fn denied(setting: &str, name: &str) -> SqlError {
     SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
 }
 
-impl StatementEnvironment {
-    pub fn is_superuser(&self) -> bool {
-        is_superuser(&self.catalog, self.current_role)
+/// `set_config` for the role, which applies from the next statement on.
+pub(super) fn set_in_function(
+    catalog: &Catalog,
+    session: &SessionCell,
+    role: &EffectiveRole,
+    name: &str,
+    value: &str,
+    local: bool,
+) -> SqlResult<()> {
+    // A function may run as its owner, and must not reach the privileges of the session.
+    if role.is_fixed() {
+        let message = format!("cannot set parameter \"{name}\" within security-definer function");
+        return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
     }
-
-    /// `set_config` for the role, which applies from the next statement on.
-    pub(super) fn set_identity(&self, name: &str, value: &str, local: bool) -> SqlResult<()> {
-        // A function may run as its owner, and must not reach the privileges of the session.
-        if self.is_role_fixed() {
-            let message =
-                format!("cannot set parameter \"{name}\" within security-definer function");
-            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-        }
-        set(
-            &self.session,
-            &self.catalog,
-            name,
-            Some(value).filter(|value| !value.is_empty()),
-            local,
-        )
-    }
+    set(session, catalog, name, Some(value).filter(|value| !value.is_empty()), local)
 }

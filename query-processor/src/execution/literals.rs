@@ -7,74 +7,89 @@ use std::sync::Arc;
 
 use functions::context::{DateOrder, Formats, IntervalFormat};
 use functions::input_output;
+use parking_lot::Mutex;
 use session::{LiteralDateOrder, LiteralSettings};
 use types::{Datum, Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::environment::times::StatementTimes;
 
 /// Words in a date or time whose meaning depends on when they are read.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
-/// The state of reading literals for one plan.
+/// The literal settings of one plan, and whether its literals depend on the clock.
 #[derive(Default)]
 pub struct LiteralReading {
-    /// `None`: the session's present settings apply.
+    /// `None` means the session's current settings.
     pub settings: Option<Arc<LiteralSettings>>,
     pub may_depend_on_clock: bool,
 }
 
-impl StatementEnvironment {
-    /// The current values of everything that affects how a literal is parsed.
-    pub fn literal_settings(&self) -> LiteralSettings {
-        let formats = &self.formats;
-        LiteralSettings {
-            now: self.transaction_time,
-            time_zone: formats.time_zone.clone(),
-            date_order: match formats.date_order {
-                DateOrder::MonthDayYear => LiteralDateOrder::MonthDayYear,
-                DateOrder::DayMonthYear => LiteralDateOrder::DayMonthYear,
-                DateOrder::YearMonthDay => LiteralDateOrder::YearMonthDay,
-            },
-            sql_standard_intervals: formats.interval_format == IntervalFormat::SqlStandard,
-            array_nulls: formats.array_nulls,
-        }
+/// Holds the [`LiteralReading`] of the plan that is being made.
+#[derive(Default)]
+pub struct LiteralReader(Mutex<LiteralReading>);
+
+impl LiteralReader {
+    pub fn begin_plan(&self, settings: Option<Arc<LiteralSettings>>) {
+        *self.0.lock() = LiteralReading { settings, may_depend_on_clock: false };
     }
 
-    /// Reads a literal in the text of the statement that is being planned.
-    pub(super) fn read_statement_literal(
-        &self,
-        type_oid: Oid,
-        text: &str,
-        modifier: i32,
-    ) -> SqlResult<Datum> {
+    pub fn end_plan(&self) -> LiteralReading {
+        std::mem::take(&mut *self.0.lock())
+    }
+
+    /// Records whether the literal `text` may depend on the clock. Returns the settings to read it with.
+    fn note_literal(&self, text: &str) -> Option<Arc<LiteralSettings>> {
         let is_relative =
             |word: &str| RELATIVE_TIMES.iter().any(|one| word.eq_ignore_ascii_case(one));
-        let settings = {
-            let mut reading = self.literal_reading.lock();
-            reading.may_depend_on_clock |=
-                text.split(|c: char| !c.is_ascii_alphabetic()).any(is_relative);
-            reading.settings.clone()
-        };
-        let Some(settings) = settings else {
-            return input_output::input(self, type_oid, text, modifier);
-        };
-        let mut reader = self.again();
-        reader.transaction_time = settings.now;
-        reader.formats = Arc::new(Formats {
-            time_zone: settings.time_zone.clone(),
-            date_order: match settings.date_order {
-                LiteralDateOrder::MonthDayYear => DateOrder::MonthDayYear,
-                LiteralDateOrder::DayMonthYear => DateOrder::DayMonthYear,
-                LiteralDateOrder::YearMonthDay => DateOrder::YearMonthDay,
-            },
-            // The other styles differ only in output.
-            interval_format: match settings.sql_standard_intervals {
-                true => IntervalFormat::SqlStandard,
-                false => IntervalFormat::Postgres,
-            },
-            array_nulls: settings.array_nulls,
-            ..Formats::clone(&self.formats)
-        });
-        input_output::input(&reader, type_oid, text, modifier)
+        let mut reading = self.0.lock();
+        reading.may_depend_on_clock |=
+            text.split(|c: char| !c.is_ascii_alphabetic()).any(is_relative);
+        reading.settings.clone()
     }
+}
+
+/// The current values of everything that affects how a literal is parsed.
+pub fn literal_settings(formats: &Formats, times: &StatementTimes) -> LiteralSettings {
+    LiteralSettings {
+        now: times.transaction(),
+        time_zone: formats.time_zone.clone(),
+        date_order: match formats.date_order {
+            DateOrder::MonthDayYear => LiteralDateOrder::MonthDayYear,
+            DateOrder::DayMonthYear => LiteralDateOrder::DayMonthYear,
+            DateOrder::YearMonthDay => LiteralDateOrder::YearMonthDay,
+        },
+        sql_standard_intervals: formats.interval_format == IntervalFormat::SqlStandard,
+        array_nulls: formats.array_nulls,
+    }
+}
+
+/// Reads a literal in the text of the statement that is being planned.
+pub(super) fn read_statement_literal(
+    environment: &StatementEnvironment,
+    type_oid: Oid,
+    text: &str,
+    modifier: i32,
+) -> SqlResult<Datum> {
+    let Some(settings) = environment.literals.note_literal(text) else {
+        return input_output::input(environment, type_oid, text, modifier);
+    };
+    let mut reader = environment.again();
+    reader.times = StatementTimes::new(settings.now, environment.times.statement());
+    reader.formats = Arc::new(Formats {
+        time_zone: settings.time_zone.clone(),
+        date_order: match settings.date_order {
+            LiteralDateOrder::MonthDayYear => DateOrder::MonthDayYear,
+            LiteralDateOrder::DayMonthYear => DateOrder::DayMonthYear,
+            LiteralDateOrder::YearMonthDay => DateOrder::YearMonthDay,
+        },
+        // The other styles differ only in output.
+        interval_format: match settings.sql_standard_intervals {
+            true => IntervalFormat::SqlStandard,
+            false => IntervalFormat::Postgres,
+        },
+        array_nulls: settings.array_nulls,
+        ..Formats::clone(&environment.formats)
+    });
+    input_output::input(&reader, type_oid, text, modifier)
 }

@@ -20,6 +20,7 @@ use protocol::Timestamp;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::routines::session_requests;
 use crate::services::Services;
 use crate::transaction::Transaction;
@@ -127,38 +128,41 @@ pub fn may_cross_ddl(services: &Services, transaction: &Transaction) -> bool {
         > transaction.tau_start()
 }
 
-impl StatementEnvironment {
-    /// Under READ COMMITTED, asks the session to load a newer catalog, and returns whether it did.
-    /// Unless `is_needed`, it asks only if no running statement uses relations, because such a
-    /// statement could not be restarted afterwards.
-    pub fn follow_catalog_in_function(&self, is_needed: bool) -> SqlResult<bool> {
-        let transaction = &self.transaction;
-        let latest = transaction.tau_start().max(transaction.lock_horizon.wanted());
-        let follows = latest.min(self.services.storage.catalog_changed_at())
-            > self.attempt.catalog_at()
-            && (is_needed || self.catalog_pin.is_free())
-            && transaction.timestamps().is_some_and(|all| !all.has_own_ddl());
-        if follows {
-            self.refresh_in_function()?;
-            session_requests::ask(self, session_requests::Operation::CatchUp)?;
-        }
-        Ok(follows)
+/// Under READ COMMITTED, asks the session to load a newer catalog, and returns whether it did.
+/// Unless `is_needed`, it asks only if no running statement uses relations, because such a
+/// statement could not be restarted afterwards.
+pub fn follow_catalog_in_function(
+    environment: &StatementEnvironment,
+    is_needed: bool,
+) -> SqlResult<bool> {
+    let transaction = &environment.transaction;
+    let latest = transaction.tau_start().max(transaction.lock_horizon.wanted());
+    let follows = latest.min(environment.services.storage.catalog_changed_at())
+        > environment.attempt.catalog_at()
+        && (is_needed || environment.catalog_pin.is_free())
+        && transaction.timestamps().is_some_and(|all| !all.has_own_ddl());
+    if follows {
+        refresh_in_function(environment)?;
+        session_requests::send(environment, session_requests::Operation::CatchUp)?;
     }
+    Ok(follows)
+}
 
-    /// Catches up with advisory locks before a statement of a volatile function.
-    pub fn catch_up_with_locks(&self) -> SqlResult<()> {
-        if self.transaction.is_read_committed() {
-            return self.follow_catalog_in_function(false).map(drop);
-        }
-        if !self.transaction.lock_horizon.is_pending() {
-            return Ok(());
-        }
-        if self.catalog_pin.is_free() && may_cross_ddl(&self.services, &self.transaction) {
-            // Only the session can replace the catalog.
-            return session_requests::ask(self, session_requests::Operation::CatchUp).map(drop);
-        }
-        catch_up(&self.services, &self.transaction, &self.catalog)?
-            .then_some(())
-            .ok_or_else(stale_schema)
+/// Catches up with advisory locks before a statement of a volatile function.
+pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
+    if environment.transaction.is_read_committed() {
+        return follow_catalog_in_function(environment, false).map(drop);
     }
+    if !environment.transaction.lock_horizon.is_pending() {
+        return Ok(());
+    }
+    if environment.catalog_pin.is_free()
+        && may_cross_ddl(&environment.services, &environment.transaction)
+    {
+        // Only the session can replace the catalog.
+        return session_requests::send(environment, session_requests::Operation::CatchUp).map(drop);
+    }
+    catch_up(&environment.services, &environment.transaction, &environment.catalog)?
+        .then_some(())
+        .ok_or_else(stale_schema)
 }

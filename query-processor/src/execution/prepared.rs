@@ -66,7 +66,7 @@ struct CachedPlan {
 
 impl Prepared {
     /// Whether Describe returns a RowDescription. A query gets one even if it has no columns.
-    pub fn answers_rows(&self) -> bool {
+    pub fn returns_rows(&self) -> bool {
         let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
         self.columns.as_ref().is_some_and(|columns| is_query || !columns.is_empty())
     }
@@ -142,12 +142,12 @@ impl Prepared {
         let fits = std::ptr::eq(cached.catalog.as_ptr(), Arc::as_ptr(&environment.catalog))
             && cached.settings_epoch == environment.session.settings_epoch()
             && cached.generic.is_current(environment)
-            && cached.role == environment.current_role;
+            && cached.role == environment.role.oid();
         fits.then(|| Arc::clone(&cached.generic))
     }
 
     /// Whether a new Parse of this text and these types would produce the same statement and plan.
-    pub fn is_as_new(
+    pub fn equals_new_parse(
         &self,
         text: &str,
         given_types: &[Oid],
@@ -215,7 +215,7 @@ impl Prepared {
         *self.plan.lock() = Some(CachedPlan {
             catalog: Arc::downgrade(&environment.catalog),
             settings_epoch,
-            role: environment.current_role,
+            role: environment.role.oid(),
             generic: Arc::clone(&generic),
         });
         Ok(generic)
@@ -232,9 +232,7 @@ impl Prepared {
         // their columns since.
         let described: Vec<Oid> = self.parameters.iter().map(|ty| ty.oid).collect();
         let types = if described.is_empty() { &self.given_types } else { &described };
-        let settings = self.literal_settings.clone();
-        *environment.literal_reading.lock() =
-            LiteralReading { settings, may_depend_on_clock: false };
+        environment.literals.begin_plan(self.literal_settings.clone());
         let options = planner::PlanOptions {
             parameter_types: types,
             parameter_values: values,
@@ -243,7 +241,7 @@ impl Prepared {
             ..planner::PlanOptions::default()
         };
         let planned = plan_with(statement, &options, environment);
-        let reading = std::mem::take(&mut *environment.literal_reading.lock());
+        let reading = environment.literals.end_plan();
         Ok((planned?, reading))
     }
 }

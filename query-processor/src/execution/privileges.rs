@@ -1,7 +1,7 @@
 //! Checks the privileges that a plan needs.
 
-mod superseded;
-mod table_owner;
+pub(crate) mod superseded;
+pub(crate) mod table_owner;
 
 use catalog::privileges::has_column_privilege;
 use catalog::{Catalog, IndexColumn, IndexKey, Relation};
@@ -10,27 +10,26 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions::index_of_key;
+use crate::execution::privileges::superseded::check_superseded;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::governor::is_in_session_task;
 
-impl StatementEnvironment {
-    /// Asks the session to refresh privileges before a statement of a volatile function, unless a
-    /// running statement depends on the catalog.
-    pub fn follow_access_in_function(&self) -> SqlResult<()> {
-        if self.catalog_pin.is_free()
-            && self.services.has_newer_access(&self.catalog)
-            && !is_in_session_task()
-        {
-            session_requests::ask(self, Operation::FollowAccess)?;
-        }
-        Ok(())
+/// Asks the session to refresh privileges before a statement of a volatile function, unless a
+/// running statement depends on the catalog.
+pub fn follow_access_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
+    if environment.catalog_pin.is_free()
+        && environment.services.has_newer_access(&environment.catalog)
+        && !is_in_session_task()
+    {
+        session_requests::send(environment, Operation::FollowAccess)?;
     }
+    Ok(())
 }
 
 /// Fails with 42501 for the first relation or function that the role lacks a privilege on, and with
 /// 55000 for an unpopulated materialized view.
 pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlResult<()> {
-    let (catalog, role) = (&environment.catalog, environment.current_role);
+    let (catalog, role) = (&environment.catalog, environment.role.oid());
     for used in &statement.relations {
         check_relation(used, catalog, used.check_as.unwrap_or(role))?;
         check_policies(used, catalog, role)?;
@@ -47,7 +46,7 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
             catalog::privileges::check_routine(catalog, role, routine)?;
         }
     }
-    environment.check_superseded(statement)
+    check_superseded(environment, statement)
 }
 
 /// Whether the role could select the columns of a stored key in every row, from the table or from one of its ancestors.

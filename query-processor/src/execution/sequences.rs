@@ -12,154 +12,177 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::peers::ask_cluster;
+use crate::services::Services;
 use crate::services::peers::Request;
 use crate::services::sequences::counter::{Counter, decode, encode, limit_error, reserve};
 use crate::services::sequences::rows::{Stored, key};
-use crate::transaction::read_only_error;
+use crate::transaction::{Transaction, read_only_error};
 
-impl StatementEnvironment {
-    pub fn sequence(&self, oid: Oid) -> SqlResult<(&Relation, &Sequence)> {
-        let relation = self.catalog.relation(oid).ok_or_else(|| {
-            let message = format!("could not open relation with OID {oid}");
-            SqlError::new(sqlstate::UNDEFINED_TABLE, message)
-        })?;
-        let definition = relation.sequence.as_ref().ok_or_else(|| {
-            let message = format!("\"{}\" is not a sequence", relation.name);
-            SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
-        })?;
-        Ok((relation, definition))
+pub fn find_sequence(catalog: &Catalog, oid: Oid) -> SqlResult<(&Relation, &Sequence)> {
+    let relation = catalog.relation(oid).ok_or_else(|| {
+        let message = format!("could not open relation with OID {oid}");
+        SqlError::new(sqlstate::UNDEFINED_TABLE, message)
+    })?;
+    let definition = relation.sequence.as_ref().ok_or_else(|| {
+        let message = format!("\"{}\" is not a sequence", relation.name);
+        SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+    })?;
+    Ok((relation, definition))
+}
+
+/// Updates the counter of a sequence that this transaction has restarted; `None` for any other.
+fn with_restarted<T>(
+    transaction: &Transaction,
+    oid: Oid,
+    update: impl FnOnce(Counter) -> SqlResult<(Counter, T)>,
+) -> Option<SqlResult<T>> {
+    transaction.update_written(&key(oid), |value| {
+        let (counter, result) = update(decode(value)?)?;
+        *value = encode(counter);
+        Ok(result)
+    })
+}
+
+/// The newest definition of the sequence, even if it is later than the snapshot, because the
+/// shared counter follows it.
+fn newest_definition(
+    services: &Services,
+    catalog: &Catalog,
+    oid: Oid,
+    known: &Sequence,
+) -> SqlResult<Sequence> {
+    let storage = &services.storage;
+    if storage.catalog_changed_at() <= catalog.version {
+        return Ok(known.clone());
     }
-
-    /// Updates the counter of a sequence that this transaction has restarted; `None` for any other.
-    fn with_restarted<T>(
-        &self,
-        oid: Oid,
-        update: impl FnOnce(Counter) -> SqlResult<(Counter, T)>,
-    ) -> Option<SqlResult<T>> {
-        self.transaction.update_written(&key(oid), |value| {
-            let (counter, result) = update(decode(value)?)?;
-            *value = encode(counter);
-            Ok(result)
-        })
+    let present = services.catalog_of(catalog.database, storage.watermark())?;
+    let newest = present.relation(oid).and_then(|relation| relation.sequence.as_ref());
+    let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
+        return Ok(known.clone());
+    };
+    // After TRUNCATE … RESTART IDENTITY, new values would collide with rows that this snapshot still sees.
+    let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
+    if let Some((table, _)) = known.owned_by
+        && rows(&present, table) != rows(catalog, table)
+    {
+        let refusal = Refusal::Schema { table: TableId(table) };
+        return Err(errors::from_refusal(refusal, |_, _| None));
     }
+    Ok(newest.clone())
+}
 
-    /// The newest definition of the sequence, even if it is later than the snapshot, because the
-    /// shared counter follows it.
-    fn newest_definition(&self, oid: Oid, known: &Sequence) -> SqlResult<Sequence> {
-        let storage = &self.services.storage;
-        if storage.catalog_changed_at() <= self.catalog.version {
-            return Ok(known.clone());
-        }
-        let present = self.services.catalog_of(self.catalog.database, storage.watermark())?;
-        let newest = present.relation(oid).and_then(|relation| relation.sequence.as_ref());
-        let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
-            return Ok(known.clone());
+pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlResult<i64> {
+    let (relation, definition) = find_sequence(&environment.catalog, oid)?;
+    let name = &relation.name;
+    if relation.is_temporary() {
+        return environment.session.temporary.next_value(oid, name, definition);
+    }
+    if environment.modes.is_read_only() {
+        return Err(read_only_error("nextval()"));
+    }
+    let restarted = with_restarted(&environment.transaction, oid, |counter| {
+        let (value, _, after) =
+            reserve(counter, definition, 1).ok_or_else(|| limit_error(definition, name))?;
+        Ok((after, value))
+    });
+    restarted.unwrap_or_else(|| {
+        let (services, newest) = (
+            &environment.services,
+            newest_definition(&environment.services, &environment.catalog, oid, definition)?,
+        );
+        let value = if environment.transaction.is_locking() && services.node.others_commit() {
+            let drawn = environment.usage.count_draw(oid);
+            environment.session.fetched_values.next(services, oid, name, &newest, drawn)?
+        } else {
+            services.shared.sequences.next_value(services, oid, name, &newest)?
         };
-        // After TRUNCATE … RESTART IDENTITY, new values would collide with rows that this snapshot still sees.
-        let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
-        if let Some((table, _)) = known.owned_by
-            && rows(&present, table) != rows(&self.catalog, table)
-        {
-            let refusal = Refusal::Schema { table: TableId(table) };
-            return Err(errors::from_refusal(refusal, |_, _| None));
-        }
-        Ok(newest.clone())
-    }
+        // A TRUNCATE may have committed while a block was being reserved.
+        newest_definition(&environment.services, &environment.catalog, oid, definition)
+            .map(|_| value)
+    })
+}
 
-    pub fn next_sequence_value(&self, oid: Oid) -> SqlResult<i64> {
-        let (relation, definition) = self.sequence(oid)?;
-        let name = &relation.name;
-        if relation.is_temporary() {
-            return self.session.temporary.next_value(oid, name, definition);
-        }
-        if self.read_only {
-            return Err(read_only_error("nextval()"));
-        }
-        let restarted = self.with_restarted(oid, |counter| {
-            let (value, _, after) =
-                reserve(counter, definition, 1).ok_or_else(|| limit_error(definition, name))?;
-            Ok((after, value))
-        });
-        restarted.unwrap_or_else(|| {
-            let (services, newest) = (&self.services, self.newest_definition(oid, definition)?);
-            let value = if self.transaction.is_locking() && services.node.others_commit() {
-                let drawn = self.count_draw(oid);
-                self.session.fetched_values.next(services, oid, name, &newest, drawn)?
-            } else {
-                services.shared.sequences.next_value(services, oid, name, &newest)?
-            };
-            // A TRUNCATE may have committed while a block was being reserved.
-            self.newest_definition(oid, definition).map(|_| value)
-        })
+pub fn set_sequence_value(
+    environment: &StatementEnvironment,
+    oid: Oid,
+    value: i64,
+    is_called: bool,
+) -> SqlResult<()> {
+    let (relation, definition) = find_sequence(&environment.catalog, oid)?;
+    let name = &relation.name;
+    let counter = Counter::set(definition, name, value, is_called);
+    if relation.is_temporary() {
+        environment.session.temporary.set_counter(oid, definition, counter?);
+        return Ok(());
     }
+    if environment.modes.is_read_only() {
+        return Err(read_only_error("setval()"));
+    }
+    environment.session.fetched_values.forget(oid);
+    with_restarted(&environment.transaction, oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
+        let (services, newest) = (
+            &environment.services,
+            newest_definition(&environment.services, &environment.catalog, oid, definition)?,
+        );
+        services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
+        // Wait for the other nodes to apply the new epoch: their open transactions take no new
+        // snapshot that would.
+        ask_cluster(environment, Request::CatchUp(services.storage.changed_at())).map(drop)
+    })
+}
 
-    /// How many values this statement has drawn from the sequence before this one.
-    fn count_draw(&self, oid: Oid) -> i64 {
-        let mut draws = self.sequence_draws.lock();
-        let count = draws.entry(oid).or_default();
-        std::mem::replace(count, *count + 1)
-    }
-
-    pub fn set_sequence_value(&self, oid: Oid, value: i64, is_called: bool) -> SqlResult<()> {
-        let (relation, definition) = self.sequence(oid)?;
-        let name = &relation.name;
-        let counter = Counter::set(definition, name, value, is_called);
-        if relation.is_temporary() {
-            self.session.temporary.set_counter(oid, definition, counter?);
-            return Ok(());
+/// `last_value` and `is_called` of each sequence, with at most one round trip to other nodes.
+pub fn read_sequences(
+    environment: &StatementEnvironment,
+    oids: &[Oid],
+) -> SqlResult<Vec<(i64, bool)>> {
+    let mut private = Vec::with_capacity(oids.len());
+    let mut shared = Vec::new();
+    for &oid in oids {
+        let (relation, definition) = find_sequence(&environment.catalog, oid)?;
+        let shown = |counter: Counter| Ok((counter, counter.shown(definition)));
+        let state = match relation.is_temporary() {
+            true => Some(environment.session.temporary.sequence_state(oid, definition)),
+            false => with_restarted(&environment.transaction, oid, shown).transpose()?,
+        };
+        if state.is_none() {
+            shared.push((oid, definition.clone()));
         }
-        if self.read_only {
-            return Err(read_only_error("setval()"));
-        }
-        self.session.fetched_values.forget(oid);
-        self.with_restarted(oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
-            let (services, newest) = (&self.services, self.newest_definition(oid, definition)?);
-            services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
-            // Wait for the other nodes to apply the new epoch: their open transactions take no new
-            // snapshot that would.
-            self.ask_cluster(Request::CatchUp(services.storage.changed_at())).map(drop)
-        })
+        private.push(state);
     }
+    let services = &environment.services;
+    let mut shared = services.shared.sequences.states(services, shared)?.into_iter();
+    Ok(private.into_iter().filter_map(|state| state.or_else(|| shared.next())).collect())
+}
 
-    /// `last_value` and `is_called` of each sequence, with at most one round trip to other nodes.
-    pub fn read_sequences(&self, oids: &[Oid]) -> SqlResult<Vec<(i64, bool)>> {
-        let mut private = Vec::with_capacity(oids.len());
-        let mut shared = Vec::new();
-        for &oid in oids {
-            let (relation, definition) = self.sequence(oid)?;
-            let shown = |counter: Counter| Ok((counter, counter.shown(definition)));
-            let state = match relation.is_temporary() {
-                true => Some(self.session.temporary.sequence_state(oid, definition)),
-                false => self.with_restarted(oid, shown).transpose()?,
-            };
-            if state.is_none() {
-                shared.push((oid, definition.clone()));
-            }
-            private.push(state);
-        }
-        let services = &self.services;
-        let mut shared = services.shared.sequences.states(services, shared)?.into_iter();
-        Ok(private.into_iter().filter_map(|state| state.or_else(|| shared.next())).collect())
+/// Applies `RESTART` as part of the transaction.
+pub fn restart_sequence(environment: &StatementEnvironment, oid: Oid, next: i64) -> SqlResult<()> {
+    let (relation, definition) = find_sequence(&environment.catalog, oid)?;
+    let counter = Counter::restarted(next);
+    if relation.is_temporary() {
+        environment.session.temporary.set_counter(oid, definition, counter);
+        return Ok(());
     }
+    overwrite_sequence(
+        &environment.services,
+        &environment.transaction,
+        oid,
+        &Stored::in_new_epoch(counter),
+    )
+}
 
-    /// Applies `RESTART` as part of the transaction.
-    pub fn restart_sequence(&self, oid: Oid, next: i64) -> SqlResult<()> {
-        let (relation, definition) = self.sequence(oid)?;
-        let counter = Counter::restarted(next);
-        if relation.is_temporary() {
-            self.session.temporary.set_counter(oid, definition, counter);
-            return Ok(());
-        }
-        self.overwrite_sequence(oid, &Stored::in_new_epoch(counter))
-    }
+/// Deletes the rows of a dropped sequence, as part of the transaction.
+pub fn delete_sequence(services: &Services, transaction: &Transaction, oid: Oid) -> SqlResult<()> {
+    overwrite_sequence(services, transaction, oid, &Stored::default())
+}
 
-    /// Deletes the rows of a dropped sequence, as part of the transaction.
-    pub fn delete_sequence(&self, oid: Oid) -> SqlResult<()> {
-        self.overwrite_sequence(oid, &Stored::default())
-    }
-
-    fn overwrite_sequence(&self, oid: Oid, stored: &Stored) -> SqlResult<()> {
-        let mut writes = stored.overwrite(&self.services, oid).into_iter();
-        writes.try_for_each(|write| self.transaction.write(write))
-    }
+fn overwrite_sequence(
+    services: &Services,
+    transaction: &Transaction,
+    oid: Oid,
+    stored: &Stored,
+) -> SqlResult<()> {
+    let mut writes = stored.overwrite(services, oid).into_iter();
+    writes.try_for_each(|write| transaction.write(write))
 }

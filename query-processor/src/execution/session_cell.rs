@@ -13,7 +13,7 @@ use session::state::ServerInfo;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::execution::current_of::CursorPosition;
-use crate::execution::routines::session_requests::{Changed, Requester};
+use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::outcome::Xid;
@@ -50,7 +50,7 @@ struct Inner {
     cost_settings: Option<(u64, cost::Settings)>,
     /// The number of catalog or transaction changes made by functions, and the latest one in this
     /// transaction.
-    changed: (u64, Option<Changed>),
+    changed: (u64, Option<FunctionChange>),
 }
 
 /// The session's current role under one catalog.
@@ -79,7 +79,7 @@ enum Assignment {
 struct Undo {
     before: Assignment,
     /// The value that remains after COMMIT; `None` for SET LOCAL.
-    lasting: Option<Assignment>,
+    after_commit: Option<Assignment>,
 }
 
 impl Inner {
@@ -98,9 +98,9 @@ impl Inner {
     }
 
     fn set(&mut self, assignment: Assignment, local: bool) {
-        let lasting = (!local).then(|| assignment.clone());
+        let after_commit = (!local).then(|| assignment.clone());
         let before = self.assign(assignment);
-        self.undo.push(Undo { before, lasting });
+        self.undo.push(Undo { before, after_commit });
     }
 }
 
@@ -119,7 +119,7 @@ pub struct SessionCell {
     pub fetched_values: FetchedValues,
     /// The running statements have no non-transactional effects, so they may be retried
     /// automatically.
-    pub may_retry: AtomicBool,
+    may_retry: AtomicBool,
     /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
     /// `set_config` has made the transaction read-only.
@@ -250,6 +250,14 @@ impl SessionCell {
         self.inner.lock().settings.set_standby(is_standby);
     }
 
+    pub fn may_retry(&self) -> bool {
+        self.may_retry.load(Ordering::Relaxed)
+    }
+
+    pub fn set_may_retry(&self, may_retry: bool) {
+        self.may_retry.store(may_retry, Ordering::Relaxed);
+    }
+
     pub fn request_read_only(&self) {
         self.read_only_requested.store(true, Ordering::Relaxed);
     }
@@ -331,9 +339,10 @@ impl SessionCell {
         let mut inner = self.inner.lock();
         let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
         let mark = mark.min(inner.undo.len());
-        let lasting = inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.lasting).last();
+        let after_commit =
+            inner.undo.extract_if(mark.., is_same).filter_map(|undo| undo.after_commit).last();
         inner.settings.put(name, before);
-        if let Some(assignment) = lasting {
+        if let Some(assignment) = after_commit {
             inner.set(assignment, false);
         }
     }
@@ -361,7 +370,7 @@ impl SessionCell {
         self.requester.lock().clone()
     }
 
-    pub fn set_changed(&self, changed: Changed) {
+    pub fn set_changed(&self, changed: FunctionChange) {
         let mut inner = self.inner.lock();
         inner.changed.0 += 1;
         inner.changed.1 = Some(changed);
@@ -378,7 +387,7 @@ impl SessionCell {
         (inner.changed.0, inner.settings.epoch())
     }
 
-    pub fn changed(&self) -> (u64, Option<Changed>) {
+    pub fn changed(&self) -> (u64, Option<FunctionChange>) {
         self.inner.lock().changed.clone()
     }
 
@@ -393,7 +402,7 @@ impl SessionCell {
         let mut kept = Vec::new();
         for entry in undo.into_iter().rev() {
             inner.assign(entry.before);
-            kept.extend(entry.lasting.filter(|_| committed));
+            kept.extend(entry.after_commit.filter(|_| committed));
         }
         for assignment in kept.into_iter().rev() {
             inner.assign(assignment);

@@ -12,7 +12,7 @@ use crate::execution::expressions::describe_key;
 /// Hides the query id and text of other roles' statements, unless the reader may read all
 /// statistics.
 pub fn visible_statements(environment: &StatementEnvironment, mut rows: Vec<Row>) -> Vec<Row> {
-    let (catalog, role) = (&environment.catalog, environment.current_role);
+    let (catalog, role) = (&environment.catalog, environment.role.oid());
     let sees_all = catalog::privileges::reads_all_statistics(catalog, role);
     for row in rows.iter_mut().filter(|_| !sees_all) {
         if !matches!(row[0], Datum::Oid(user) if user == role) {
@@ -31,7 +31,7 @@ pub fn visible_history(
 ) -> Vec<Row> {
     if matches!(relation, "transactions" | "conflicts") {
         let catalog = &environment.catalog;
-        let sees_all = reads_all_statistics(catalog, environment.current_role);
+        let sees_all = reads_all_statistics(catalog, environment.role.oid());
         rows.retain_mut(|row| {
             matches!(row.pop(), Some(Datum::Oid(database)) if sees_all || database == catalog.database)
         });
@@ -41,7 +41,7 @@ pub fn visible_history(
     }
     let show = |row: Row| {
         let [at, process_id, loser, winner, kind, table, key] = <[Datum; 7]>::try_from(row).ok()?;
-        let (name, key) = described(environment, &table, &key);
+        let (name, key) = table_and_key(environment, &table, &key);
         Some(vec![at, name, key, loser, winner, kind, process_id])
     };
     rows.into_iter().filter_map(show).collect()
@@ -49,13 +49,13 @@ pub fn visible_history(
 
 /// The table name and key text of a conflict. All system tables are shown as `pg_catalog`. The key
 /// is NULL unless the reader may read the table.
-fn described(environment: &StatementEnvironment, table: &Datum, key: &Datum) -> (Datum, Datum) {
+fn table_and_key(environment: &StatementEnvironment, table: &Datum, key: &Datum) -> (Datum, Datum) {
     let nothing = (Datum::Null, Datum::Null);
     let (Datum::Oid(table), Datum::Bytea(key)) = (table, key) else { return nothing };
     if *table < FIRST_USER_TABLE {
         return (Datum::text("pg_catalog"), Datum::Null);
     }
-    let (catalog, role) = (&*environment.catalog, environment.current_role);
+    let (catalog, role) = (&*environment.catalog, environment.role.oid());
     let known = catalog.relation_of_table(TableId(*table)).or_else(|| catalog.relation(*table));
     let Some(relation) = known else { return nothing };
     let schema = catalog.schema(relation.schema).map_or("", |schema| schema.name.as_str());

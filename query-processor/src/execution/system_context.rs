@@ -1,7 +1,6 @@
 //! Gives system views and functions access to sessions, sequences, locks and jobs.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::bound::{Owner, Tree, Usage};
@@ -20,47 +19,59 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::errors;
 use crate::execution::ddl::job_record;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::views::{listed_locks, lock_blockers};
+use crate::execution::peers::{list_sessions, signal_session};
 use crate::execution::prepared::BATCH_ROWS;
+use crate::execution::sequences::{
+    find_sequence, next_sequence_value, read_sequences, set_sequence_value,
+};
 use crate::execution::statistics_views;
+use crate::execution::xact_status::{current_xid, status_of_uuid, status_of_xid};
 use crate::services::advisory::{HeldLock, LockRequest, Mode, Waiter};
 use crate::services::outcome::Xid;
 use crate::services::peers::{SessionFilter, Signal};
 use crate::transaction::notify;
 
-impl StatementEnvironment {
-    fn advisory(&self, key: AdvisoryKey, is_shared: bool) -> LockRequest {
-        self.wanted(key, if is_shared { Mode::Shared } else { Mode::Exclusive })
-    }
+fn advisory_request(
+    environment: &StatementEnvironment,
+    key: AdvisoryKey,
+    is_shared: bool,
+) -> LockRequest {
+    lock_request(environment, key, if is_shared { Mode::Shared } else { Mode::Exclusive })
+}
 
-    /// Builds an advisory lock request for this session.
-    pub fn wanted(&self, key: AdvisoryKey, mode: Mode) -> LockRequest {
-        let (process_id, database) = (self.handle.process_id, self.session.database_oid());
-        LockRequest { process_id, database, key, mode }
-    }
+/// Builds an advisory lock request for this session.
+fn lock_request(environment: &StatementEnvironment, key: AdvisoryKey, mode: Mode) -> LockRequest {
+    let (process_id, database) =
+        (environment.interrupts.process_id(), environment.session.database_oid());
+    LockRequest { process_id, database, key, mode }
+}
 
-    /// Calls `take` with a waiter that honours `lock_timeout` and interrupts.
-    pub fn with_waiter<T>(&self, take: impl FnOnce(Waiter<'_>) -> SqlResult<T>) -> SqlResult<T> {
-        let millis = self.session.with_settings(|settings| settings.integer("lock_timeout"));
-        let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
-        take(Waiter {
-            timeout: millis.map(Duration::from_millis),
-            interrupted: &|| self.check_interrupts_now(),
-            registry: &self.services.registry,
-            now: self.services.now(),
-        })
-    }
+/// Calls `take` with a waiter that honours `lock_timeout` and interrupts.
+pub fn with_waiter<T>(
+    environment: &StatementEnvironment,
+    take: impl FnOnce(Waiter<'_>) -> SqlResult<T>,
+) -> SqlResult<T> {
+    let millis = environment.session.with_settings(|settings| settings.integer("lock_timeout"));
+    let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
+    take(Waiter {
+        timeout: millis.map(Duration::from_millis),
+        interrupted: &|| environment.check_interrupts_now(),
+        registry: &environment.services.registry,
+        now: environment.services.now(),
+    })
+}
 
-    fn uncalled(name: &str) -> SqlError {
-        SqlError::new(
-            sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            format!("currval of sequence \"{name}\" is not yet defined in this session"),
-        )
-    }
+fn currval_undefined(name: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("currval of sequence \"{name}\" is not yet defined in this session"),
+    )
 }
 
 impl SystemContext for StatementEnvironment {
     fn current_role(&self) -> Oid {
-        self.current_role
+        self.role.oid()
     }
 
     fn sessions(&self) -> Vec<SessionActivity> {
@@ -70,7 +81,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn cluster_sessions(&self, process_id: Option<i32>) -> SqlResult<Vec<SessionActivity>> {
-        self.list_sessions(process_id.map_or(SessionFilter::All, SessionFilter::Process))
+        list_sessions(self, process_id.map_or(SessionFilter::All, SessionFilter::Process))
     }
 
     fn settings(&self) -> Vec<SettingRow> {
@@ -103,7 +114,7 @@ impl SystemContext for StatementEnvironment {
 
     fn measure(&self, table: TableId, index: Option<u16>) -> SqlResult<Measurement> {
         let start = prefix(table, index.unwrap_or(PRIMARY_INDEX)).to_vec();
-        let end = prefix_end(&start).expect("not the last table").into();
+        let end = prefix_end(&start).expect("the prefix is not all 0xFF").into();
         let request = ScanRequest {
             start: start.into(),
             end,
@@ -151,7 +162,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn next_value(&self, sequence: Oid) -> SqlResult<i64> {
-        let value = self.next_sequence_value(sequence)?;
+        let value = next_sequence_value(self, sequence)?;
         self.session.sequence_used(sequence, value);
         Ok(value)
     }
@@ -159,8 +170,8 @@ impl SystemContext for StatementEnvironment {
     fn current_value(&self, sequence: Option<Oid>) -> SqlResult<i64> {
         match sequence {
             Some(oid) => {
-                let (relation, _) = self.sequence(oid)?;
-                self.session.sequence_value(oid).ok_or_else(|| Self::uncalled(&relation.name))
+                let (relation, _) = find_sequence(&self.catalog, oid)?;
+                self.session.sequence_value(oid).ok_or_else(|| currval_undefined(&relation.name))
             }
             None => {
                 let last = self.session.last_sequence().and_then(|oid| self.catalog.relation(oid));
@@ -181,7 +192,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()> {
-        self.set_sequence_value(sequence, value, is_called)?;
+        set_sequence_value(self, sequence, value, is_called)?;
         if is_called {
             self.session.sequence_used(sequence, value);
         }
@@ -189,29 +200,29 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn sequence_state(&self, sequence: Oid) -> SqlResult<(i64, bool)> {
-        Ok(self.read_sequences(&[sequence])?[0])
+        Ok(read_sequences(self, &[sequence])?[0])
     }
 
     fn sequence_states(&self, sequences: &[Oid]) -> SqlResult<Vec<(i64, bool)>> {
-        self.read_sequences(sequences)
+        read_sequences(self, sequences)
     }
 
     fn cancel_session(&self, process_id: i32) -> SqlResult<bool> {
-        self.signal_session(process_id, Signal::Cancel)
+        signal_session(self, process_id, Signal::Cancel)
     }
 
     fn terminate_session(&self, process_id: i32) -> SqlResult<bool> {
-        self.signal_session(process_id, Signal::Terminate)
+        signal_session(self, process_id, Signal::Terminate)
     }
 
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {
-        let wanted = self.advisory(request.key, request.is_shared);
+        let wanted = advisory_request(self, request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
             // The lock's holder may be queued for the hot keys that this transaction holds.
             self.transaction.locks.release_permits();
         }
-        let (taken, held) = self.with_waiter(|waiter| {
+        let (taken, held) = with_waiter(self, |waiter| {
             let waiter = request.waits.then_some(waiter);
             if request.for_transaction {
                 let held = HeldLock::acquire(Arc::clone(locks), &wanted, waiter)?;
@@ -221,7 +232,7 @@ impl SystemContext for StatementEnvironment {
         })?;
         if taken {
             if !request.for_transaction {
-                self.session.may_retry.store(false, Ordering::Relaxed);
+                self.session.set_may_retry(false);
             }
             self.transaction.advisory_locked(held);
         }
@@ -229,20 +240,23 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
-        Ok(self.services.shared.locks.release_one(&self.advisory(key, is_shared)))
+        Ok(self.services.shared.locks.release_one(&advisory_request(self, key, is_shared)))
     }
 
     fn advisory_unlock_all(&self) {
-        self.services.shared.locks.release_session(self.handle.process_id);
+        self.services.shared.locks.release_session(self.interrupts.process_id());
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {
-        [self.services.shared.locks.shown(), self.shown_locks()].concat()
+        [self.services.shared.locks.shown(), listed_locks(&self.services, &self.catalog)].concat()
     }
 
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {
-        [self.services.shared.locks.blockers_of(process_id), self.lock_blockers(process_id)]
-            .concat()
+        [
+            self.services.shared.locks.blockers_of(process_id),
+            lock_blockers(&self.services, process_id),
+        ]
+        .concat()
     }
 
     fn notify(&self, channel: &str, payload: &str) -> SqlResult<()> {
@@ -259,11 +273,11 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String> {
-        Ok(self.status_of_uuid(transaction)?.sys_name().to_owned())
+        Ok(status_of_uuid(self, transaction)?.sys_name().to_owned())
     }
 
     fn status_by_number(&self, number: i64) -> SqlResult<Option<&'static str>> {
-        Ok(self.status_of_xid(Xid(number))?.postgres_name())
+        Ok(status_of_xid(self, Xid(number))?.postgres_name())
     }
 
     fn wait_for_job(&self, job: i64) -> SqlResult<()> {
@@ -277,7 +291,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn transaction_number(&self) -> SqlResult<i64> {
-        Ok(self.xid()?.0)
+        Ok(current_xid(self)?.0)
     }
 
     fn has_transaction_number(&self) -> bool {
@@ -285,7 +299,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn transaction_id(&self) -> SqlResult<uuid::Uuid> {
-        Ok(self.xid()?.to_uuid())
+        Ok(current_xid(self)?.to_uuid())
     }
 
     fn reset_statistics(&self, statements: Option<(Oid, Oid, i64)>) {

@@ -2,8 +2,10 @@
 
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::execution::environment::StatementEnvironment;
+use crate::execution::environment::modes::StatementModes;
+use crate::execution::session_cell::SessionCell;
 use crate::settings::MODES;
+use crate::transaction::Transaction;
 
 /// Rejects a plan that writes to permanent tables in a read-only transaction, even if it would
 /// match no rows.
@@ -38,18 +40,22 @@ pub fn read_write_set_too_late() -> SqlError {
     SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
 }
 
-impl StatementEnvironment {
-    /// Applies a `set_config` of a transaction mode, or rejects it. Returns whether `name` is one
-    /// of [`MODES`].
-    pub fn change_transaction_mode(&self, name: &str, value: &str) -> SqlResult<bool> {
-        if name == "transaction_isolation" && self.transaction.differs_from_level(value) {
-            return Err(isolation_set_too_late());
-        }
-        if name == "transaction_read_only" && value == "on" {
-            self.session.request_read_only();
-        } else if name == "transaction_read_only" && self.read_only {
-            return Err(read_write_set_too_late());
-        }
-        Ok(MODES.contains(&name))
+/// Applies a `set_config` of a transaction mode, or rejects it. Returns whether `name` is one
+/// of [`MODES`].
+pub fn change_transaction_mode(
+    transaction: &Transaction,
+    session: &SessionCell,
+    modes: &StatementModes,
+    name: &str,
+    value: &str,
+) -> SqlResult<bool> {
+    if name == "transaction_isolation" && transaction.differs_from_level(value) {
+        return Err(isolation_set_too_late());
     }
+    if name == "transaction_read_only" && value == "on" {
+        session.request_read_only();
+    } else if name == "transaction_read_only" && modes.is_read_only() {
+        return Err(read_write_set_too_late());
+    }
+    Ok(MODES.contains(&name))
 }

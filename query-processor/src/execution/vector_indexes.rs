@@ -21,12 +21,12 @@ use crate::execution::environment::StatementEnvironment;
 
 /// The cache is cleared when it holds this many indexes. Centroids larger than the byte limit are
 /// read for each statement.
-const KEPT_MAX: Threshold = Threshold::new(64, 1..=2);
-const KEPT_BYTES_MAX: usize = 8 << 20;
+const MAXIMUM_CACHED: Threshold = Threshold::new(64, 1..=2);
+const MAXIMUM_CACHED_BYTES: usize = 8 << 20;
 /// An `hnsw` index has as many lists as the square root of its rows, up to this limit.
 const LISTS_MAX: u64 = 1_000;
 /// The default number of lists of an `ivfflat` index, as in pgvector.
-const USUAL_LISTS: usize = 100;
+const DEFAULT_LISTS: usize = 100;
 
 /// The centroids of an index, from the statement's cache, the node's cache or storage.
 pub fn lists(
@@ -36,27 +36,27 @@ pub fn lists(
 ) -> SqlResult<Arc<Lists>> {
     let relation = codec.relation();
     let index = &relation.indexes[position];
-    let own = (relation.table_id, index.number);
-    if let Some(found) = environment.vector_lists.lock().get(&own) {
-        return Ok(Arc::clone(found));
+    let id = (relation.table_id, index.number);
+    if let Some(found) = environment.caches.vector_lists(id) {
+        return Ok(found);
     }
     // DDL of this transaction may be rolled back and its index id reused, so it bypasses the node's
     // cache.
-    let is_settled = environment.session.changed().1.is_none();
-    let kept = &environment.services.vector_lists;
+    let is_cacheable = environment.session.changed().1.is_none();
+    let cache = &environment.services.vector_lists;
     let key = (index.oid, index.number);
-    if is_settled && let Some(found) = kept.get(&key) {
+    if is_cacheable && let Some(found) = cache.get(&key) {
         return Ok(Arc::clone(&found));
     }
     let start = prefix(relation.table_id, index.number);
     let scan = |request| environment.scan_latest(request);
     let read = Arc::new(Lists::read(class(relation, position)?, &start, scan)?);
-    environment.vector_lists.lock().insert(own, Arc::clone(&read));
-    if is_settled && read.bytes() <= KEPT_BYTES_MAX {
-        if kept.len() >= KEPT_MAX.get() {
-            kept.clear();
+    environment.caches.set_vector_lists(id, Arc::clone(&read));
+    if is_cacheable && read.bytes() <= MAXIMUM_CACHED_BYTES {
+        if cache.len() >= MAXIMUM_CACHED.get() {
+            cache.clear();
         }
-        kept.insert(key, Arc::clone(&read));
+        cache.insert(key, Arc::clone(&read));
     }
     Ok(read)
 }
@@ -82,7 +82,7 @@ pub fn train(
     {
         lists = Lists::one(class(relation, position)?);
     }
-    keep(environment, relation, position, lists)
+    store(environment, relation, position, lists)
 }
 
 /// Trains centroids on a sample of the indexed rows. Also returns the number of those rows.
@@ -92,11 +92,11 @@ pub fn centres(
     position: usize,
 ) -> SqlResult<(Lists, u64)> {
     let index = &relation.indexes[position];
-    let asked = index.options.iter().find(|(name, _)| name == "lists");
-    let asked = asked.and_then(|(_, value)| value.parse().ok()).unwrap_or(USUAL_LISTS);
+    let requested = index.options.iter().find(|(name, _)| name == "lists");
+    let requested = requested.and_then(|(_, value)| value.parse().ok()).unwrap_or(DEFAULT_LISTS);
     let is_fixed = index.method == "ivfflat";
-    let room = if is_fixed { asked * SAMPLE_PER_LIST } else { SAMPLE_ROWS_MAX };
-    let mut sample = Reservoir::new(room.min(SAMPLE_ROWS_MAX), index.oid.into());
+    let sample_size = if is_fixed { requested * SAMPLE_PER_LIST } else { SAMPLE_ROWS_MAX };
+    let mut sample = Reservoir::new(sample_size.min(SAMPLE_ROWS_MAX), index.oid.into());
     let target = environment.target(relation.oid)?;
     let codec = RowCodec::new(relation)?;
     row_work::each_row(environment, relation, |stored| {
@@ -108,7 +108,7 @@ pub fn centres(
         executor::sample_vectors(&**environment, &codec, position, bound, &rows, &mut sample)
     })?;
     let rows = sample.seen();
-    let count = if is_fixed { asked } else { rows.isqrt().clamp(1, LISTS_MAX) as usize };
+    let count = if is_fixed { requested } else { rows.isqrt().clamp(1, LISTS_MAX) as usize };
     let check = || environment.check_interrupts_now();
     let seed = u64::from(index.oid);
     let lists =
@@ -131,12 +131,12 @@ pub fn carry_over(
             }
             None => Lists::one(class(new, position)?),
         };
-        keep(environment, new, position, lists)?;
+        store(environment, new, position, lists)?;
     }
     Ok(())
 }
 
-fn keep(
+fn store(
     environment: &Arc<StatementEnvironment>,
     relation: &Relation,
     position: usize,
@@ -146,6 +146,6 @@ fn keep(
     for (key, value) in lists.rows(&prefix(relation.table_id, number)) {
         environment.write(Write { key, value: Some(value), class: None })?;
     }
-    environment.vector_lists.lock().insert((relation.table_id, number), Arc::new(lists));
+    environment.caches.set_vector_lists((relation.table_id, number), Arc::new(lists));
     Ok(())
 }

@@ -7,47 +7,46 @@ use uuid::Uuid;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::peers::ask_cluster;
 use crate::services::outcome::{
     MAXIMUM_SKEW_NANOS, Status, Xid, expire_periodically, now, records,
 };
 use crate::services::peers::{Request, SessionFilter};
 use crate::services::{Services, interruptible};
 
-impl StatementEnvironment {
-    /// The id of the session's transaction, assigned on first use.
-    pub fn xid(&self) -> SqlResult<Xid> {
-        self.session.xid_or_assign(|| {
-            if self.services.node.is_standby() {
-                let message = "cannot execute pg_current_xact_id() during recovery";
-                return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
-            }
-            let xid = self.services.shared.ids.xid(&self.services)?;
-            if let Some(live) = self.services.activity.get(self.handle.process_id) {
-                live.set_transaction_number(Some(xid.0));
-            }
-            Ok(xid)
-        })
-    }
-
-    pub fn status_of_xid(&self, xid: Xid) -> SqlResult<Status> {
-        if self.session.xid() == Some(xid) {
-            return Ok(Status::InProgress);
+/// The id of the session's transaction, assigned on first use.
+pub fn current_xid(environment: &StatementEnvironment) -> SqlResult<Xid> {
+    environment.session.xid_or_assign(|| {
+        if environment.services.node.is_standby() {
+            let message = "cannot execute pg_current_xact_id() during recovery";
+            return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
         }
-        resolve(self, xid)
-    }
-
-    /// `id` is the UUID form of an [`Xid`], or the id of a commit as error 08007 reports it.
-    pub fn status_of_uuid(&self, id: Uuid) -> SqlResult<Status> {
-        if let Some(xid) = Xid::from_uuid(id) {
-            return self.status_of_xid(xid);
+        let xid = environment.services.shared.ids.xid(&environment.services)?;
+        if let Some(live) = environment.services.activity.get(environment.interrupts.process_id()) {
+            live.set_transaction_number(Some(xid.0));
         }
-        Ok(match self.services.block_on(self.services.commit.status(TransactionId(id))) {
-            TransactionStatus::Committed { .. } => Status::Committed,
-            TransactionStatus::NotCommitted => Status::Aborted,
-            TransactionStatus::InProgress => Status::InProgress,
-            TransactionStatus::Forgotten => Status::Unknown,
-        })
+        Ok(xid)
+    })
+}
+
+pub fn status_of_xid(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
+    if environment.session.xid() == Some(xid) {
+        return Ok(Status::InProgress);
     }
+    resolve(environment, xid)
+}
+
+/// `id` is the UUID form of an [`Xid`], or the id of a commit as error 08007 reports it.
+pub fn status_of_uuid(environment: &StatementEnvironment, id: Uuid) -> SqlResult<Status> {
+    if let Some(xid) = Xid::from_uuid(id) {
+        return status_of_xid(environment, xid);
+    }
+    Ok(match environment.services.block_on(environment.services.commit.status(TransactionId(id))) {
+        TransactionStatus::Committed { .. } => Status::Committed,
+        TransactionStatus::NotCommitted => Status::Aborted,
+        TransactionStatus::InProgress => Status::InProgress,
+        TransactionStatus::Forgotten => Status::Unknown,
+    })
 }
 
 /// The status of a transaction of another session, or an earlier one. Blocks.
@@ -72,7 +71,7 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     let running = Request::Sessions(SessionFilter::Transaction(xid.0));
     if services.node.is_standby()
         || xid >= Xid::first_at(now.minus_nanos(age_limit))
-            && !environment.ask_cluster(running)?.into_sessions().is_empty()
+            && !ask_cluster(environment, running)?.into_sessions().is_empty()
     {
         return Ok(Status::InProgress);
     }

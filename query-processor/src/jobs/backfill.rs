@@ -19,6 +19,7 @@ use crate::errors;
 use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::{could_not_create_unique, while_creating};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::waits::refresh_with_permits;
 use crate::jobs::schema_change::{PAUSE, WorkResult, index_of};
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::CommitFailure;
@@ -59,7 +60,7 @@ async fn step(
         let environment = system.begin().await?;
         // Joins the hot-key queues of the contended rows, so that their writers wait for this
         // commit.
-        environment.refresh_with_permits(&contended).await?;
+        refresh_with_permits(&environment, &contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
         let written = system.run(move || write_entries(&context, before, rows)).await;
         let WorkResult::Done((after, more)) =

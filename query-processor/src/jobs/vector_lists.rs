@@ -23,6 +23,7 @@ use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::vector_indexes::{centres, class};
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
@@ -182,9 +183,9 @@ impl<'a> Step<'a> {
     }
 
     fn train(&self, before: Option<State>) -> SqlResult<State> {
-        let (lists, trained_rows) = self
-            .environment
-            .as_owner(self.relation, |owner| centres(owner, self.relation, self.position))?;
+        let (lists, trained_rows) = as_owner(self.environment, self.relation, |owner| {
+            centres(owner, self.relation, self.position)
+        })?;
         let current = before.map_or(0, |before| before.current.wrapping_add(1));
         for (key, value) in lists.rows(&generations::generation_prefix(&self.index, current)) {
             self.write(key, Some(value))?;

@@ -3,7 +3,6 @@
 //! It runs as `SELECT function($1, …)`, so privileges, limits and logging apply as to any query.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 use functions::EvalContext;
@@ -14,47 +13,51 @@ use crate::errors::unsupported;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::BATCH_ROWS;
 use crate::protocol::body::{Body, protocol_violation};
+use crate::protocol::extended_query::decode_parameters;
+use crate::protocol::simple_query::begin_statement;
 use crate::session::Session;
+use crate::session::commit::finish_implicit;
+use crate::session::execute::{next_batch, start_planned};
+use crate::session::snapshot::statement_environment;
 use crate::statements::parse_one;
+use crate::statements::prepare::analyze_statement;
 use crate::wire::{self, Format};
 
-impl Session {
-    pub(super) async fn function_call(&mut self, mut body: Body) -> SqlResult<()> {
-        let (function, formats, values) = (body.i32()? as Oid, body.formats()?, body.values()?);
-        let result_format = Format::from_code(body.i16()?)?;
-        body.end()?;
-        self.check_not_failed()?;
-        let environment = self.environment().await?;
-        let (text, types) = call_text(&environment, function, values.len())?;
-        let statement = Arc::new(parse_one(&text)?);
-        self.cell.may_retry.store(false, Ordering::Relaxed);
-        self.begin_statement(&statement, &text).await?;
-        let prepared = Arc::new(self.prepare(text, Some(statement), types, false).await?);
-        let arguments = self.decode_parameters(&environment, &prepared, &formats, &values)?;
-        let mut running = self.start_planned(&prepared, arguments, &[]).await?;
-        let mut rows = Vec::new();
-        loop {
-            let step;
-            (running, step) = self.step(running, BATCH_ROWS.get(), 0).await?;
-            rows.extend(step.rows);
-            if rows.len() > 1 {
-                return Err(unsupported("a fast-path call of a set-returning function"));
-            }
-            if step.tag.is_some() {
-                break;
-            }
+pub(super) async fn function_call_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
+    let (function, formats, values) = (body.i32()? as Oid, body.formats()?, body.values()?);
+    let result_format = Format::from_code(body.i16()?)?;
+    body.end()?;
+    session.block.check_not_failed()?;
+    let environment = statement_environment(session).await?;
+    let (text, types) = call_text(&environment, function, values.len())?;
+    let statement = Arc::new(parse_one(&text)?);
+    session.cell.set_may_retry(false);
+    begin_statement(session, &statement, &text).await?;
+    let prepared = Arc::new(analyze_statement(session, text, Some(statement), types, false).await?);
+    let arguments = decode_parameters(&session.client, &environment, &prepared, &formats, &values)?;
+    let mut running = start_planned(session, &prepared, arguments, &[]).await?;
+    let mut rows = Vec::new();
+    loop {
+        let step;
+        (running, step) = next_batch(session, running, BATCH_ROWS.get(), 0).await?;
+        rows.extend(step.rows);
+        if rows.len() > 1 {
+            return Err(unsupported("a fast-path call of a set-returning function"));
         }
-        let (result, ty) =
-            (rows.into_iter().flatten().next().unwrap_or_default(), running.columns[0].ty.oid);
-        let (mut response, mut codec) = (BytesMut::new(), environment.codec(self.charset()));
-        wire::message(&mut response, b'V', |output| {
-            limits::catch(|| codec.write(output, ty, result_format, &result))
-        })?;
-        self.statement_succeeded();
-        self.finish_implicit().await?;
-        self.connection.output.extend_from_slice(&response);
-        Ok(())
+        if step.tag.is_some() {
+            break;
+        }
     }
+    let (result, ty) =
+        (rows.into_iter().flatten().next().unwrap_or_default(), running.columns[0].ty.oid);
+    let (mut response, mut codec) = (BytesMut::new(), environment.codec(session.client.charset()));
+    wire::message(&mut response, b'V', |output| {
+        limits::catch(|| codec.write(output, ty, result_format, &result))
+    })?;
+    session.statement_succeeded();
+    finish_implicit(session).await?;
+    session.client.output().extend_from_slice(&response);
+    Ok(())
 }
 
 /// The query that calls the function, and its parameter types.

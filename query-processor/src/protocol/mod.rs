@@ -14,15 +14,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures::FutureExt;
 use session::connection::{Frame, FrameError};
 use session::{Served, StopReason};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, panicked};
+use crate::execution::session_cell::SessionCell;
 use crate::protocol::body::{Body, protocol_violation};
+use crate::protocol::extended_query::{
+    bind_message, close_message, describe_message, execute_message, parse_message, retry_at_sync,
+};
+use crate::protocol::function_call::function_call_message;
+use crate::protocol::simple_query::query_message;
 use crate::session::Session;
+use crate::session::block_state::BlockState;
+use crate::session::client::Client;
+use crate::session::commit::{finish_implicit, roll_back};
+use crate::session::handover::{is_at_boundary, take_state};
+use crate::session::locking::settle_locks;
+use crate::session::output::{send_error, send_notifications, send_reports};
+use crate::session::state_sync::report_state;
 use crate::statistics::database::Counter;
 use crate::wire;
 
@@ -33,294 +45,284 @@ pub enum Next {
     End,
 }
 
-impl Session {
-    /// Serves messages until the client leaves, the session is ended, or the query processor drains.
-    pub async fn run(mut self, draining: &AtomicBool) -> Served {
-        let mut skip_to_sync = false;
-        // Extended query messages have arrived since the last Sync.
-        let mut awaits_sync = false;
-        loop {
-            if self.lifecycle.is_terminated() || self.lifecycle.is_disconnected() {
-                return self.close().await;
-            }
-            let frame = match self.connection.buffered_frame() {
-                Ok(Some(frame)) => frame,
-                Ok(None) => {
-                    if let Err(error) =
-                        crate::governor::admit_input(self.connection.buffered_bytes())
-                    {
-                        self.send_error(&error, "");
-                        return self.close().await;
-                    }
-                    let rests = self.at_boundary() && !skip_to_sync && !awaits_sync;
-                    if rests && draining.load(Ordering::SeqCst) {
-                        if self.connection.flush().await.is_err() {
-                            return self.close().await;
-                        }
-                        let (connection, state) = self.detach();
-                        return Served::Detached(connection, state);
-                    }
-                    match self.wait_for_input(draining, rests).await {
-                        Next::Continue => continue,
-                        Next::End => return self.close().await,
-                    }
+/// Serves messages until the client leaves, the session is ended, or the query processor drains.
+pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served {
+    let mut skip_to_sync = false;
+    // Extended query messages have arrived since the last Sync.
+    let mut awaits_sync = false;
+    loop {
+        if session.client.is_terminated() || session.client.is_disconnected() {
+            return close_session(session).await;
+        }
+        let frame = match session.client.buffered_frame() {
+            Ok(Some(frame)) => frame,
+            Ok(None) => {
+                if let Err(error) = crate::governor::admit_input(session.client.buffered_bytes()) {
+                    send_error(&mut session, &error, "");
+                    return close_session(session).await;
                 }
-                Err(FrameError::InvalidLength { .. }) => {
-                    let error =
-                        protocol_violation("invalid message length").severity(Severity::Fatal);
-                    self.send_error(&error, "");
-                    return self.close().await;
+                let is_movable = is_at_boundary(&session) && !skip_to_sync && !awaits_sync;
+                if is_movable && draining.load(Ordering::SeqCst) {
+                    if session.client.flush().await.is_err() {
+                        return close_session(session).await;
+                    }
+                    let (connection, state) = detach_session(session);
+                    return Served::Detached(connection, state);
                 }
-                Err(FrameError::Io(_)) => return self.close().await,
-            };
-            if skip_to_sync && !matches!(frame.kind, b'S' | b'X') {
-                continue;
-            }
-            awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
-                || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
-            // A panic anywhere in a message ends only this session.
-            let answered = AssertUnwindSafe(self.message(frame)).catch_unwind().await;
-            match answered.unwrap_or_else(|_| Err(panicked())) {
-                Ok(Next::Continue) => skip_to_sync = false,
-                Ok(Next::End) => return self.close().await,
-                Err(error) => {
-                    skip_to_sync = true;
-                    self.statement_failed();
-                    self.send_notices();
-                    let text = self.extended_query.take_error_text();
-                    self.send_error(&error, text.as_deref().unwrap_or_default());
+                match wait_for_input(&mut session, draining, is_movable).await {
+                    Next::Continue => continue,
+                    Next::End => return close_session(session).await,
                 }
             }
-            if self.connection.flush_if_large().await.is_err() {
-                self.lifecycle.disconnect();
+            Err(FrameError::InvalidLength { .. }) => {
+                let error = protocol_violation("invalid message length").severity(Severity::Fatal);
+                send_error(&mut session, &error, "");
+                return close_session(session).await;
             }
-        }
-    }
-
-    async fn close(mut self) -> Served {
-        self.live.ended(self.services.now());
-        let is_abandoned = self.lifecycle.is_disconnected() && !self.lifecycle.is_terminated();
-        self.live.counters().add(Counter::SessionsAbandoned, is_abandoned.into());
-        self.roll_back();
-        let connection = std::mem::replace(
-            &mut self.connection,
-            Box::new(session::ClientConnection::new(Box::new(tokio::io::empty()), BytesMut::new())),
-        );
-        drop(self);
-        connection.close().await;
-        Served::Closed
-    }
-
-    fn detach(mut self) -> (Box<session::ClientConnection>, Box<session::SessionState>) {
-        self.lifecycle.detach();
-        self.live.ended(self.services.now());
-        self.services.activity.remove(self.state.process_id);
-        let empty =
-            Box::new(session::ClientConnection::new(Box::new(tokio::io::empty()), BytesMut::new()));
-        let connection = std::mem::replace(&mut self.connection, empty);
-        let state = self.take_state();
-        (connection, state)
-    }
-
-    /// Flushes the output, then waits for input, a signal or an idle timeout. `is_movable` means
-    /// that the session could move to another query processor now.
-    async fn wait_for_input(&mut self, draining: &AtomicBool, rests: bool) -> Next {
-        self.send_notifications();
-        if self.lifecycle.is_terminated() {
-            return Next::End;
-        }
-        if rests {
-            self.report_state();
-        }
-        // Update `pg_stat_activity` first: a client that has the reply must not find the session
-        // still active.
-        let state = match self.status() {
-            wire::TransactionStatus::Idle => "idle",
-            wire::TransactionStatus::Transaction => "idle in transaction",
-            wire::TransactionStatus::Error => "idle in transaction (aborted)",
+            Err(FrameError::Io(_)) => return close_session(session).await,
         };
-        self.live.became(state, self.services.now());
-        self.settle_locks().await;
-        if self.connection.flush().await.is_err() {
-            return Next::End;
+        if skip_to_sync && !matches!(frame.kind, b'S' | b'X') {
+            continue;
         }
-        self.handle.clear_cancel();
-        let in_transaction = self.block.is_some();
-        let limit = self.idle_limit();
-        let timeout = limit.as_ref().map(|(millis, _)| *millis);
-        let boundary = self.at_boundary();
-        let handle = self.handle.clone();
-        // Subscribe before checking: a later signal wakes the wait, and an earlier one is seen
-        // below.
-        let signalled = handle.signalled();
-        if self.stop_now(boundary) {
-            return Next::End;
-        }
-        if rests && draining.load(Ordering::SeqCst) {
-            return Next::Continue;
-        }
-        let mailbox = Arc::clone(self.cell.mailbox());
-        let listens = !in_transaction && mailbox.listens();
-        tokio::select! {
-            biased;
-            // Input is the common case, so it is polled first. A client that always has input
-            // cannot starve the other branches: signals are checked here, and the rest before the
-            // next wait.
-            read = self.connection.read_more() => match read {
-                Ok(true) => {
-                    // A cancel request that arrived while no statement was running is ignored.
-                    self.handle.clear_cancel();
-                    if self.stop_now(boundary) { Next::End } else { Next::Continue }
-                }
-                Ok(false) | Err(_) => {
-                    self.lifecycle.disconnect();
-                    Next::End
-                }
-            },
-            () = mailbox.arrived(), if listens => Next::Continue,
-            () = signalled => {
-                if self.stop_now(boundary) { Next::End } else { Next::Continue }
+        awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
+            || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
+        // A panic anywhere in a message ends only this session.
+        let result = AssertUnwindSafe(handle_message(&mut session, frame)).catch_unwind().await;
+        match result.unwrap_or_else(|_| Err(panicked())) {
+            Ok(Next::Continue) => skip_to_sync = false,
+            Ok(Next::End) => return close_session(session).await,
+            Err(error) => {
+                skip_to_sync = true;
+                session.statement_failed();
+                session.client.send_notices(&session.cell);
+                let text = session.extended_query.take_error_text();
+                send_error(&mut session, &error, text.as_deref().unwrap_or_default());
             }
-            () = sleep(timeout), if timeout.is_some() => {
-                if let Some((_, error)) = limit {
-                    self.send_error(&error.severity(Severity::Fatal), "");
-                }
+        }
+        session.client.flush_if_large().await;
+    }
+}
+
+async fn close_session(mut session: Session) -> Served {
+    session.live.ended(session.services.now());
+    let is_abandoned = session.client.is_disconnected() && !session.client.is_terminated();
+    session.live.counters().add(Counter::SessionsAbandoned, is_abandoned.into());
+    roll_back(&mut session);
+    let connection = session.client.take_connection();
+    drop(session);
+    connection.close().await;
+    Served::Closed
+}
+
+fn detach_session(
+    mut session: Session,
+) -> (Box<session::ClientConnection>, Box<session::SessionState>) {
+    session.client.mark_detached();
+    session.live.ended(session.services.now());
+    session.services.activity.remove(session.process_id());
+    let connection = session.client.take_connection();
+    let state = take_state(&mut session);
+    (connection, state)
+}
+
+/// Flushes the output, then waits for input, a signal or an idle timeout. `is_movable` means
+/// that the session could move to another query processor now.
+async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable: bool) -> Next {
+    send_notifications(session);
+    if session.client.is_terminated() {
+        return Next::End;
+    }
+    if is_movable {
+        report_state(session);
+    }
+    // Update `pg_stat_activity` first: a client that has the reply must not find the session
+    // still active.
+    let state = match session.block.status() {
+        wire::TransactionStatus::Idle => "idle",
+        wire::TransactionStatus::Transaction => "idle in transaction",
+        wire::TransactionStatus::Error => "idle in transaction (aborted)",
+    };
+    session.live.became(state, session.services.now());
+    settle_locks(&session.cell).await;
+    if session.client.flush().await.is_err() {
+        return Next::End;
+    }
+    session.client.handle().clear_cancel();
+    let in_transaction = session.block.is_open();
+    let limit = idle_limit(&session.cell, &session.block);
+    let timeout = limit.as_ref().map(|(millis, _)| *millis);
+    let boundary = is_at_boundary(session);
+    let handle = session.client.handle().clone();
+    // Subscribe before checking: a later signal wakes the wait, and an earlier one is seen
+    // below.
+    let signalled = handle.signalled();
+    if stop_if_requested(session, boundary) {
+        return Next::End;
+    }
+    if is_movable && draining.load(Ordering::SeqCst) {
+        return Next::Continue;
+    }
+    let mailbox = Arc::clone(session.cell.mailbox());
+    let listens = !in_transaction && mailbox.listens();
+    tokio::select! {
+        biased;
+        // Input is the common case, so it is polled first. A client that always has input
+        // cannot starve the other branches: signals are checked here, and the rest before the
+        // next wait.
+        read = session.client.read_more() => match read {
+            Ok(true) => {
+                // A cancel request that arrived while no statement was running is ignored.
+                session.client.handle().clear_cancel();
+                if stop_if_requested(session, boundary) { Next::End } else { Next::Continue }
+            }
+            Ok(false) | Err(_) => {
+                session.client.disconnect();
                 Next::End
             }
+        },
+        () = mailbox.arrived(), if listens => Next::Continue,
+        () = signalled => {
+            if stop_if_requested(session, boundary) { Next::End } else { Next::Continue }
+        }
+        () = sleep(timeout), if timeout.is_some() => {
+            if let Some((_, error)) = limit {
+                send_error(session, &error.severity(Severity::Fatal), "");
+            }
+            Next::End
         }
     }
+}
 
-    /// The milliseconds that the session may stay idle from now, and the error to send after that.
-    fn idle_limit(&self) -> Option<(u64, SqlError)> {
-        let limits = self.cell.with_settings(|settings| settings.idle_limits());
-        let (millis, code, message) = match &self.block {
-            Some(_) => (
-                limits.in_transaction,
-                sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
-                "terminating connection due to idle-in-transaction timeout",
-            ),
-            None => (
-                limits.outside,
-                sqlstate::IDLE_SESSION_TIMEOUT,
-                "terminating connection due to idle-session timeout",
-            ),
-        };
-        let idle = (millis > 0).then(|| (millis, SqlError::new(code, message)));
-        let ends = self.block.as_ref().and_then(|block| block.timeout(&self.cell));
-        let Some(ends) = ends else { return idle };
-        let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();
-        // Round up, so that the deadline has passed on waking.
-        let left = u64::try_from(left).unwrap_or(u64::MAX).saturating_add(1);
-        match idle {
-            Some((millis, error)) if millis < left => Some((millis, error)),
-            _ => Some((left, errors::transaction_timed_out())),
-        }
+/// The milliseconds that the session may stay idle from now, and the error to send after that.
+fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)> {
+    let limits = cell.with_settings(|settings| settings.idle_limits());
+    let (millis, code, message) = match block.get() {
+        Some(_) => (
+            limits.in_transaction,
+            sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+            "terminating connection due to idle-in-transaction timeout",
+        ),
+        None => (
+            limits.outside,
+            sqlstate::IDLE_SESSION_TIMEOUT,
+            "terminating connection due to idle-session timeout",
+        ),
+    };
+    let idle = (millis > 0).then(|| (millis, SqlError::new(code, message)));
+    let ends = block.get().and_then(|block| block.timeout(cell));
+    let Some(ends) = ends else { return idle };
+    let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();
+    // Round up, so that the deadline has passed on waking.
+    let left = u64::try_from(left).unwrap_or(u64::MAX).saturating_add(1);
+    match idle {
+        Some((millis, error)) if millis < left => Some((millis, error)),
+        _ => Some((left, errors::transaction_timed_out())),
     }
+}
 
-    /// Whether the idle session must end because of a stop request. If so, sends the reason to the
-    /// client.
-    fn stop_now(&mut self, boundary: bool) -> bool {
-        let reason = self.handle.stop_reason();
-        let stop = match reason {
-            StopReason::None => false,
-            StopReason::Terminate | StopReason::Demotion => true,
-            StopReason::Drain => {
-                if !boundary && self.lifecycle.take_drain_warning() {
-                    self.cell.notice(errors::node_draining());
-                    self.send_notices();
-                }
-                boundary
+/// Whether the idle session must end because of a stop request. If so, sends the reason to the
+/// client.
+fn stop_if_requested(session: &mut Session, boundary: bool) -> bool {
+    let reason = session.client.handle().stop_reason();
+    let stop = match reason {
+        StopReason::None => false,
+        StopReason::Terminate | StopReason::Demotion => true,
+        StopReason::Drain => {
+            if !boundary && session.client.take_drain_warning() {
+                session.cell.notice(errors::node_draining());
+                session.client.send_notices(&session.cell);
             }
-        };
-        if stop {
-            self.send_error(&errors::stopped(reason), "");
+            boundary
         }
-        stop
+    };
+    if stop {
+        send_error(session, &errors::stopped(reason), "");
     }
+    stop
+}
 
-    async fn message(&mut self, frame: Frame) -> SqlResult<Next> {
-        self.restart_limits();
-        let began = self.begin_log_entry();
-        let mut body = Body::new(frame.body, self.charset());
-        match frame.kind {
-            b'Q' => {
-                let text = body.string().and_then(|text| body.end().map(|()| text));
-                match text {
-                    Ok(text) => Box::pin(self.simple_query(self.sql_text(text))).await,
-                    Err(error) => {
-                        self.statement_failed();
-                        self.send_error(&error, "");
-                    }
+async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> {
+    session.restart_limits();
+    let began = session.log.begin_message(session.client.settings());
+    let mut body = Body::new(frame.body, session.client.charset());
+    match frame.kind {
+        b'Q' => {
+            let text = body.string().and_then(|text| body.end().map(|()| text));
+            match text {
+                Ok(text) => Box::pin(query_message(session, sql_text(&session.client, text))).await,
+                Err(error) => {
+                    session.statement_failed();
+                    send_error(session, &error, "");
                 }
-                self.log_duration(began);
-                self.finish_query();
-                Ok(Next::Continue)
             }
-            b'P' => self.parse_message(body).await.map(|()| Next::Continue),
-            b'B' => self.bind_message(body).await.map(|()| Next::Continue),
-            b'D' => self.describe_message(body).await.map(|()| Next::Continue),
-            b'E' => {
-                self.execute_message(body).await?;
-                self.log_duration(began);
-                Ok(Next::Continue)
+            session.log.duration(session.client.settings(), &session.live, began);
+            finish_query(session);
+            Ok(Next::Continue)
+        }
+        b'P' => parse_message(session, body).await.map(|()| Next::Continue),
+        b'B' => bind_message(session, body).await.map(|()| Next::Continue),
+        b'D' => describe_message(session, body).await.map(|()| Next::Continue),
+        b'E' => {
+            execute_message(session, body).await?;
+            session.log.duration(session.client.settings(), &session.live, began);
+            Ok(Next::Continue)
+        }
+        b'C' => close_message(session, body).map(|()| Next::Continue),
+        b'H' => {
+            // The client may pause before its next message, which must then take a new
+            // snapshot.
+            session.extended_query.keep_environment(None);
+            if session.client.flush().await.is_err() {
+                session.client.disconnect();
             }
-            b'C' => self.close_message(body).map(|()| Next::Continue),
-            b'H' => {
-                // The client may pause before its next message, which must then take a new
-                // snapshot.
-                self.extended_query.keep_environment(None);
-                if self.connection.flush().await.is_err() {
-                    self.lifecycle.disconnect();
-                }
-                Ok(Next::Continue)
+            Ok(Next::Continue)
+        }
+        b'S' => {
+            let retryable = session.retry.sync();
+            if let Err(error) = finish_implicit(session).await {
+                Box::pin(retry_at_sync(session, retryable, error)).await;
             }
-            b'S' => {
-                let since = self.retry.sync();
-                if let Err(error) = self.finish_implicit().await {
-                    Box::pin(self.retry_at_sync(since, error)).await;
-                }
-                self.finish_query();
-                Ok(Next::Continue)
+            finish_query(session);
+            Ok(Next::Continue)
+        }
+        b'X' => Ok(Next::End),
+        // COPY messages that follow a failed COPY are ignored.
+        b'd' | b'c' | b'f' => Ok(Next::Continue),
+        b'F' => {
+            if let Err(error) = Box::pin(function_call_message(session, body)).await {
+                session.statement_failed();
+                send_error(session, &error, "");
             }
-            b'X' => Ok(Next::End),
-            // COPY messages that follow a failed COPY are ignored.
-            b'd' | b'c' | b'f' => Ok(Next::Continue),
-            b'F' => {
-                if let Err(error) = Box::pin(self.function_call(body)).await {
-                    self.statement_failed();
-                    self.send_error(&error, "");
-                }
-                self.finish_query();
-                Ok(Next::Continue)
-            }
-            kind => {
-                let error = protocol_violation(format!("invalid frontend message type {kind}"))
-                    .severity(Severity::Fatal);
-                self.send_error(&error, "");
-                Ok(Next::End)
-            }
+            finish_query(session);
+            Ok(Next::Continue)
+        }
+        kind => {
+            let error = protocol_violation(format!("invalid frontend message type {kind}"))
+                .severity(Severity::Fatal);
+            send_error(session, &error, "");
+            Ok(Next::End)
         }
     }
+}
 
-    /// Rewrites the string literals in the client's SQL if `standard_conforming_strings` is off.
-    fn sql_text(&self, text: String) -> Arc<str> {
-        match self.settings().backslash_escapes {
-            true => syntax::legacy_strings::to_escape_strings(&text).into(),
-            false => text.into(),
-        }
+/// Rewrites the string literals in the client's SQL if `standard_conforming_strings` is off.
+fn sql_text(client: &Client, text: String) -> Arc<str> {
+    match client.settings().backslash_escapes {
+        true => syntax::legacy_strings::to_escape_strings(&text).into(),
+        false => text.into(),
     }
+}
 
-    fn finish_query(&mut self) {
-        if self.lifecycle.is_terminated() {
-            return;
-        }
-        self.extended_query.keep_environment(None);
-        self.send_notices();
-        self.send_reports();
-        self.send_notifications();
-        let status = self.status();
-        wire::ready(&mut self.connection.output, status);
+fn finish_query(session: &mut Session) {
+    if session.client.is_terminated() {
+        return;
     }
+    session.extended_query.keep_environment(None);
+    session.client.send_notices(&session.cell);
+    send_reports(session);
+    send_notifications(session);
+    let status = session.block.status();
+    wire::ready(session.client.output(), status);
 }
 
 async fn sleep(millis: Option<u64>) {
@@ -342,7 +344,7 @@ mod tests {
     /// futures on rare paths must be boxed.
     #[test]
     fn message_future_stays_small() {
-        let bytes = bytes_of(Session::message);
+        let bytes = bytes_of(handle_message);
         assert!(bytes <= 2_048, "{bytes} bytes");
     }
 }

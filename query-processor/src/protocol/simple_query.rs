@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use pgwire::messages::response::EmptyQueryResponse;
 use syntax::ast::Statement;
@@ -13,200 +12,206 @@ use crate::errors::{self, guarded};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
-use crate::session::portal::{Portal, Running, Source};
-use crate::session::retry::{RETRY_BUDGET, is_retryable};
-use crate::statements::Answer;
+use crate::session::commit::finish_implicit;
+use crate::session::execute::{count_utility, start_plan, start_planned};
+use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
+use crate::session::portal::{Portal, Portals, Running, Source};
+use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
+use crate::session::snapshot::{may_retry_stale_read, statement_environment};
+use crate::session::stale_reads::choose_age;
+use crate::statements::{UtilityResult, allowed_when_failed, run_utility};
 use crate::wire::{self, Format};
 
-impl Session {
-    /// Handles a Query message. Its statements run in one implicit block, unless they include
-    /// transaction control.
-    pub async fn simple_query(&mut self, text: Arc<str>) {
-        self.portals.remove("");
-        let (begins, position) = (self.block.is_none(), self.connection.position());
-        let mut left = RETRY_BUDGET;
-        loop {
-            self.cell.may_retry.store(begins && left > 0, Ordering::Relaxed);
-            self.simple_query.begin_statement(0, 1);
-            let ended = match self.run_cached(&text).await {
-                None => self.query_string(&text).await,
-                Some(result) => match self.goes_on_after(result, &text).await {
-                    Ok(true) => self.end_query_string().await,
-                    stopped => stopped.map(drop),
-                },
-            };
-            self.simple_query.end();
-            let Err(error) = ended else { return };
-            if !self.may_retry_after(&error) || !self.connection.discard_output_since(position) {
-                return self.send_error(&error, &text);
-            }
-            left = left.saturating_sub(self.retry_cost());
-        }
-    }
-
-    /// Parses and runs a query string. Returns commit errors and errors that allow a retry; other
-    /// errors are sent to the client here.
-    async fn query_string(&mut self, text: &Arc<str>) -> SqlResult<()> {
-        let parsed = match guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))
-        {
-            Ok(parsed) => parsed,
-            Err(error) => {
-                self.statement_failed();
-                self.send_error(&error, text);
-                return Ok(());
-            }
+/// Handles a Query message. Its statements run in one implicit block, unless they include
+/// transaction control.
+pub async fn query_message(session: &mut Session, text: Arc<str>) {
+    session.portals.remove("");
+    let (begins, position) = (!session.block.is_open(), session.client.position());
+    let mut left = RETRY_BUDGET;
+    loop {
+        session.cell.set_may_retry(begins && left > 0);
+        session.simple_query.begin_statement(0, 1);
+        let ended = match run_cached(session, &text).await {
+            None => run_query_string(session, &text).await,
+            Some(result) => match report_statement_end(session, result, &text).await {
+                Ok(true) => end_query_string(session).await,
+                stopped => stopped.map(drop),
+            },
         };
-        if parsed.is_empty() {
-            wire::put(&mut self.connection.output, &EmptyQueryResponse::new());
+        session.simple_query.end();
+        let Err(error) = ended else { return };
+        if !may_retry_after(&session.cell, &session.client, &error)
+            || !session.client.discard_output_since(position)
+        {
+            return send_error(session, &error, &text);
+        }
+        left = left.saturating_sub(session.retry.take_cost());
+    }
+}
+
+/// Parses and runs a query string. Returns commit errors and errors that allow a retry; other
+/// errors are sent to the client here.
+async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<()> {
+    let parsed = match guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text))) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            session.statement_failed();
+            send_error(session, &error, text);
             return Ok(());
         }
-        let last = parsed.len() - 1;
-        for (position, one) in parsed.into_iter().enumerate() {
-            if position > 0 {
-                self.restart_limits();
-            }
-            self.simple_query.begin_statement(position, last + 1);
-            let range = Some(one.text_range).filter(|_| last > 0);
-            let result = self.simple_statement(one.statement, text, range).await;
-            if !self.goes_on_after(result, text).await? {
-                return Ok(());
-            }
-        }
-        self.end_query_string().await
+    };
+    if parsed.is_empty() {
+        wire::put(session.client.output(), &EmptyQueryResponse::new());
+        return Ok(());
     }
+    let last = parsed.len() - 1;
+    for (position, one) in parsed.into_iter().enumerate() {
+        if position > 0 {
+            session.restart_limits();
+        }
+        session.simple_query.begin_statement(position, last + 1);
+        let range = Some(one.text_range).filter(|_| last > 0);
+        let result = run_simple_statement(session, one.statement, text, range).await;
+        if !report_statement_end(session, result, text).await? {
+            return Ok(());
+        }
+    }
+    end_query_string(session).await
+}
 
-    /// Sends a statement's notices and error, and returns whether the query string continues. An
-    /// error that allows a retry is returned instead of sent.
-    async fn goes_on_after(&mut self, result: SqlResult<()>, text: &str) -> SqlResult<bool> {
-        self.send_notices();
-        if let Err(error) = result {
-            let may_retry = self.may_retry_stale_read(&error);
-            self.statement_failed();
-            if may_retry {
-                return Err(error);
-            }
-            self.send_error(&error, text);
-            return Ok(false);
+/// Sends a statement's notices and error, and returns whether the query string continues. An
+/// error that allows a retry is returned instead of sent.
+async fn report_statement_end(
+    session: &mut Session,
+    result: SqlResult<()>,
+    text: &str,
+) -> SqlResult<bool> {
+    session.client.send_notices(&session.cell);
+    if let Err(error) = result {
+        let may_retry = may_retry_stale_read(session, &error);
+        session.statement_failed();
+        if may_retry {
+            return Err(error);
         }
-        if self.connection.flush_if_large().await.is_err() {
-            self.lifecycle.disconnect();
-        }
-        Ok(!self.lifecycle.is_disconnected())
+        send_error(session, &error, text);
+        return Ok(false);
     }
+    session.client.flush_if_large().await;
+    Ok(!session.client.is_disconnected())
+}
 
-    /// Commits an implicit block, then sends the command tag of the last statement.
-    async fn end_query_string(&mut self) -> SqlResult<()> {
-        let completion = self.simple_query.take_deferred_tag();
-        self.finish_implicit().await?;
-        if let Some(tag) = completion {
-            self.complete(&tag);
-        }
-        Ok(())
+/// Commits an implicit block, then sends the command tag of the last statement.
+async fn end_query_string(session: &mut Session) -> SqlResult<()> {
+    let completion = session.simple_query.take_deferred_tag();
+    finish_implicit(session).await?;
+    if let Some(tag) = completion {
+        complete_statement(session, &tag);
     }
+    Ok(())
+}
 
-    /// `range` is the statement's position in `text`, or `None` if it is the only statement.
-    async fn simple_statement(
-        &mut self,
-        statement: Statement,
-        text: &Arc<str>,
-        range: Option<Range<usize>>,
-    ) -> SqlResult<()> {
-        self.begin_statement(&statement, text).await?;
-        self.timer.set_range(range);
-        if prepared::is_planned(&statement) {
-            let now = self.services.now();
-            let statement = Some(Arc::new(statement));
-            let prepared = Prepared::new(Arc::clone(text), statement, Vec::new(), false, now);
-            let prepared = Arc::new(prepared.without_parameters());
-            let running = self.start_planned(&prepared, Vec::new(), &[]).await?;
-            return self.stream_all(running).await;
-        }
-        self.measure_utility(&statement, text);
-        if let Statement::Copy(copy) = &statement {
-            return crate::statements::copy::run(self, copy, text).await;
-        }
-        match Box::pin(self.utility(&statement, text)).await? {
-            Answer::Tag(tag) => self.complete_utility(&tag),
-            Answer::Rows { columns, rows, tag, counts } => {
-                let environment = self.environment().await?;
-                let formats = vec![self.simple_result_format(&statement); columns.len()];
-                let source = Source::Rows { rows, tag, counts };
-                let running = Box::new(Running { columns, formats, environment, source });
-                self.stream_all(running).await?;
-            }
-            Answer::Planned { prepared, parameters } => {
-                let running = self.start_planned(&prepared, parameters, &[]).await?;
-                self.stream_all(running).await?;
-            }
-        }
-        Ok(())
+/// `range` is the statement's position in `text`, or `None` if it is the only statement.
+async fn run_simple_statement(
+    session: &mut Session,
+    statement: Statement,
+    text: &Arc<str>,
+    range: Option<Range<usize>>,
+) -> SqlResult<()> {
+    begin_statement(session, &statement, text).await?;
+    session.timer.set_range(range);
+    if prepared::is_planned(&statement) {
+        let now = session.services.now();
+        let statement = Some(Arc::new(statement));
+        let prepared = Prepared::new(Arc::clone(text), statement, Vec::new(), false, now);
+        let prepared = Arc::new(prepared.without_parameters());
+        let running = start_planned(session, &prepared, Vec::new(), &[]).await?;
+        return stream_all(session, running).await;
     }
+    count_utility(&session.services, &session.cell, &mut session.timer, &statement, text);
+    if let Statement::Copy(copy) = &statement {
+        return crate::statements::copy::run(session, copy, text).await;
+    }
+    match Box::pin(run_utility(session, &statement, text)).await? {
+        UtilityResult::Tag(tag) => complete_utility(session, &tag),
+        UtilityResult::Rows { columns, rows, tag, counts } => {
+            let environment = statement_environment(session).await?;
+            let formats = vec![simple_result_format(&session.portals, &statement); columns.len()];
+            let source = Source::Rows { rows, tag, counts };
+            let running = Box::new(Running { columns, formats, environment, source });
+            stream_all(session, running).await?;
+        }
+        UtilityResult::Planned { prepared, parameters } => {
+            let running = start_planned(session, &prepared, parameters, &[]).await?;
+            stream_all(session, running).await?;
+        }
+    }
+    Ok(())
+}
 
-    /// Rows are sent as text, except those of a BINARY cursor.
-    fn simple_result_format(&self, statement: &Statement) -> Format {
-        let is_binary = |portal: &Portal| portal.is_cursor && portal.formats == [1];
-        match statement {
-            Statement::Fetch(fetch) if self.portals.get(&fetch.cursor).is_some_and(is_binary) => {
-                Format::Binary
-            }
-            _ => Format::Text,
+/// Rows are sent as text, except those of a BINARY cursor.
+fn simple_result_format(portals: &Portals, statement: &Statement) -> Format {
+    let is_binary = |portal: &Portal| portal.is_cursor && portal.formats == [1];
+    match statement {
+        Statement::Fetch(fetch) if portals.get(&fetch.cursor).is_some_and(is_binary) => {
+            Format::Binary
         }
+        _ => Format::Text,
     }
+}
 
-    /// The common start of all statements: checks the block, logs, updates statistics and chooses
-    /// the snapshot's age.
-    pub async fn begin_statement(
-        &mut self,
-        statement: &Statement,
-        text: &Arc<str>,
-    ) -> SqlResult<()> {
-        if !Self::allowed_when_failed(statement) {
-            self.check_not_failed()?;
-        }
-        if !is_retryable(statement) {
-            self.cell.may_retry.store(false, Ordering::Relaxed);
-        }
-        self.log_statement(statement, text);
-        let now = self.statement_time();
-        let started = self.block.as_ref().map_or(now, |block| block.started_at);
-        self.live.statement_started(text, now, started);
-        self.timer.start();
-        self.choose_age(statement).await
+/// The common start of all statements: checks the block, logs, updates statistics and chooses
+/// the snapshot's age.
+pub async fn begin_statement(
+    session: &mut Session,
+    statement: &Statement,
+    text: &Arc<str>,
+) -> SqlResult<()> {
+    if !allowed_when_failed(statement) {
+        session.block.check_not_failed()?;
     }
+    if !is_retryable(statement) {
+        session.cell.set_may_retry(false);
+    }
+    session.log.statement(session.client.settings(), &session.prepared, statement, text);
+    let now = session.statement_time();
+    let started = session.block.get().map_or(now, |block| block.started_at());
+    session.live.statement_started(text, now, started);
+    session.timer.start();
+    choose_age(session, statement).await
+}
 
-    /// Runs `text` with the cached plan of a statement that differs only in constants. Returns
-    /// `None` if it must be parsed normally.
-    pub async fn run_cached(&mut self, text: &Arc<str>) -> Option<SqlResult<()>> {
-        if self.check_not_failed().is_err() {
-            return None;
-        }
-        let (pattern, constants) = parameterize(text)?;
-        let prepared = self.plan_cache.look_up(&pattern, self.services.now())?;
-        let statement = prepared.statement.as_ref()?;
-        if let Err(error) = self.begin_statement(statement, text).await {
-            return Some(Err(error));
-        }
-        let environment = match self.environment().await {
-            Ok(environment) => environment,
-            Err(error) => return Some(Err(error)),
-        };
-        let plan = guarded(|| prepared.plan(&environment)).ok().filter(|plan| plan.is_trivial);
-        let Some(plan) = plan else {
-            self.plan_cache.reject(pattern);
-            return None;
-        };
-        let parameters = guarded(|| values(constants, &plan.parameters, &environment)).ok()?;
-        let started = self.start_plan(&prepared, environment, plan, parameters, &[]).await;
-        let result = match started {
-            Ok(running) => self.stream_all(running).await,
-            Err(error) => Err(error),
-        };
-        Some(result.map_err(|mut error| {
-            // The position would refer to the parameterized text.
-            error.fields_mut().location = None;
-            error
-        }))
+/// Runs `text` with the cached plan of a statement that differs only in constants. Returns
+/// `None` if it must be parsed normally.
+async fn run_cached(session: &mut Session, text: &Arc<str>) -> Option<SqlResult<()>> {
+    if session.block.is_failed() {
+        return None;
     }
+    let (pattern, constants) = parameterize(text)?;
+    let prepared = session.plan_cache.look_up(&pattern, session.services.now())?;
+    let statement = prepared.statement.as_ref()?;
+    if let Err(error) = begin_statement(session, statement, text).await {
+        return Some(Err(error));
+    }
+    let environment = match statement_environment(session).await {
+        Ok(environment) => environment,
+        Err(error) => return Some(Err(error)),
+    };
+    let plan = guarded(|| prepared.plan(&environment)).ok().filter(|plan| plan.is_trivial);
+    let Some(plan) = plan else {
+        session.plan_cache.reject(pattern);
+        return None;
+    };
+    let parameters = guarded(|| values(constants, &plan.parameters, &environment)).ok()?;
+    let started = start_plan(session, &prepared, environment, plan, parameters, &[]).await;
+    let result = match started {
+        Ok(running) => stream_all(session, running).await,
+        Err(error) => Err(error),
+    };
+    Some(result.map_err(|mut error| {
+        // The position would refer to the parameterized text.
+        error.fields_mut().location = None;
+        error
+    }))
 }
 
 fn values(

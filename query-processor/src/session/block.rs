@@ -7,62 +7,62 @@ use catalog::Catalog;
 use ddl::RowWork;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::execution::environment::StatementScope;
 use crate::execution::session_cell::SessionCell;
+use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
+use crate::services::Services;
 use crate::services::notifications::ListenAction;
 use crate::services::snapshots::Age;
 use crate::transaction::{Mark, Transaction};
 
-/// How the block came to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockKind {
-    /// Around one statement, a pipeline up to Sync, or a query string.
+    /// Opened by the server around one statement, a pipeline up to Sync, or a query string.
     Implicit,
-    /// BEGIN.
+    /// Opened by BEGIN.
     Explicit,
 }
 
-/// A savepoint.
-pub struct Savepoint {
-    pub name: String,
-    pub mark: Option<Mark>,
-    pub catalog: Option<Arc<Catalog>>,
-    pub setting_mark: usize,
-    pub work_mark: usize,
-    pub timing_mark: usize,
-    pub listening_mark: usize,
+/// The state that ROLLBACK TO restores. Most fields are lengths of the block's lists.
+struct Savepoint {
+    name: String,
+    /// `None` if the savepoint is older than the snapshot.
+    mark: Option<Mark>,
+    catalog: Option<Arc<Catalog>>,
+    setting_mark: usize,
+    drop_mark: usize,
+    timing_mark: usize,
+    listening_mark: usize,
     read_only: bool,
 }
 
-/// An open transaction block. The snapshot is taken by the first statement that needs one.
+/// An open transaction block. The first statement that needs a snapshot starts its transaction.
 pub struct Block {
-    pub kind: BlockKind,
-    /// An error happened: only ROLLBACK (or ROLLBACK TO) is taken.
-    pub failed: bool,
-    pub serializable: bool,
-    pub read_only: bool,
-    /// Of when the snapshot is.
-    pub age: Age,
-    /// Microseconds since 2000-01-01 UTC: `now()`.
-    pub started_at: i64,
-    pub begun: Instant,
-    pub transaction: Option<Arc<Transaction>>,
-    /// With this transaction's own definitions.
-    pub catalog: Option<Arc<Catalog>>,
-    /// The catalog that an advisory lock moved the transaction to.
+    kind: BlockKind,
+    /// A statement has failed. Only the end of the block and ROLLBACK TO are accepted.
+    failed: bool,
+    serializable: bool,
+    read_only: bool,
+    age: Age,
+    /// The value of `now()`, in microseconds since 2000-01-01 UTC.
+    started_at: i64,
+    begun: Instant,
+    transaction: Option<Arc<Transaction>>,
+    /// The catalog at the snapshot, with this transaction's own DDL.
+    catalog: Option<Arc<Catalog>>,
+    /// The newer catalog that the transaction has moved to after waiting for a lock.
     reloaded_catalog: Option<Arc<Catalog>>,
-    pub savepoints: Vec<Savepoint>,
-    /// Rows that become garbage if the transaction commits.
-    pub drops: Vec<Vec<u8>>,
-    /// Constraints with changed timing: oid, or 0 for all; deferred or not.
-    pub constraint_timing: Vec<(Oid, bool)>,
-    /// Statements run so far.
-    pub statements: u64,
-    /// Sequences whose blocks in memory no longer hold.
-    pub sequences_changed: Vec<Oid>,
-    /// LISTEN and UNLISTEN that come into force if the transaction commits.
-    pub listening: Vec<ListenAction>,
-    /// Whether temporary objects were made, changed or dropped.
-    pub defines_temporary: bool,
+    savepoints: Vec<Savepoint>,
+    /// The key prefixes that become garbage if the transaction commits.
+    drops: Vec<Vec<u8>>,
+    /// From SET CONSTRAINTS: a constraint's OID, or 0 for all, and whether it is deferred.
+    constraint_timing: Vec<(Oid, bool)>,
+    /// The objects that the transaction has created, altered or dropped.
+    changed_objects: Vec<Oid>,
+    /// LISTEN and UNLISTEN, which take effect at commit.
+    listening: Vec<ListenAction>,
+    /// Whether temporary objects were created, altered or dropped.
+    defines_temporary: bool,
 }
 
 impl Block {
@@ -81,31 +81,208 @@ impl Block {
             savepoints: Vec::new(),
             drops: Vec::new(),
             constraint_timing: Vec::new(),
-            statements: 0,
-            sequences_changed: Vec::new(),
+            changed_objects: Vec::new(),
             listening: Vec::new(),
             defines_temporary: false,
         }
     }
 
-    /// When `transaction_timeout` ends the session.
+    pub fn is_explicit(&self) -> bool {
+        self.kind == BlockKind::Explicit
+    }
+
+    pub fn make_explicit(&mut self) {
+        self.kind = BlockKind::Explicit;
+    }
+
+    pub fn is_failed(&self) -> bool {
+        self.failed
+    }
+
+    pub fn is_serializable(&self) -> bool {
+        self.serializable
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.read_only
+    }
+
+    /// How old the snapshot may or must be.
+    pub fn age(&self) -> Age {
+        self.age
+    }
+
+    pub fn set_age(&mut self, age: Age) {
+        self.age = age;
+    }
+
+    pub fn make_read_only(&mut self) {
+        self.read_only = true;
+    }
+
+    pub fn started_at(&self) -> i64 {
+        self.started_at
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    /// The time at which `transaction_timeout` ends the session.
     pub fn timeout(&self, cell: &SessionCell) -> Option<Instant> {
         let millis = cell.with_settings(|settings| settings.transaction_timeout_millis());
         (millis > 0).then(|| self.begun + Duration::from_millis(millis))
     }
 
-    /// The snapshot has moved past DDL of others, while the transaction had none of its own.
-    pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
+    /// Sets the isolation level, given by its SQL name, if it can still be changed.
+    pub fn set_isolation(&mut self, level: &str) -> SqlResult<()> {
+        let serializable = level == "serializable";
+        if self.transaction.as_ref().is_some_and(|open| open.differs_from_level(level)) {
+            return Err(isolation_set_too_late());
+        }
+        if !self.savepoints.is_empty() && serializable != self.serializable {
+            let message = "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction";
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+        }
+        self.serializable = serializable;
+        Ok(())
+    }
+
+    /// Sets READ WRITE, if the access mode can still be changed.
+    pub fn make_read_write(&mut self) -> SqlResult<()> {
+        if matches!(self.age, Age::At(_)) {
+            let message = "AS OF SYSTEM TIME transactions are read-only";
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.read_only && !self.savepoints.is_empty() {
+            let message = "cannot set transaction read-write mode inside a read-only transaction";
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if self.read_only && self.transaction.is_some() {
+            return Err(read_write_set_too_late());
+        }
+        self.read_only = false;
+        Ok(())
+    }
+
+    /// `None` until a statement has taken the snapshot.
+    pub fn transaction(&self) -> Option<&Arc<Transaction>> {
+        self.transaction.as_ref()
+    }
+
+    pub fn catalog(&self) -> Option<&Arc<Catalog>> {
+        self.catalog.as_ref()
+    }
+
+    pub fn start_transaction(&mut self, transaction: Arc<Transaction>, catalog: Arc<Catalog>) {
+        (self.transaction, self.catalog) = (Some(transaction), Some(catalog));
+    }
+
+    /// The inputs for the environment of the next statement. The transaction must have started.
+    pub fn statement_scope(
+        &self,
+        statement_time: i64,
+        age_limit: Duration,
+        is_multi_statement: bool,
+    ) -> StatementScope {
+        StatementScope {
+            transaction: Arc::clone(self.transaction().expect("the transaction has started")),
+            catalog: Arc::clone(self.catalog().expect("the transaction has started")),
+            transaction_time: self.started_at,
+            statement_time,
+            read_only: self.read_only,
+            may_flush: self.savepoints.is_empty(),
+            transaction_deadline: self.begun + age_limit,
+            constraint_timing: self.constraint_timing.clone(),
+            may_commit: !self.is_explicit() && !is_multi_statement,
+        }
+    }
+
+    /// Marks the block as failed, undoes the running statement, and releases the locks taken since
+    /// the last savepoint.
+    pub fn fail(&mut self) {
+        self.failed = true;
+        let Some(transaction) = &self.transaction else { return };
+        transaction.abandon_statement();
+        match self.savepoints.last().and_then(|last| last.mark) {
+            Some(mark) => transaction.release_locks_since(mark),
+            None => transaction.release_locks(),
+        }
+    }
+
+    /// Updates the catalog with the privileges that were granted or revoked after the snapshot.
+    pub fn refresh_privileges(&mut self, services: &Services) -> SqlResult<()> {
+        match &mut self.catalog {
+            Some(catalog) => services.apply_present_access(catalog, self.age),
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the catalog, also in all savepoints. The transaction must have no DDL of its own.
+    pub fn replace_catalog(&mut self, catalog: Arc<Catalog>) {
         let saved = self.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
         saved.for_each(|saved| *saved = Arc::clone(&catalog));
-        self.reloaded_catalog = Some(Arc::clone(&catalog));
         self.catalog = Some(catalog);
     }
 
-    /// Undoes the transaction's own DDL since `saved`. The snapshot never moves back, so a reload is not undone.
-    pub fn restore_catalog(&mut self, saved: Arc<Catalog>) {
+    /// As [`Block::replace_catalog`], and [`Block::undo_ddl`] will not go back past this catalog.
+    pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.reloaded_catalog = Some(Arc::clone(&catalog));
+        self.replace_catalog(catalog);
+    }
+
+    /// Records a DDL statement. `catalog` includes its changes.
+    pub fn record_ddl(
+        &mut self,
+        catalog: Arc<Catalog>,
+        work: &[RowWork],
+        changed_objects: Vec<Oid>,
+        defines_temporary: bool,
+    ) {
+        self.catalog = Some(catalog);
+        self.drops.extend(work.iter().filter_map(dropped_prefix));
+        self.changed_objects.extend(changed_objects);
+        self.defines_temporary |= defines_temporary;
+    }
+
+    /// Undoes the transaction's own DDL since it had the catalog `saved` and `drop_count` drops.
+    /// The snapshot never moves back, so a reload is not undone.
+    pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
         let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
         self.catalog = reloaded.or(Some(saved));
+        self.drops.truncate(drop_count);
+    }
+
+    pub fn changed_objects(&self) -> &[Oid] {
+        &self.changed_objects
+    }
+
+    pub fn defines_temporary(&self) -> bool {
+        self.defines_temporary
+    }
+
+    pub fn drop_count(&self) -> usize {
+        self.drops.len()
+    }
+
+    pub fn take_drops(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.drops)
+    }
+
+    pub fn set_constraint_timing(&mut self, timing: &[(Oid, bool)]) {
+        self.constraint_timing.extend_from_slice(timing);
+    }
+
+    pub fn change_listening(&mut self, change: ListenAction) {
+        self.listening.push(change);
+    }
+
+    pub fn take_listening(&mut self) -> Vec<ListenAction> {
+        std::mem::take(&mut self.listening)
+    }
+
+    pub fn savepoint_depth(&self) -> usize {
+        self.savepoints.len()
     }
 
     pub fn set_savepoint(&mut self, name: &str, setting_mark: usize) {
@@ -114,7 +291,7 @@ impl Block {
             mark: self.transaction.as_ref().map(|transaction| transaction.mark()),
             catalog: self.catalog.clone(),
             setting_mark,
-            work_mark: self.drops.len(),
+            drop_mark: self.drops.len(),
             timing_mark: self.constraint_timing.len(),
             read_only: self.read_only,
             listening_mark: self.listening.len(),
@@ -137,7 +314,7 @@ impl Block {
         Ok(())
     }
 
-    /// Goes back to a savepoint, which stays; returns how many setting changes stay.
+    /// Rolls back to a savepoint, which remains. Returns its mark for [`SessionCell::undo_settings`].
     pub fn roll_back_to(&mut self, name: &str) -> SqlResult<usize> {
         let position = self.position(name)?;
         self.savepoints.truncate(position + 1);
@@ -156,7 +333,7 @@ impl Block {
             }
             (_, None) => {}
         }
-        self.drops.truncate(savepoint.work_mark);
+        self.drops.truncate(savepoint.drop_mark);
         self.constraint_timing.truncate(savepoint.timing_mark);
         self.listening.truncate(savepoint.listening_mark);
         self.read_only = savepoint.read_only || self.age != Age::Now;
@@ -165,15 +342,13 @@ impl Block {
     }
 }
 
-/// Sorts work into what is done now and what becomes garbage at commit.
-pub fn dropped_prefixes(work: &[RowWork]) -> Vec<Vec<u8>> {
-    work.iter()
-        .filter_map(|item| match item {
-            RowWork::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),
-            RowWork::DropIndexRows { table, index } => {
-                Some(protocol::key::prefix(*table, *index).to_vec())
-            }
-            _ => None,
-        })
-        .collect()
+/// The key prefix that a work item turns into garbage at commit.
+fn dropped_prefix(work: &RowWork) -> Option<Vec<u8>> {
+    match work {
+        RowWork::DropRows { table } => Some(table.0.to_be_bytes().to_vec()),
+        RowWork::DropIndexRows { table, index } => {
+            Some(protocol::key::prefix(*table, *index).to_vec())
+        }
+        _ => None,
+    }
 }

@@ -11,10 +11,12 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::conflicts;
 use crate::execution::ddl::row_work::{perform, write_descriptors_as};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::session_cell::SessionCell;
 use crate::execution::temporary::prefix_of;
 use crate::services::commit::export_markers;
 use crate::session::Session;
-use crate::session::block::dropped_prefixes;
+use crate::session::execute::run_blocking;
+use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
 
 /// The tag of a command that fills a table but reports no row count.
@@ -26,27 +28,27 @@ const TRUNCATED: &str = "TRUNCATE TABLE";
 pub async fn apply(
     session: &mut Session,
     environment: Arc<StatementEnvironment>,
-    mut made: DdlEffects,
+    mut effects: DdlEffects,
 ) -> SqlResult<String> {
-    for notice in made.notices.drain(..) {
+    for notice in effects.notices.drain(..) {
         session.cell.notice(notice);
     }
     let transaction = Arc::clone(&environment.transaction);
-    let class_of = |object| conflicts::descriptor_class(&made, object);
-    write_descriptors_as(&environment, &made.changes, class_of)?;
-    mark_truncations(&transaction, &made)?;
-    conflicts::record(&environment, &made);
-    conflicts::record_timestamps(&environment, &made);
-    let catalog = Arc::new(environment.catalog.with_own_changes(&made.changes));
-    environment.check_tables_in_use(&catalog, &made.tag)?;
-    let is_own = |table: TableId| {
+    let class_of = |object| conflicts::descriptor_class(&effects, object);
+    write_descriptors_as(&environment, &effects.changes, class_of)?;
+    mark_truncations(&transaction, &effects)?;
+    conflicts::record(&environment, &effects);
+    conflicts::record_timestamps(&environment, &effects);
+    let catalog = Arc::new(environment.catalog.with_own_changes(&effects.changes));
+    check_tables_in_use(&environment, &catalog, &effects.tag)?;
+    let is_temporary = |table: TableId| {
         let known = environment.catalog.relation(table.0).or_else(|| catalog.relation(table.0));
         known.is_some_and(|relation| relation.is_temporary())
     };
-    for schema in made.schema.iter().filter(|schema| !is_own(schema.table())) {
+    for schema in effects.schema.iter().filter(|schema| !is_temporary(schema.table())) {
         transaction.schema_use(*schema);
     }
-    let changed: Vec<Oid> = made
+    let changed: Vec<Oid> = effects
         .changes
         .iter()
         .map(|change| match change {
@@ -58,23 +60,20 @@ pub async fn apply(
         let known = environment.catalog.descriptor(*oid).or_else(|| catalog.descriptor(*oid));
         known.is_some_and(|descriptor| descriptor.is_temporary())
     });
-    let block = session.block.as_mut().expect("a definition runs in a block");
-    block.catalog = Some(Arc::clone(&catalog));
-    block.drops.extend(dropped_prefixes(&made.work));
-    block.sequences_changed.extend(changed);
-    block.defines_temporary |= defines_temporary;
+    let block = session.block.get_mut().expect("DDL runs in a block");
+    block.record_ddl(Arc::clone(&catalog), &effects.work, changed, defines_temporary);
     // From here on the transaction sees the new definitions.
     transaction.finish_statement();
-    let environment = session.environment().await?;
-    let mut tag = made.tag.clone();
-    for item in made.work {
+    let environment = statement_environment(session).await?;
+    let mut tag = effects.tag.clone();
+    for item in effects.work {
         let context = Arc::clone(&environment);
         if let RowWork::FreshTable { table } = item {
             transaction.add_fresh_table(table);
         }
-        let inserted = session.run_blocking(move || perform(&item, &context)).await?;
+        let inserted = run_blocking(session, move || perform(&item, &context)).await?;
         // CREATE TABLE AS and CREATE MATERIALIZED VIEW report the tag of their query.
-        if let (Some(rows), true) = (inserted, made.tag != REFRESHED) {
+        if let (Some(rows), true) = (inserted, effects.tag != REFRESHED) {
             tag = crate::execution::prepared::tag(StatementKind::Select, rows);
         }
         transaction.finish_statement();
@@ -82,14 +81,14 @@ pub async fn apply(
     Ok(tag)
 }
 
-fn mark_truncations(transaction: &Transaction, made: &DdlEffects) -> SqlResult<()> {
-    if made.tag != TRUNCATED || transaction.first_cluster_version < ClusterVersion::V3 {
+fn mark_truncations(transaction: &Transaction, effects: &DdlEffects) -> SqlResult<()> {
+    if effects.tag != TRUNCATED || transaction.first_cluster_version < ClusterVersion::V3 {
         return Ok(());
     }
-    for change in &made.changes {
+    for change in &effects.changes {
         if let DescriptorChange::Put(Descriptor::Relation(table)) = change
             && !table.is_temporary()
-            && made.work.contains(&RowWork::FreshTable { table: table.table_id })
+            && effects.work.contains(&RowWork::FreshTable { table: table.table_id })
         {
             transaction.write(export_markers::truncated(table.oid))?;
         }
@@ -97,97 +96,88 @@ fn mark_truncations(transaction: &Transaction, made: &DdlEffects) -> SqlResult<(
     Ok(())
 }
 
-impl Session {
-    /// Applies `ON COMMIT DROP` and `ON COMMIT DELETE ROWS`. The buffered rows of such tables are
-    /// discarded.
-    pub async fn end_temporary_rows(&mut self, transaction: &Transaction) -> SqlResult<()> {
-        let catalog = self.block.as_ref().and_then(|block| block.catalog.clone());
-        let Some(catalog) = catalog.filter(|catalog| catalog.has_temporary_objects()) else {
-            return Ok(());
-        };
-        let dropped = tables_with(&catalog, OnCommit::Drop);
-        for table in &dropped {
-            transaction.take_written(&prefix_of(table.table_id));
-        }
-        if !dropped.is_empty() {
-            self.drop_quietly(&dropped).await?;
-        }
-        let ahead = transaction.flushed_prefixes();
-        for mut table in tables_with(&catalog, OnCommit::DeleteRows) {
-            require_same_end(&catalog, &table)?;
-            transaction.take_written(&prefix_of(table.table_id));
-            if ahead.contains(&prefix_of(table.table_id)) {
-                // Some rows were already committed ahead, so the table gets new storage.
-                let environment = self.environment().await?;
-                let services = Arc::clone(&environment.services);
-                let old = table.table_id;
-                table.table_id = self
-                    .run_blocking(move || services.shared.ids.temporary_table(&services))
+/// Applies `ON COMMIT DROP` and `ON COMMIT DELETE ROWS`. The buffered rows of such tables are
+/// discarded.
+pub async fn apply_on_commit_actions(
+    session: &mut Session,
+    transaction: &Transaction,
+) -> SqlResult<()> {
+    let catalog = session.block.catalog().cloned();
+    let Some(catalog) = catalog.filter(|catalog| catalog.has_temporary_objects()) else {
+        return Ok(());
+    };
+    let dropped = tables_with(&catalog, OnCommit::Drop);
+    for table in &dropped {
+        transaction.take_written(&prefix_of(table.table_id));
+    }
+    if !dropped.is_empty() {
+        drop_without_notices(session, &dropped).await?;
+    }
+    let ahead = transaction.flushed_prefixes();
+    for mut table in tables_with(&catalog, OnCommit::DeleteRows) {
+        check_on_commit_of_children(&catalog, &table)?;
+        transaction.take_written(&prefix_of(table.table_id));
+        if ahead.contains(&prefix_of(table.table_id)) {
+            // Some rows were already committed ahead, so the table gets new storage.
+            let environment = statement_environment(session).await?;
+            let services = Arc::clone(&environment.services);
+            let old = table.table_id;
+            table.table_id =
+                run_blocking(session, move || services.shared.ids.temporary_table(&services))
                     .await?;
-                let put = DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
-                let work = vec![RowWork::DropRows { table: old }];
-                let made = DdlEffects { changes: vec![put], work, ..DdlEffects::default() };
-                crate::session::ddl::apply(self, environment, made).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn drop_quietly(&mut self, tables: &[Relation]) -> SqlResult<()> {
-        let names: Vec<String> =
-            tables.iter().map(|table| catalog::qualified("pg_temp", &table.name)).collect();
-        let text = format!("DROP TABLE {} CASCADE", names.join(", "));
-        let parsed =
-            syntax::parse(&text).map_err(|error| crate::errors::from_syntax(error, &text))?;
-        for one in parsed {
-            let environment = self.environment().await?;
-            let context = Arc::clone(&environment);
-            let made = self.run_blocking(move || ddl::execute(&one.statement, &*context)).await?;
-            let made = DdlEffects { notices: Vec::new(), ..made };
-            crate::session::ddl::apply(self, environment, made).await?;
-        }
-        Ok(())
-    }
-
-    /// `DISCARD TEMP`.
-    pub async fn drop_temporary_objects(&mut self) -> SqlResult<()> {
-        let environment = self.environment().await?;
-        let objects: Vec<Descriptor> = environment.catalog.temporary_objects().collect();
-        if objects.is_empty() {
-            return Ok(());
-        }
-        let work = objects.iter().filter_map(|object| match object {
-            Descriptor::Relation(relation) if catalog::is_stored(relation.kind) => {
-                Some(RowWork::DropRows { table: relation.table_id })
-            }
-            _ => None,
-        });
-        let made = DdlEffects {
-            work: work.collect(),
-            changes: objects.iter().map(|object| DescriptorChange::Remove(object.oid())).collect(),
-            ..DdlEffects::default()
-        };
-        crate::session::ddl::apply(self, environment, made).await.map(drop)
-    }
-
-    /// What the transaction that has just committed defined comes into force.
-    pub fn keep_temporary_objects(&self) {
-        if let Some(block) = &self.block
-            && block.defines_temporary
-            && let Some(catalog) = &block.catalog
-        {
-            self.cell.temporary.keep(catalog);
+            let put = DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
+            let work = vec![RowWork::DropRows { table: old }];
+            let effects = DdlEffects { changes: vec![put], work, ..DdlEffects::default() };
+            apply(session, environment, effects).await?;
         }
     }
+    Ok(())
+}
 
-    /// Keeps the key prefixes that may be garbage collected, by removing those inside the session's
-    /// temporary tables.
-    pub fn unnamed(&self, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-        // Garbage collection consults the shared catalog, which does not list temporary tables.
-        let kept = self.cell.temporary.prefixes();
-        prefixes.retain(|prefix| !kept.iter().any(|table| prefix.starts_with(table)));
-        prefixes
+async fn drop_without_notices(session: &mut Session, tables: &[Relation]) -> SqlResult<()> {
+    let names: Vec<String> =
+        tables.iter().map(|table| catalog::qualified("pg_temp", &table.name)).collect();
+    let text = format!("DROP TABLE {} CASCADE", names.join(", "));
+    let parsed = syntax::parse(&text).map_err(|error| crate::errors::from_syntax(error, &text))?;
+    for one in parsed {
+        let environment = statement_environment(session).await?;
+        let context = Arc::clone(&environment);
+        let effects =
+            run_blocking(session, move || ddl::execute(&one.statement, &*context)).await?;
+        let effects = DdlEffects { notices: Vec::new(), ..effects };
+        apply(session, environment, effects).await?;
     }
+    Ok(())
+}
+
+/// `DISCARD TEMP`.
+pub async fn drop_temporary_objects(session: &mut Session) -> SqlResult<()> {
+    let environment = statement_environment(session).await?;
+    let objects: Vec<Descriptor> = environment.catalog.temporary_objects().collect();
+    if objects.is_empty() {
+        return Ok(());
+    }
+    let work = objects.iter().filter_map(|object| match object {
+        Descriptor::Relation(relation) if catalog::is_stored(relation.kind) => {
+            Some(RowWork::DropRows { table: relation.table_id })
+        }
+        _ => None,
+    });
+    let effects = DdlEffects {
+        work: work.collect(),
+        changes: objects.iter().map(|object| DescriptorChange::Remove(object.oid())).collect(),
+        ..DdlEffects::default()
+    };
+    apply(session, environment, effects).await.map(drop)
+}
+
+/// Keeps the key prefixes that may be garbage collected, by removing those inside the session's
+/// temporary tables.
+pub fn collectable_prefixes(cell: &SessionCell, mut prefixes: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    // Garbage collection consults the shared catalog, which does not list temporary tables.
+    let temporary = cell.temporary.prefixes();
+    prefixes.retain(|prefix| !temporary.iter().any(|table| prefix.starts_with(table)));
+    prefixes
 }
 
 /// The temporary tables with this ON COMMIT action.
@@ -199,7 +189,7 @@ fn tables_with(catalog: &Catalog, wanted: OnCommit) -> Vec<Relation> {
     tables.collect()
 }
 
-fn require_same_end(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
+fn check_on_commit_of_children(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
     let children = table.referenced_by.iter().filter_map(|child| catalog.relation(*child));
     match children.into_iter().find(|child| child.on_commit == OnCommit::PreserveRows) {
         None => Ok(()),
@@ -212,4 +202,28 @@ fn require_same_end(catalog: &Catalog, table: &Relation) -> SqlResult<()> {
             child.name, table.name
         ))),
     }
+}
+
+/// Rejects DDL that changes the layout of a table that a calling statement is writing.
+fn check_tables_in_use(
+    environment: &StatementEnvironment,
+    changed: &Catalog,
+    command: &str,
+) -> SqlResult<()> {
+    let layout = |table: &Arc<Relation>| {
+        let columns = table.live_columns().map(|column| (column.number, column.not_null));
+        let parts = table.indexes.iter().map(|index| (index.oid, index.number));
+        let parts = parts.chain(table.constraints.iter().map(|constraint| (constraint.oid, 0)));
+        (table.table_id, columns.collect::<Vec<_>>(), parts.collect::<Vec<_>>())
+    };
+    for oid in environment.transaction.suspended_targets() {
+        if let Some(table) = environment.catalog.relation(oid)
+            && changed.relation(oid).map(layout) != Some(layout(table))
+        {
+            let reason = "it is being used by active queries in this session";
+            let message = format!("cannot {command} \"{}\" because {reason}", table.name);
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+        }
+    }
+    Ok(())
 }

@@ -10,15 +10,22 @@ use crate::errors::{guarded, panicked};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
+use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
+use crate::services::Services;
+use crate::session::Session;
+use crate::session::hot_keys::run_queued;
+use crate::session::locking::run_locking;
 use crate::session::placement::Placement;
 use crate::session::portal::{Running, Source, Step};
-use crate::session::{READ_AHEAD_BYTES, Session};
+use crate::session::prepared::publish_system_views;
+use crate::session::snapshot::{statement_environment, unpin_catalog};
+use crate::session::statement_timer::StatementTimer;
 use crate::wire;
 
 /// A plan with its parameters, result formats and environment, ready to run.
 #[derive(Clone)]
-pub struct Ready {
+pub struct BoundPlan {
     pub plan: Arc<planner::plan::Statement>,
     parameters: Vec<Datum>,
     columns: Arc<[planner::plan::OutputColumn]>,
@@ -27,14 +34,14 @@ pub struct Ready {
     placement: Placement,
 }
 
-impl Ready {
+impl BoundPlan {
     /// Replans the statement under a newer catalog. Its parameters are already decoded, so their
     /// types must not change.
-    pub fn planned_again(
+    pub fn replanned(
         self,
         prepared: &Prepared,
         environment: Arc<StatementEnvironment>,
-    ) -> SqlResult<Ready> {
+    ) -> SqlResult<BoundPlan> {
         let plan = guarded(|| prepared.plan_again_for(&self.parameters, &environment))?;
         if plan.parameters != self.plan.parameters {
             return Err(stale_schema());
@@ -44,7 +51,7 @@ impl Ready {
         formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
         environment.transaction.tables.note_plan(&plan);
         let (parameters, placement) = (self.parameters, Placement::default());
-        Ok(Ready { plan, parameters, columns, formats, environment, placement })
+        Ok(BoundPlan { plan, parameters, columns, formats, environment, placement })
     }
 }
 
@@ -60,9 +67,9 @@ fn result_columns(
         types::oid::RECORD | types::oid::RECORD_ARRAY => -1,
         _ => ty.modifier,
     };
-    let is_same = |told: &Arc<[planner::plan::OutputColumn]>| {
-        told.len() == columns.len()
-            && told.iter().zip(&*columns).all(|(a, b)| {
+    let is_same = |described: &Arc<[planner::plan::OutputColumn]>| {
+        described.len() == columns.len()
+            && described.iter().zip(&*columns).all(|(a, b)| {
                 (a.ty.oid, modifier(a.ty), &a.name) == (b.ty.oid, modifier(b.ty), &b.name)
             })
     };
@@ -74,192 +81,194 @@ fn result_columns(
     Ok(columns)
 }
 
-impl Session {
-    /// Runs `work` on a worker thread. Meanwhile this task serves requests from functions and reads
-    /// the socket, so that a disconnect cancels the work.
-    pub async fn run_blocking<T: Send + 'static>(
-        &mut self,
-        work: impl FnOnce() -> SqlResult<T> + Send + 'static,
-    ) -> SqlResult<T> {
-        let _thread = self.governor.reserve_thread()?;
-        let mut task = tokio::task::spawn_blocking(limits::inherit(move || guarded(work)));
-        loop {
-            let may_read = !self.lifecycle.is_disconnected()
-                && self.connection.buffered_bytes() < READ_AHEAD_BYTES;
-            tokio::select! {
-                biased;
-                result = &mut task => {
-                    return result.unwrap_or_else(|_| Err(panicked()));
-                }
-                request = self.functions.next_request() => {
-                    if let Some(request) = request {
-                        let serve = self.functions.handler(); serve(self, request).await;
-                    }
-                }
-                read = self.connection.read_more(), if may_read => {
-                    if !matches!(read, Ok(true)) {
-                        self.lifecycle.disconnect();
-                        self.handle.cancel_statement();
-                    }
+/// Runs `work` on a worker thread. Meanwhile this task serves requests from functions and reads
+/// the socket, so that a disconnect cancels the work.
+pub async fn run_blocking<T: Send + 'static>(
+    session: &mut Session,
+    work: impl FnOnce() -> SqlResult<T> + Send + 'static,
+) -> SqlResult<T> {
+    let _thread = session.governor.reserve_thread()?;
+    let mut task = tokio::task::spawn_blocking(limits::inherit(move || guarded(work)));
+    loop {
+        let may_read = session.client.may_read_ahead();
+        tokio::select! {
+            biased;
+            result = &mut task => {
+                return result.unwrap_or_else(|_| Err(panicked()));
+            }
+            request = session.functions.next_request() => {
+                if let Some(request) = request {
+                    let serve = session.functions.handler();
+                    serve(session, request).await;
                 }
             }
+            read = session.client.read_more(), if may_read => session.client.cancel_if_closed(read),
         }
     }
+}
 
-    /// Fetches the next batch of at most `limit` rows. `sent` is the number of rows fetched before.
-    pub async fn step(
-        &mut self,
-        mut running: Box<Running>,
-        limit: usize,
-        sent: u64,
-    ) -> SqlResult<(Box<Running>, Step)> {
-        if running.source.is_inline() {
-            let step = guarded(|| running.source.step(limit, sent))?;
-            return Ok((running, step));
-        }
+/// Fetches the next batch of at most `limit` rows. `sent` is the number of rows fetched before.
+pub async fn next_batch(
+    session: &mut Session,
+    mut running: Box<Running>,
+    limit: usize,
+    sent: u64,
+) -> SqlResult<(Box<Running>, Step)> {
+    if running.source.is_inline() {
+        let step = guarded(|| running.source.step(limit, sent))?;
+        return Ok((running, step));
+    }
+    #[cfg(debug_assertions)]
+    let text = session.live.text();
+    Box::pin(run_blocking(session, move || {
         #[cfg(debug_assertions)]
-        let text = self.live.text();
-        Box::pin(self.run_blocking(move || {
-            #[cfg(debug_assertions)]
-            crate::fault_injection::reach(&text, "step");
-            let step = running.source.step(limit, sent)?;
-            Ok((running, step))
-        }))
-        .await
-    }
+        crate::fault_injection::reach(&text, "step");
+        let step = running.source.step(limit, sent)?;
+        Ok((running, step))
+    }))
+    .await
+}
 
-    /// Plans and starts a statement. One that changes rows runs to completion before its first row
-    /// is returned.
-    pub async fn start_planned(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        parameters: Vec<Datum>,
-        formats: &[i16],
-    ) -> SqlResult<Box<Running>> {
-        let environment = self.environment().await?;
-        self.start_planned_in(environment, prepared, parameters, formats).await
-    }
+/// Plans and starts a statement. One that changes rows runs to completion before its first row
+/// is returned.
+pub async fn start_planned(
+    session: &mut Session,
+    prepared: &Arc<Prepared>,
+    parameters: Vec<Datum>,
+    formats: &[i16],
+) -> SqlResult<Box<Running>> {
+    let environment = statement_environment(session).await?;
+    start_planned_in(session, environment, prepared, parameters, formats).await
+}
 
-    /// As [`start_planned`], in an environment that has not run a statement yet.
-    pub async fn start_planned_in(
-        &mut self,
-        environment: Arc<StatementEnvironment>,
-        prepared: &Arc<Prepared>,
-        parameters: Vec<Datum>,
-        formats: &[i16],
-    ) -> SqlResult<Box<Running>> {
-        let plan = guarded(|| {
-            crate::fault_injection::reach(&prepared.text, "plan");
-            prepared.plan_for(&parameters, &environment)
-        })?;
-        crate::fault_injection::reach(&prepared.text, "session");
-        self.start_plan(prepared, environment, plan, parameters, formats).await
-    }
+/// As [`start_planned`], in an environment that has not run a statement yet.
+pub async fn start_planned_in(
+    session: &mut Session,
+    environment: Arc<StatementEnvironment>,
+    prepared: &Arc<Prepared>,
+    parameters: Vec<Datum>,
+    formats: &[i16],
+) -> SqlResult<Box<Running>> {
+    let plan = guarded(|| {
+        crate::fault_injection::reach(&prepared.text, "plan");
+        prepared.plan_for(&parameters, &environment)
+    })?;
+    crate::fault_injection::reach(&prepared.text, "session");
+    start_plan(session, prepared, environment, plan, parameters, formats).await
+}
 
-    /// As [`start_planned`], with a plan that was made for `environment`.
-    pub async fn start_plan(
-        &mut self,
-        prepared: &Prepared,
-        environment: Arc<StatementEnvironment>,
-        plan: Arc<planner::plan::Statement>,
-        parameters: Vec<Datum>,
-        formats: &[i16],
-    ) -> SqlResult<Box<Running>> {
-        let columns = result_columns(prepared, &plan, &environment)?;
-        let formats = wire::expand_formats(formats, columns.len(), "result")?;
-        if environment.read_only {
-            check_read_only(&plan)?;
-        }
-        let whose = (environment.current_role, self.cell.database_oid());
-        self.timer.count_as(|range| prepared.counters(&self.services.usage, whose, range));
-        let names = ["pg_prepared_statements", "pg_cursors"];
-        if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
-            self.publish_names();
-        }
-        environment.transaction.tables.note_plan(&plan);
-        // A trivial statement on its own takes no lock, so it need not pay for recording its reads.
-        if !plan.is_trivial || self.simple_query.is_multi_statement() {
-            environment.transaction.track_reads();
-        }
-        if plan.relations.is_empty() {
-            self.unpin_catalog(&environment);
-        }
-        let may_wait = !plan.is_self_contained
-            || environment.transaction.is_locking()
-            || self.services.storage.is_remote();
-        let placement = match plan.is_trivial || may_wait {
-            true => Placement::default(),
-            false => Placement::by_history(&prepared.was_short),
+/// As [`start_planned`], with a plan that was made for `environment`.
+pub async fn start_plan(
+    session: &mut Session,
+    prepared: &Prepared,
+    environment: Arc<StatementEnvironment>,
+    plan: Arc<planner::plan::Statement>,
+    parameters: Vec<Datum>,
+    formats: &[i16],
+) -> SqlResult<Box<Running>> {
+    let columns = result_columns(prepared, &plan, &environment)?;
+    let formats = wire::expand_formats(formats, columns.len(), "result")?;
+    if environment.modes.is_read_only() {
+        check_read_only(&plan)?;
+    }
+    let user_and_database = (environment.role.oid(), session.cell.database_oid());
+    session
+        .timer
+        .count_as(|range| prepared.counters(&session.services.usage, user_and_database, range));
+    let names = ["pg_prepared_statements", "pg_cursors"];
+    if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
+        publish_system_views(&session.cell, &session.prepared, &session.portals);
+    }
+    environment.transaction.tables.note_plan(&plan);
+    // A trivial statement on its own takes no lock, so it need not pay for recording its reads.
+    if !plan.is_trivial || session.simple_query.is_multi_statement() {
+        environment.transaction.track_reads();
+    }
+    if plan.relations.is_empty() {
+        unpin_catalog(&session.functions, &environment);
+    }
+    let may_wait = !plan.is_self_contained
+        || environment.transaction.is_locking()
+        || session.services.storage.is_remote();
+    let placement = match plan.is_trivial || may_wait {
+        true => Placement::default(),
+        false => Placement::by_history(&prepared.was_short),
+    };
+    let bound = BoundPlan { plan, parameters, columns, formats, environment, placement };
+    if bound.environment.transaction.is_locking() {
+        return Box::pin(run_locking(session, prepared, bound)).await;
+    }
+    if bound.plan.kind != planner::plan::StatementKind::Select && session.services.hot_keys.any() {
+        return Box::pin(run_queued(session, bound)).await;
+    }
+    run_bound(session, bound).await
+}
+
+pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
+    let BoundPlan { plan, parameters, columns, formats, environment, placement } = bound;
+    let kind = plan.kind;
+    let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
+    if plan.is_trivial {
+        let outcome = guarded(|| executor::execute_trivial(&plan, &parameters, &context))?;
+        let count = match kind {
+            planner::plan::StatementKind::Select => outcome.rows.len() as u64,
+            _ => outcome.affected,
         };
-        let ready = Ready { plan, parameters, columns, formats, environment, placement };
-        if ready.environment.transaction.is_locking() {
-            return Box::pin(self.run_locking(prepared, ready)).await;
-        }
-        if ready.plan.kind != planner::plan::StatementKind::Select && self.services.hot_keys.any() {
-            return Box::pin(self.run_queued(ready)).await;
-        }
-        self.run_ready(ready).await
+        let (rows, tag) = (outcome.rows.into(), prepared::tag(kind, count));
+        let source = Source::Rows { rows, tag, counts: false };
+        return Ok(Box::new(Running { columns, formats, environment, source }));
     }
+    let execution = guarded(move || executor::Execution::start(plan, parameters, context))?;
+    let running = Box::new(Running {
+        columns,
+        formats,
+        environment,
+        source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind, placement },
+    });
+    if kind == planner::plan::StatementKind::Select {
+        return Ok(running);
+    }
+    run_to_end(session, running).await
+}
 
-    pub async fn run_ready(&mut self, ready: Ready) -> SqlResult<Box<Running>> {
-        let Ready { plan, parameters, columns, formats, environment, placement } = ready;
-        let kind = plan.kind;
-        let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
-        if plan.is_trivial {
-            let outcome = guarded(|| executor::execute_trivial(&plan, &parameters, &context))?;
-            let count = match kind {
-                planner::plan::StatementKind::Select => outcome.rows.len() as u64,
-                _ => outcome.affected,
-            };
-            let (rows, tag) = (outcome.rows.into(), prepared::tag(kind, count));
-            let source = Source::Rows { rows, tag, counts: false };
-            return Ok(Box::new(Running { columns, formats, environment, source }));
+/// Runs a statement to completion and buffers its rows.
+pub async fn run_to_end(
+    session: &mut Session,
+    mut running: Box<Running>,
+) -> SqlResult<Box<Running>> {
+    let Source::Plan { kind, .. } = running.source else { return Ok(running) };
+    let mut rows = std::collections::VecDeque::new();
+    loop {
+        let step;
+        (running, step) =
+            next_batch(session, running, prepared::BATCH_ROWS.get(), rows.len() as u64).await?;
+        // A procedure without output arguments returns no row.
+        if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
+            rows.extend(step.rows);
         }
-        let execution = guarded(move || executor::Execution::start(plan, parameters, context))?;
-        let running = Box::new(Running {
-            columns,
-            formats,
-            environment,
-            source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind, placement },
-        });
-        if kind == planner::plan::StatementKind::Select {
+        if let Some(tag) = step.tag {
+            running.source = Source::Rows { rows, tag, counts: false };
             return Ok(running);
         }
-        self.run_to_end(running).await
     }
+}
 
-    /// Runs a statement to completion and buffers its rows.
-    pub async fn run_to_end(&mut self, mut running: Box<Running>) -> SqlResult<Box<Running>> {
-        let Source::Plan { kind, .. } = running.source else { return Ok(running) };
-        let mut rows = std::collections::VecDeque::new();
-        loop {
-            let step;
-            (running, step) =
-                self.step(running, prepared::BATCH_ROWS.get(), rows.len() as u64).await?;
-            // A procedure without output arguments returns no row.
-            if !running.columns.is_empty() || kind != planner::plan::StatementKind::Call {
-                rows.extend(step.rows);
-            }
-            if let Some(tag) = step.tag {
-                running.source = Source::Rows { rows, tag, counts: false };
-                return Ok(running);
-            }
-        }
+/// Chooses the `pg_stat_statements` entry of a utility statement. EXECUTE counts as the
+/// prepared statement; PREPARE and DEALLOCATE are not counted.
+pub fn count_utility(
+    services: &Services,
+    cell: &SessionCell,
+    timer: &mut StatementTimer,
+    statement: &Statement,
+    text: &str,
+) {
+    if matches!(statement, Statement::Execute(_) | Statement::Prepare(_) | Statement::Deallocate(_))
+    {
+        return;
     }
-
-    /// Chooses the `pg_stat_statements` entry of a utility statement. EXECUTE counts as the
-    /// prepared statement; PREPARE and DEALLOCATE are not counted.
-    pub fn measure_utility(&mut self, statement: &Statement, text: &str) {
-        if matches!(
-            statement,
-            Statement::Execute(_) | Statement::Prepare(_) | Statement::Deallocate(_)
-        ) {
-            return;
-        }
-        self.timer.count_as(|range| {
-            let text = range.and_then(|range| text.get(range)).unwrap_or(text);
-            let (user, database) = (self.cell.current_user().0, self.cell.database_oid());
-            self.services.usage.counters(user, database, text)
-        });
-    }
+    timer.count_as(|range| {
+        let text = range.and_then(|range| text.get(range)).unwrap_or(text);
+        let (user, database) = (cell.current_user().0, cell.database_oid());
+        services.usage.counters(user, database, text)
+    });
 }

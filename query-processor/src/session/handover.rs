@@ -16,6 +16,7 @@ use crate::execution::current_of::CursorPosition;
 use crate::execution::prepared::Prepared;
 use crate::session::Session;
 use crate::session::portal::{CursorRows, Portal, PortalState};
+use crate::session::state_sync::assume_state_reported;
 
 /// A session whose held cursors exceed this size cannot move between processes, because its state
 /// is sent as one message.
@@ -79,18 +80,18 @@ fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
     }
 }
 
-pub fn saved_cursor(portal: &Portal, kept: &CursorRows) -> HeldCursor {
+pub fn saved_cursor(portal: &Portal, buffer: &CursorRows) -> HeldCursor {
     let mut values = Vec::new();
-    kept.rows.iter().flatten().for_each(|value| write_datum(value, &mut values));
+    buffer.rows.iter().flatten().for_each(|value| write_datum(value, &mut values));
     HeldCursor {
         statement: portal.prepared.saved(),
         formats: portal.formats.clone(),
         tables: portal.tables.clone(),
-        scrolls: kept.scrolls,
+        scrolls: buffer.scrolls,
         created_at: portal.created_at,
         position: portal.position,
-        row_count: kept.rows.len(),
-        row_width: kept.rows.first().map_or(0, Vec::len),
+        row_count: buffer.rows.len(),
+        row_width: buffer.rows.first().map_or(0, Vec::len),
         values: values.into(),
     }
 }
@@ -108,7 +109,7 @@ fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError>
         created_at: saved.created_at,
         is_cursor: true,
         position: saved.position,
-        kept: Some(CursorRows {
+        buffer: Some(CursorRows {
             rows,
             bytes,
             scrolls: saved.scrolls,
@@ -121,51 +122,50 @@ fn restored_cursor(saved: HeldCursor) -> Result<Portal, encoding::EncodingError>
     })
 }
 
-impl Session {
-    /// Whether the session could move to another query processor now.
-    pub fn at_boundary(&self) -> bool {
-        let held_bytes = || self.portals.held().map(|(_, _, kept)| kept.bytes).sum::<usize>();
-        self.block.is_none()
-            && (self.reporter.is_none() || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES)
-    }
+/// Whether the session could move to another query processor now.
+pub fn is_at_boundary(session: &Session) -> bool {
+    let held_bytes = || session.portals.held().map(|(_, _, buffer)| buffer.bytes).sum::<usize>();
+    !session.block.is_open()
+        && (session.reporter.is_none() || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES)
+}
 
-    /// Serializes the session for the next query processor. Requires [`is_at_boundary`].
-    pub fn take_state(&mut self) -> Box<SessionState> {
-        let mut state = self.state.clone();
-        self.cell.save(&mut state);
-        let prepared = self.prepared.iter();
-        state.prepared = prepared.map(|(name, one)| (name.clone(), one.saved())).collect();
-        for (name, portal, kept) in self.portals.held() {
-            state.cursors.insert(name.to_owned(), saved_cursor(portal, kept));
-        }
-        state.unnamed_cursors = self.portals.generated_names();
-        state.last_statement = self.live.last_statement(self.services.now());
-        state
+/// Serializes the session for the next query processor. Requires [`is_at_boundary`].
+pub fn take_state(session: &mut Session) -> Box<SessionState> {
+    let mut state = session.initial_state.clone();
+    session.cell.save(&mut state);
+    state.last_commit = session.block.last_commit();
+    let prepared = session.prepared.iter();
+    state.prepared = prepared.map(|(name, one)| (name.clone(), one.saved())).collect();
+    for (name, portal, buffer) in session.portals.held() {
+        state.cursors.insert(name.to_owned(), saved_cursor(portal, buffer));
     }
+    state.unnamed_cursors = session.portals.generated_names();
+    state.last_statement = session.live.last_statement(session.services.now());
+    state
+}
 
-    /// Restores the prepared statements and held cursors of a session that has moved here.
-    pub fn restore_state(&mut self) {
-        for (name, saved) in std::mem::take(&mut self.state.prepared) {
-            let statement = parse_prepared(&saved);
-            self.prepared.insert(name, Prepared::restored(saved, statement));
-        }
-        for (name, saved) in std::mem::take(&mut self.state.cursors) {
-            match restored_cursor(saved) {
-                Ok(portal) => {
-                    let cursor_position = CursorPosition::before(&portal.tables).outliving();
-                    self.cell.set_cursor_position(&name, Some(cursor_position));
-                    self.portals.insert(name, Box::new(portal));
-                }
-                Err(error) => {
-                    let message = format!("cursor \"{name}\" could not be restored: {error}");
-                    self.cell.notice(warning(sqlstate::WARNING, &message));
-                }
+/// Restores the prepared statements and held cursors of a session that has moved here.
+pub fn restore_state(session: &mut Session) {
+    for (name, saved) in std::mem::take(&mut session.initial_state.prepared) {
+        let statement = parse_prepared(&saved);
+        session.prepared.insert(name, Prepared::restored(saved, statement));
+    }
+    for (name, saved) in std::mem::take(&mut session.initial_state.cursors) {
+        match restored_cursor(saved) {
+            Ok(portal) => {
+                let cursor_position = CursorPosition::before(&portal.tables).into_held();
+                session.cell.set_cursor_position(&name, Some(cursor_position));
+                session.portals.insert(name, Box::new(portal));
+            }
+            Err(error) => {
+                let message = format!("cursor \"{name}\" could not be restored: {error}");
+                session.cell.notice(warning(sqlstate::WARNING, &message));
             }
         }
-        self.portals.restore_generated_names(self.state.unnamed_cursors);
-        if let Some(last) = self.state.last_statement.take() {
-            self.live.restore(last);
-        }
-        self.assume_state_reported();
     }
+    session.portals.restore_generated_names(session.initial_state.unnamed_cursors);
+    if let Some(last) = session.initial_state.last_statement.take() {
+        session.live.restore(last);
+    }
+    assume_state_reported(session);
 }

@@ -1,82 +1,86 @@
 //! A client session: its transaction block, prepared statements and portals.
 //!
+//! [`Session`] only groups the components. An operation on one component is a method of that
+//! component. An operation that spans several, such as [`commit::commit`], is a free function.
+//!
 //! The connection task owns the session. A statement that may be slow runs on a worker thread while that task keeps reading the
 //! socket, so a disconnect cancels it.
 
 pub(crate) mod block;
-mod commit;
+pub(crate) mod block_state;
+pub(crate) mod client;
+pub(crate) mod commit;
 pub(crate) mod ddl;
-mod execute;
+pub(crate) mod execute;
+pub(crate) mod extended_query;
+mod function_state;
 pub(crate) mod handover;
 mod hot_keys;
 mod large_commit;
-mod locking;
-mod output;
+pub(crate) mod locking;
+pub(crate) mod output;
 mod placement;
 mod plan_cache;
 pub(crate) mod portal;
-mod prepared;
+pub(crate) mod prepared;
 pub(crate) mod retry;
-mod snapshot;
-mod stale_reads;
+mod simple_query;
+pub(crate) mod snapshot;
+pub(crate) mod stale_reads;
 mod standby;
-pub(crate) mod state;
 pub(crate) mod state_sync;
 mod statement_log;
+mod statement_timer;
 pub(crate) mod table_locks;
 
 use std::sync::Arc;
 
-use catalog::SessionActivity;
+use catalog::{Catalog, SessionActivity};
 use session::{ClientConnection, SessionHandle, SessionState};
-use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
 use crate::services::Services;
 use crate::session::block::{Block, BlockKind};
+use crate::session::block_state::BlockState;
+use crate::session::client::Client;
+use crate::session::extended_query::ExtendedQueryState;
+use crate::session::function_state::{FunctionHandler, FunctionState};
 use crate::session::plan_cache::PlanCache;
 use crate::session::portal::Portals;
 use crate::session::prepared::PreparedStatements;
 use crate::session::retry::RetryState;
-use crate::session::state::{
-    ExtendedQueryState, FunctionHandler, FunctionState, Lifecycle, SimpleQueryState, StatementTimer,
-};
+use crate::session::simple_query::SimpleQueryState;
 use crate::session::state_sync::StateReporter;
-use crate::session::table_locks::LockRetry;
-use crate::settings::ConnectionSettings;
+use crate::session::statement_log::StatementLog;
+use crate::session::statement_timer::StatementTimer;
 use crate::statistics::activity::LiveSession;
-use crate::wire::TransactionStatus;
 
-/// Input read ahead while a statement runs; more waits in the socket.
-pub const READ_AHEAD_BYTES: usize = 1 << 20;
-
-/// A client session. Only its connection task touches it; running statements share [`SessionCell`].
+/// The components of a client session. Only its connection task accesses them; a running statement
+/// shares [`SessionCell`].
+///
+/// The fields are public so that a function can borrow just the components that it needs. Each
+/// component keeps its own state private.
 pub struct Session {
     pub services: Arc<Services>,
-    pub state: Box<SessionState>,
     pub cell: Arc<SessionCell>,
-    pub handle: SessionHandle,
     pub governor: Governor,
-    pub connection: Box<ClientConnection>,
+    /// The session's row in `pg_stat_activity`.
     pub live: Arc<LiveSession>,
-    pub block: Option<Block>,
+    pub client: Client,
+    pub block: BlockState,
     pub prepared: PreparedStatements,
     pub plan_cache: PlanCache,
     pub portals: Portals,
-    pub lifecycle: Lifecycle,
     pub simple_query: SimpleQueryState,
     pub extended_query: ExtendedQueryState,
     pub retry: RetryState,
     pub functions: FunctionState,
     pub timer: StatementTimer,
-    /// As of the start of the current message or statement.
-    settings: ConnectionSettings,
-    is_message_logged: bool,
-    /// A READ COMMITTED snapshot was taken for the current message or statement.
-    is_snapshot_current: bool,
-    lock_retry: LockRetry,
+    pub log: StatementLog,
+    /// The state with which the session arrived. The components hold the parts that change.
+    initial_state: Box<SessionState>,
     /// Set in a query processor process, whose node keeps a copy of the session state.
     reporter: Option<StateReporter>,
 }
@@ -115,95 +119,82 @@ impl Session {
         let counters = services.usage.database(state.database_oid);
         let live = Arc::new(LiveSession::new(activity, counters, services.now()));
         services.activity.insert(state.process_id, Arc::clone(&live));
+        let settings = cell.with_settings(|settings| settings.connection());
         Session {
-            settings: cell.with_settings(|settings| settings.connection()),
-            is_message_logged: false,
-            is_snapshot_current: false,
             services,
-            state,
             cell,
             governor: Governor::new(handle.clone()),
-            handle,
-            connection,
-            block: None,
+            live,
+            client: Client::new(connection, handle, settings),
+            block: BlockState::new(state.last_commit),
             prepared: PreparedStatements::new(reporter.is_some()),
             plan_cache: PlanCache::default(),
             portals: Portals::default(),
-            live,
-            lifecycle: Lifecycle::default(),
             simple_query: SimpleQueryState::default(),
             extended_query: ExtendedQueryState::default(),
             retry: RetryState::default(),
             functions: FunctionState::new(requests, serve_function),
             timer: StatementTimer::default(),
-            lock_retry: LockRetry::default(),
+            log: StatementLog::new(&state),
+            initial_state: state,
             reporter,
         }
     }
 
-    /// What ReadyForQuery tells.
-    pub fn status(&self) -> TransactionStatus {
-        match &self.block {
-            Some(block) if block.failed => TransactionStatus::Error,
-            Some(block) if block.kind == BlockKind::Explicit => TransactionStatus::Transaction,
-            _ => TransactionStatus::Idle,
+    pub fn process_id(&self) -> i32 {
+        self.initial_state.process_id
+    }
+
+    /// Between transactions, sets `in_hot_standby` and with it the default access mode.
+    pub fn follow_cluster_role(&self) {
+        if !self.block.is_open() {
+            self.cell.set_standby(self.services.node.is_standby());
         }
     }
 
     /// Opens an implicit block if none is open.
     pub fn ensure_block(&mut self) -> &mut Block {
         self.follow_cluster_role();
-        let services = &self.services;
-        let cell = &self.cell;
-        self.block.get_or_insert_with(|| {
-            let modes = cell.with_settings(|settings| settings.modes());
-            Block::new(BlockKind::Implicit, modes.serializable, modes.read_only, services.now())
+        self.block.get_or_begin(|| {
+            let (modes, now) =
+                (self.cell.with_settings(|settings| settings.modes()), self.services.now());
+            Block::new(BlockKind::Implicit, modes.serializable, modes.read_only, now)
         })
     }
 
-    /// Fails with 25P02 in a failed block.
-    pub fn check_not_failed(&self) -> SqlResult<()> {
-        match &self.block {
-            Some(block) if block.failed => Err(SqlError::new(
-                sqlstate::IN_FAILED_SQL_TRANSACTION,
-                "current transaction is aborted, commands ignored until end of transaction block",
-            )),
-            _ => Ok(()),
+    /// The open transaction's catalog, or the latest one outside a transaction.
+    pub fn current_catalog(&self) -> SqlResult<Arc<Catalog>> {
+        if let Some(catalog) = self.block.catalog() {
+            return Ok(Arc::clone(catalog));
         }
+        let shared = self.services.latest_catalog(self.cell.database_oid())?;
+        Ok(self.cell.temporary.over(shared))
     }
 
-    /// The statement succeeded: its effects join the transaction's.
+    /// The start time of the statement that the next message belongs to.
+    pub fn statement_time(&self) -> i64 {
+        self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
+    }
+
+    /// Adds the effects of a successful statement to its transaction.
     pub fn statement_succeeded(&mut self) {
-        if let Some(block) = &mut self.block {
-            block.read_only |= self.cell.take_read_only_request();
+        let Some(block) = self.block.get_mut() else { return };
+        if self.cell.take_read_only_request() {
+            block.make_read_only();
         }
-        if let Some(transaction) = self.block.as_ref().and_then(|block| block.transaction.as_ref())
-        {
+        if let Some(transaction) = block.transaction() {
             transaction.finish_statement();
         }
     }
 
-    /// The statement failed: the block is failed, or, if it was opened for the statement, gone.
+    /// After an error, marks an explicit block as failed, or rolls back an implicit one.
     pub fn statement_failed(&mut self) {
-        let implicit = match &mut self.block {
-            None => return,
-            Some(block) => {
-                if let Some(transaction) = &block.transaction {
-                    transaction.abandon_statement();
-                }
-                block.failed = true;
-                match (&block.transaction, block.savepoints.last().and_then(|last| last.mark)) {
-                    (Some(transaction), Some(mark)) => transaction.release_locks_since(mark),
-                    (Some(transaction), None) => transaction.release_locks(),
-                    (None, _) => {}
-                }
-                block.kind == BlockKind::Implicit
-            }
-        };
-        if implicit {
-            self.roll_back();
-        } else if self.block.as_ref().is_some_and(|block| block.savepoints.is_empty()) {
-            self.end_xid();
+        let Some(block) = self.block.get_mut() else { return };
+        block.fail();
+        if !block.is_explicit() {
+            commit::roll_back(self);
+        } else if block.savepoint_depth() == 0 {
+            commit::end_xid(&self.cell, &self.live);
         }
     }
 
@@ -212,21 +203,15 @@ impl Session {
         let (timeout, settings) = self
             .cell
             .with_settings(|settings| (settings.statement_timeout_millis(), settings.connection()));
-        (self.settings, self.is_snapshot_current) = (settings, false);
+        self.client.set_settings(settings);
+        self.block.set_snapshot_current(false);
         self.governor.restart(timeout);
     }
 
-    pub fn settings(&self) -> &ConnectionSettings {
-        &self.settings
-    }
-
-    pub fn charset(&self) -> Charset {
-        self.settings.charset
-    }
-
-    /// Whether other statements can share the transaction: after BEGIN, in a query string or in a function.
+    /// Whether other statements can share the transaction: after BEGIN, in a query string or in a
+    /// function.
     pub fn in_transaction_block(&self) -> bool {
-        self.in_explicit_block()
+        self.block.is_explicit()
             || self.simple_query.is_multi_statement()
             || self.functions.is_active()
     }
@@ -239,26 +224,16 @@ impl Session {
         let message = format!("{command} cannot run inside a transaction block");
         Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
     }
-
-    pub fn savepoint_depth(&self) -> usize {
-        self.block.as_ref().map_or(0, |block| block.savepoints.len())
-    }
-
-    /// Whether an explicit block is open.
-    pub fn in_explicit_block(&self) -> bool {
-        matches!(&self.block, Some(block) if block.kind == BlockKind::Explicit)
-    }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // Garbage of a transaction that nobody will finish.
-        self.roll_back();
-        if !self.lifecycle.is_detached() {
-            if !self.node_tracks_temporary_tables() {
+        commit::roll_back(self);
+        if !self.client.is_detached() {
+            if !state_sync::node_tracks_temporary_tables(self) {
                 self.cell.temporary.discard_rows(&self.services);
             }
-            self.services.session_ended(self.state.process_id);
+            self.services.session_ended(self.process_id());
         }
     }
 }

@@ -1,155 +1,94 @@
-//! Sends rows, command tags, errors, notices and notifications to the client.
+//! Sends results, errors and asynchronous messages, and updates the session state that they affect.
 
-use std::time::Duration;
-
-use planner::plan::OutputColumn;
-use types::{Severity, SqlError, SqlResult, sqlstate};
+use types::{Severity, SqlError, SqlResult};
 
 use crate::execution::prepared::BATCH_ROWS;
 use crate::session::Session;
+use crate::session::execute::next_batch;
 use crate::session::portal::Running;
-use crate::wire::{self, Format};
+use crate::session::standby::with_primary_hint;
+use crate::wire;
 
-impl Session {
-    /// Sends what came for the channels that the session listens on. Only between transactions.
-    pub fn send_notifications(&mut self) {
-        if self.block.is_some() {
-            return;
-        }
-        match self.cell.mailbox().take() {
-            Ok(waiting) => {
-                for one in waiting {
-                    wire::notification(&mut self.connection.output, &one, self.settings.charset);
-                }
-            }
-            Err(error) => self.send_error(&error, ""),
-        }
+/// Sends the pending notifications of the channels that the session listens on, unless a
+/// transaction block is open.
+pub fn send_notifications(session: &mut Session) {
+    if session.block.is_open() {
+        return;
     }
-
-    /// Sends an error. A fatal one ends the session.
-    pub fn send_error(&mut self, error: &SqlError, text: &str) {
-        let promoted = self.settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
-        let error = promoted.as_ref().unwrap_or(error);
-        let redirected = self.name_primary(error);
-        let error = redirected.as_ref().unwrap_or(error);
-        self.log_error(error, text);
-        if !self.lifecycle.is_terminated() {
-            self.live.counters().add_error(error);
-        }
-        wire::error(&mut self.connection.output, error, text, self.settings.charset);
-        if matches!(error.fields().severity, Severity::Fatal | Severity::Panic) {
-            self.lifecycle.terminate();
-        }
-    }
-
-    pub fn send_row_description(
-        &mut self,
-        columns: &[OutputColumn],
-        formats: &[Format],
-    ) -> SqlResult<()> {
-        wire::row_description(&mut self.connection.output, columns, formats, self.settings.charset)
-    }
-
-    pub fn send_notices(&mut self) {
-        for notice in self.cell.take_notices() {
-            wire::notice(&mut self.connection.output, &notice, self.settings.charset);
-        }
-    }
-
-    /// Tells the client of settings that changed.
-    pub fn send_reports(&mut self) {
-        self.follow_cluster_role();
-        let Some(reports) = self.cell.take_reports() else { return };
-        self.settings = self.cell.with_settings(|settings| settings.connection());
-        self.connection.set_keepalive(self.settings.keepalive);
-        for (name, value) in reports {
-            if name == "application_name" {
-                self.live.set_application_name(&value);
-            }
-            wire::parameter_status(
-                &mut self.connection.output,
-                name,
-                &value,
-                self.settings.charset,
-            );
-        }
-    }
-
-    pub async fn send_rows(&mut self, running: &Running, rows: &[types::Row]) -> SqlResult<()> {
-        let mut codec = running.environment.codec(self.charset());
-        for row in rows {
-            wire::data_row(
-                &mut self.connection.output,
-                row,
-                &running.columns,
-                &running.formats,
-                &mut codec,
-            )?;
-            if self.connection.output.len() >= session::connection::FLUSH_BYTES {
-                self.flush_rows(running).await?;
+    match session.cell.mailbox().take() {
+        Ok(pending) => {
+            let charset = session.client.charset();
+            for notification in pending {
+                wire::notification(session.client.output(), &notification, charset);
             }
         }
-        Ok(())
+        Err(error) => send_error(session, &error, ""),
     }
+}
 
-    /// Sends rows to a client that may be slow; a cancel or a stop ends the wait.
-    pub async fn flush_rows(&mut self, running: &Running) -> SqlResult<()> {
-        let handle = self.handle.clone();
-        loop {
-            running.environment.check_interrupts_now()?;
-            tokio::select! {
-                biased;
-                sent = self.connection.flush() => {
-                    if sent.is_err() {
-                        self.lifecycle.disconnect();
-                        return Err(SqlError::new(
-                            sqlstate::CONNECTION_FAILURE,
-                            "could not send data to client",
-                        ));
-                    }
-                    return Ok(());
-                }
-                () = handle.signalled() => {}
-                () = tokio::time::sleep(Duration::from_secs(1)) => {}
-            }
+/// Logs and sends an error. A fatal one ends the session.
+pub fn send_error(session: &mut Session, error: &SqlError, text: &str) {
+    let settings = session.client.settings();
+    let promoted = settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
+    let error = promoted.as_ref().unwrap_or(error);
+    let redirected = with_primary_hint(&session.services, error);
+    let error = redirected.as_ref().unwrap_or(error);
+    session.log.error(settings, error, text);
+    if !session.client.is_terminated() {
+        session.live.counters().add_error(error);
+    }
+    session.client.send_error(error, text);
+}
+
+/// Sends ParameterStatus for each reported parameter that has changed.
+pub fn send_reports(session: &mut Session) {
+    session.follow_cluster_role();
+    let Some(reports) = session.cell.take_reports() else { return };
+    session.client.set_settings(session.cell.with_settings(|settings| settings.connection()));
+    session.client.apply_keepalive();
+    let charset = session.client.charset();
+    for (name, value) in reports {
+        if name == "application_name" {
+            session.live.set_application_name(&value);
         }
+        wire::parameter_status(session.client.output(), name, &value, charset);
     }
+}
 
-    /// Tells the client that the statement is complete, unless the transaction has to end first.
-    pub fn complete(&mut self, tag: &str) {
-        self.timer.finish(tag);
-        self.send_notices();
-        if !self.simple_query.defer_tag(tag) {
-            wire::command_complete(&mut self.connection.output, tag);
-        }
+/// Sends CommandComplete, or defers it until the implicit transaction has committed.
+pub fn complete_statement(session: &mut Session, tag: &str) {
+    session.timer.finish(tag);
+    session.client.send_notices(&session.cell);
+    if !session.simple_query.defer_tag(tag) {
+        wire::command_complete(session.client.output(), tag);
     }
+}
 
-    pub fn complete_utility(&mut self, tag: &str) {
-        self.statement_succeeded();
-        self.complete(tag);
+pub fn complete_utility(session: &mut Session, tag: &str) {
+    session.statement_succeeded();
+    complete_statement(session, tag);
+}
+
+/// Sends RowDescription and all rows of a statement, as the simple query protocol does.
+pub async fn stream_all(session: &mut Session, running: Box<Running>) -> SqlResult<()> {
+    if running.is_query() || !running.columns.is_empty() {
+        session.client.send_row_description(&running.columns, &running.formats)?;
     }
+    stream_rows(session, running).await
+}
 
-    /// Announces and sends all rows of a statement, as the simple protocol does.
-    pub async fn stream_all(&mut self, running: Box<Running>) -> SqlResult<()> {
-        if running.is_query() || !running.columns.is_empty() {
-            self.send_row_description(&running.columns, &running.formats)?;
-        }
-        self.stream_rows(running).await
-    }
-
-    /// Sends all rows of a statement to a client that knows what they are like.
-    pub async fn stream_rows(&mut self, mut running: Box<Running>) -> SqlResult<()> {
-        let mut sent = 0;
-        loop {
-            let step;
-            (running, step) = self.step(running, BATCH_ROWS.get(), sent).await?;
-            sent += step.rows.len() as u64;
-            self.send_rows(&running, &step.rows).await?;
-            if let Some(tag) = step.tag {
-                self.statement_succeeded();
-                self.complete(&tag);
-                return Ok(());
-            }
+/// Sends all rows of a statement and its command tag, without a RowDescription.
+pub async fn stream_rows(session: &mut Session, mut running: Box<Running>) -> SqlResult<()> {
+    let mut sent = 0;
+    loop {
+        let step;
+        (running, step) = next_batch(session, running, BATCH_ROWS.get(), sent).await?;
+        sent += step.rows.len() as u64;
+        session.client.send_rows(&running, &step.rows).await?;
+        if let Some(tag) = step.tag {
+            session.statement_succeeded();
+            complete_statement(session, &tag);
+            return Ok(());
         }
     }
 }

@@ -20,40 +20,40 @@ const MAXIMUM_PATTERNS: Threshold = Threshold::new(64, 1..=8);
 
 /// The statement patterns that a session has seen.
 #[derive(Default)]
-pub struct PlanCache(HashMap<Pattern, Known>);
+pub struct PlanCache(HashMap<Pattern, Entry>);
 
-enum Known {
-    Once,
+enum Entry {
+    SeenOnce,
     /// The constants matter for the plan, or cannot be parameters.
-    Unfit,
+    Uncacheable,
     Planned(Arc<Prepared>),
 }
 
 impl PlanCache {
     /// The parameterized statement, if the pattern was seen before and can be parameterized.
     pub fn look_up(&mut self, pattern: &Pattern, now: i64) -> Option<Arc<Prepared>> {
-        let Some(known) = self.0.get_mut(pattern) else {
+        let Some(entry) = self.0.get_mut(pattern) else {
             if self.0.len() == MAXIMUM_PATTERNS.get() {
                 self.0.clear();
             }
-            self.0.insert(pattern.clone(), Known::Once);
+            self.0.insert(pattern.clone(), Entry::SeenOnce);
             return None;
         };
-        if let Known::Once = known {
-            *known = match with_parameters(pattern, now) {
-                Some(prepared) => Known::Planned(Arc::new(prepared)),
-                None => Known::Unfit,
+        if let Entry::SeenOnce = entry {
+            *entry = match with_parameters(pattern, now) {
+                Some(prepared) => Entry::Planned(Arc::new(prepared)),
+                None => Entry::Uncacheable,
             };
         }
-        match known {
-            Known::Planned(prepared) => Some(Arc::clone(prepared)),
+        match entry {
+            Entry::Planned(prepared) => Some(Arc::clone(prepared)),
             _ => None,
         }
     }
 
     /// Notes that the best plan for this pattern depends on its constants.
     pub fn reject(&mut self, pattern: Pattern) {
-        self.0.insert(pattern, Known::Unfit);
+        self.0.insert(pattern, Entry::Uncacheable);
     }
 }
 

@@ -10,8 +10,10 @@ use planner::plan::{OutputColumn, StatementKind};
 use protocol::Timestamp;
 use types::{Datum, Oid, Row, SqlResult};
 
+use crate::execution::current_of::CursorPosition;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
+use crate::execution::session_cell::SessionCell;
 use crate::session::placement::Placement;
 use crate::wire::Format;
 
@@ -28,7 +30,7 @@ pub struct Portal {
     /// The number of rows returned so far, which is the cursor's position.
     pub position: u64,
     /// The rows that a cursor has read.
-    pub kept: Option<CursorRows>,
+    pub buffer: Option<CursorRows>,
     /// For `WHERE CURRENT OF`: the tables whose row keys follow the visible columns.
     pub tables: Vec<Oid>,
     /// How many savepoints were open at its creation. A rollback to one of them closes it.
@@ -75,17 +77,73 @@ impl Portals {
     /// The `WITH HOLD` cursors with their rows.
     pub fn held(&self) -> impl Iterator<Item = (&str, &Portal, &CursorRows)> {
         self.iter().filter_map(|(name, portal)| {
-            Some((name, portal, portal.kept.as_ref().filter(|kept| kept.hold)?))
+            Some((name, portal, portal.buffer.as_ref().filter(|buffer| buffer.hold)?))
         })
     }
 
-    pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut Portal) -> bool) {
+    fn retain(&mut self, mut keep: impl FnMut(&str, &mut Portal) -> bool) {
         if self.unnamed.as_mut().is_some_and(|portal| !keep("", portal)) {
             self.unnamed = None;
         }
         if !self.named.is_empty() {
             self.named.retain(|name, portal| keep(name, portal));
         }
+    }
+
+    /// Whether a suspended portal still reads from the transaction's snapshot.
+    pub fn has_running(&self) -> bool {
+        self.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
+    }
+
+    pub fn close(&mut self, name: &str, cell: &SessionCell) {
+        self.remove(name);
+        cell.set_cursor_position(name, None);
+    }
+
+    /// Closes the portals that `keep` rejects.
+    fn close_unless(&mut self, cell: &SessionCell, keep: impl Fn(&Portal) -> bool) {
+        self.retain(|name, portal| {
+            let is_kept = keep(portal);
+            if !is_kept {
+                cell.set_cursor_position(name, None);
+            }
+            is_kept
+        });
+    }
+
+    pub fn close_cursors(&mut self, cell: &SessionCell) {
+        self.close_unless(cell, |portal| !portal.is_cursor);
+    }
+
+    /// After ROLLBACK TO, closes the portals created since the savepoint at `depth`.
+    pub fn roll_back_to_savepoint(&mut self, depth: usize, cell: &SessionCell) {
+        self.close_unless(cell, |portal| portal.savepoint_depth < depth);
+    }
+
+    /// After RELEASE, moves the portals of the released savepoints to the enclosing one at `depth`.
+    pub fn release_savepoint(&mut self, depth: usize) {
+        self.retain(|_, portal| {
+            portal.savepoint_depth = portal.savepoint_depth.min(depth);
+            true
+        });
+    }
+
+    /// Closes all portals except WITH HOLD cursors. A rollback also closes the WITH HOLD cursors that
+    /// the transaction itself has declared.
+    pub fn end_transaction(&mut self, committed: bool, cell: &SessionCell) {
+        self.retain(|name, portal| match &mut portal.buffer {
+            Some(buffer) if buffer.hold && (committed || buffer.committed) => {
+                buffer.committed = true;
+                portal.savepoint_depth = 0;
+                let position = cell.cursor_position(name).map(CursorPosition::into_held);
+                cell.set_cursor_position(name, position);
+                true
+            }
+            _ => {
+                cell.set_cursor_position(name, None);
+                false
+            }
+        });
     }
 
     pub fn clear(&mut self) {

@@ -8,7 +8,8 @@ use session::PreparedStatement;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::prepared::Prepared;
-use crate::session::Session;
+use crate::execution::session_cell::SessionCell;
+use crate::session::portal::Portals;
 
 /// The prepared statements of a session, by name.
 #[derive(Default)]
@@ -27,11 +28,23 @@ impl Deref for PreparedStatements {
 }
 
 impl PreparedStatements {
-    pub fn new(is_asked: bool) -> PreparedStatements {
-        PreparedStatements { changed: is_asked.then(BTreeSet::new), ..Default::default() }
+    pub fn new(tracks_changes: bool) -> PreparedStatements {
+        PreparedStatements { changed: tracks_changes.then(BTreeSet::new), ..Default::default() }
     }
 
-    fn note(&mut self, name: &str) {
+    /// Finds a statement, or fails with 26000.
+    pub fn require(&self, name: &str) -> SqlResult<Arc<Prepared>> {
+        self.by_name.get(name).cloned().ok_or_else(|| {
+            let message = match name {
+                "" => "unnamed prepared statement does not exist".to_owned(),
+                name => format!("prepared statement \"{name}\" does not exist"),
+            };
+            SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message)
+                .routine("FetchPreparedStatement")
+        })
+    }
+
+    fn mark_changed(&mut self, name: &str) {
         if let Some(changed) = &mut self.changed
             && !changed.contains(name)
         {
@@ -40,26 +53,26 @@ impl PreparedStatements {
     }
 
     pub fn insert(&mut self, name: String, prepared: Arc<Prepared>) {
-        self.note(&name);
+        self.mark_changed(&name);
         self.by_name.insert(name, prepared);
     }
 
     pub fn remove(&mut self, name: &str) -> Option<Arc<Prepared>> {
         let removed = self.by_name.remove(name);
         if removed.is_some() {
-            self.note(name);
+            self.mark_changed(name);
         }
         removed
     }
 
     pub fn clear(&mut self) {
         for (name, _) in std::mem::take(&mut self.by_name) {
-            self.note(&name);
+            self.mark_changed(&name);
         }
     }
 
     /// Forgets the changes, because the node already has all statements.
-    pub(super) fn told(&mut self) {
+    pub(super) fn mark_reported(&mut self) {
         if let Some(changed) = &mut self.changed {
             changed.clear();
         }
@@ -69,56 +82,39 @@ impl PreparedStatements {
     /// removed one.
     pub(super) fn take_changed(&mut self) -> Vec<(String, Option<PreparedStatement>)> {
         let changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
-        let now = |name: String| {
-            let kept = self.by_name.get(&name).map(|prepared| prepared.saved());
-            (name, kept)
+        let entry = |name: String| {
+            let saved = self.by_name.get(&name).map(|prepared| prepared.saved());
+            (name, saved)
         };
-        changed.into_iter().map(now).collect()
+        changed.into_iter().map(entry).collect()
     }
 }
 
-impl Session {
-    /// A prepared statement of the session, made again from its text after a hand-over if need be.
-    pub async fn prepared(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
-        if let Some(found) = self.prepared.get(name) {
-            return Ok(Arc::clone(found));
-        }
-        Err(SqlError::new(
-            sqlstate::INVALID_SQL_STATEMENT_NAME,
-            match name {
-                "" => "unnamed prepared statement does not exist".to_owned(),
-                name => format!("prepared statement \"{name}\" does not exist"),
-            },
-        )
-        .routine("FetchPreparedStatement"))
-    }
-
-    /// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the cell, where a running
-    /// statement can read them.
-    pub fn publish_names(&self) {
-        let prepared = self.prepared.iter().filter(|(name, _)| !name.is_empty());
-        let rows = prepared.map(|(name, prepared)| catalog::PreparedRow {
-            name: name.clone(),
-            statement: prepared.text.to_string(),
-            prepared_at: prepared.prepared_at,
-            parameter_types: prepared.parameters.iter().map(|ty| ty.oid).collect(),
-            from_sql: prepared.from_sql,
-            result_types: prepared
-                .columns
-                .as_ref()
-                .map(|columns| columns.iter().map(|column| column.ty.oid).collect()),
-            generic_plans: prepared.generic_plans(),
-            custom_plans: prepared.custom_plans(),
-        });
-        self.cell.set_prepared_rows(rows.collect());
-        let cursors = self.portals.iter().map(|(name, portal)| catalog::CursorRow {
-            name: name.to_owned(),
-            statement: portal.prepared.text.to_string(),
-            is_holdable: portal.kept.as_ref().is_some_and(|kept| kept.hold),
-            is_binary: portal.formats == [1],
-            is_scrollable: portal.kept.as_ref().is_some_and(|kept| kept.scrolls),
-            created_at: portal.created_at,
-        });
-        self.cell.set_cursor_rows(cursors.collect());
-    }
+/// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the cell, where a running
+/// statement can read them.
+pub fn publish_system_views(cell: &SessionCell, prepared: &PreparedStatements, portals: &Portals) {
+    let prepared = prepared.iter().filter(|(name, _)| !name.is_empty());
+    let rows = prepared.map(|(name, prepared)| catalog::PreparedRow {
+        name: name.clone(),
+        statement: prepared.text.to_string(),
+        prepared_at: prepared.prepared_at,
+        parameter_types: prepared.parameters.iter().map(|ty| ty.oid).collect(),
+        from_sql: prepared.from_sql,
+        result_types: prepared
+            .columns
+            .as_ref()
+            .map(|columns| columns.iter().map(|column| column.ty.oid).collect()),
+        generic_plans: prepared.generic_plans(),
+        custom_plans: prepared.custom_plans(),
+    });
+    cell.set_prepared_rows(rows.collect());
+    let cursors = portals.iter().map(|(name, portal)| catalog::CursorRow {
+        name: name.to_owned(),
+        statement: portal.prepared.text.to_string(),
+        is_holdable: portal.buffer.as_ref().is_some_and(|buffer| buffer.hold),
+        is_binary: portal.formats == [1],
+        is_scrollable: portal.buffer.as_ref().is_some_and(|buffer| buffer.scrolls),
+        created_at: portal.created_at,
+    });
+    cell.set_cursor_rows(cursors.collect());
 }

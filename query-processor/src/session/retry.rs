@@ -7,16 +7,19 @@
 //! A query string, or a single statement before Sync, is a whole transaction, so the client cannot notice the retry. Statements with
 //! non-transactional effects run only once, and an unknown outcome is never retried.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use protocol::TableId;
 use syntax::ast::Statement;
 use types::{Datum, SqlError, sqlstate};
 
 use crate::execution::prepared::{self, Prepared};
+use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
+use crate::session::client::Client;
 
 /// The most retries of one transaction. Each retry first joins the hot-key queue of the key that
 /// conflicted.
@@ -30,6 +33,8 @@ pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
 /// A transaction that begins this soon after a conflict counts as the retry.
 const RETRY_WINDOW: Duration = Duration::from_millis(500);
+/// The same for a transaction that begins after its session's DDL was rejected.
+const DDL_RETRY_WINDOW: Duration = Duration::from_secs(10);
 
 /// An executed statement whose response is buffered and whose transaction has not committed yet.
 pub struct RetryableStatement {
@@ -50,42 +55,41 @@ pub fn is_retryable(statement: &Statement) -> bool {
     }
 }
 
-impl Session {
-    /// Whether the transaction may be retried automatically after this error.
-    pub fn may_retry_after(&self, error: &SqlError) -> bool {
-        error.sqlstate() == sqlstate::SERIALIZATION_FAILURE
-            && self.cell.may_retry.load(Ordering::Relaxed)
-            && !self.lifecycle.is_disconnected()
-    }
+/// Whether the transaction may be retried automatically after this error.
+pub fn may_retry_after(cell: &SessionCell, client: &Client, error: &SqlError) -> bool {
+    error.sqlstate() == sqlstate::SERIALIZATION_FAILURE
+        && cell.may_retry()
+        && !client.is_disconnected()
+}
 
-    /// How much of the budget a retry of the last commit uses.
-    pub fn retry_cost(&mut self) -> u32 {
-        if self.lock_retry.take_lost_to_ddl() { 1 } else { DDL_RETRIES }
-    }
-
-    /// Remembers the only statement since the last Sync for a retry, if its commit can fail.
-    pub fn answered(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        parameters: Vec<Datum>,
-        formats: &[i16],
-        begins: u64,
-    ) {
-        let transaction = self.block.as_ref().and_then(|block| block.transaction.as_ref());
-        let can_fail = transaction.is_some_and(|transaction| !transaction.has_only_read());
-        if can_fail && self.cell.may_retry.load(Ordering::Relaxed) {
-            let (prepared, formats) = (Arc::clone(prepared), formats.to_vec());
-            let ends = self.connection.position();
-            let answered = RetryableStatement { prepared, parameters, formats, begins, ends };
-            self.retry.remember(answered);
-        }
+/// Remembers the only statement since the last Sync for a retry, if its commit can fail.
+pub fn remember_for_retry(
+    session: &mut Session,
+    prepared: &Arc<Prepared>,
+    parameters: Vec<Datum>,
+    formats: &[i16],
+    begins: u64,
+) {
+    let transaction = session.block.transaction();
+    let can_fail = transaction.is_some_and(|transaction| !transaction.has_only_read());
+    if can_fail && session.cell.may_retry() {
+        let (prepared, formats) = (Arc::clone(prepared), formats.to_vec());
+        let ends = session.client.position();
+        let statement = RetryableStatement { prepared, parameters, formats, begins, ends };
+        session.retry.remember(statement);
     }
 }
 
-/// What the session remembers for an automatic retry.
+/// The cause of the last failed commit, and the statement that an automatic retry would run.
 #[derive(Default)]
 pub struct RetryState {
+    /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
+    /// The table locks and time of the last rejected DDL.
+    ddl_locks: Option<(BTreeSet<TableId>, Instant)>,
+    /// The last commit was rejected because of another transaction's DDL.
+    lost_to_ddl: bool,
+    /// An Execute message has arrived since the last Sync.
     has_executed: bool,
     /// Set while exactly one statement has run since the last Sync.
     only_statement: Option<Box<RetryableStatement>>,
@@ -100,6 +104,25 @@ impl RetryState {
     pub fn take_conflict_key(&mut self) -> Option<Bytes> {
         let (key, at) = self.conflict.take()?;
         (at.elapsed() < RETRY_WINDOW).then_some(key)
+    }
+
+    pub fn note_ddl_locks(&mut self, ids: BTreeSet<TableId>) {
+        self.ddl_locks = Some((ids, Instant::now()));
+    }
+
+    /// The table locks of recently rejected DDL. The retry leases them before it reads anything.
+    pub fn take_ddl_locks(&mut self) -> Option<BTreeSet<TableId>> {
+        let (ids, rejected_at) = self.ddl_locks.take()?;
+        (rejected_at.elapsed() < DDL_RETRY_WINDOW).then_some(ids)
+    }
+
+    pub fn set_lost_to_ddl(&mut self, lost_to_ddl: bool) {
+        self.lost_to_ddl = lost_to_ddl;
+    }
+
+    /// The part of [`RETRY_BUDGET`] that a retry of the last commit uses.
+    pub fn take_cost(&mut self) -> u32 {
+        if std::mem::take(&mut self.lost_to_ddl) { 1 } else { DDL_RETRIES }
     }
 
     /// Records an Execute message. Returns whether it is the first since Sync.

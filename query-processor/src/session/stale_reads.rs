@@ -13,6 +13,7 @@
 //! Privileges are the newest that this node knows. A commit that changes them is acknowledged only after every reachable
 //! node has applied it, so these reads need not wait to learn of a REVOKE.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use planner::location_of;
@@ -25,13 +26,14 @@ use types::{Interval, SqlError, SqlResult, sqlstate};
 
 use crate::services::peers::Request;
 use crate::services::snapshots::Age;
-use crate::services::timestamp_of;
+use crate::services::{Services, timestamp_of};
 use crate::session::Session;
-use crate::session::block::BlockKind;
+use crate::session::block_state::BlockState;
+use crate::session::commit::finish_implicit;
 
 /// The evaluated argument of AS OF SYSTEM TIME.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Moment {
+enum AsOf {
     Relative(Interval),
     /// Microseconds since 2000-01-01 UTC.
     Instant(i64),
@@ -39,119 +41,118 @@ enum Moment {
     Nanos(u64),
 }
 
-impl Session {
-    /// Chooses the age of the block's snapshot, before a statement takes it.
-    pub async fn choose_age(&mut self, statement: &Statement) -> SqlResult<()> {
-        let asked = statement.as_of();
-        let allowed = self.cell.with_settings(|settings| settings.max_staleness_millis());
-        if asked.is_none() && allowed == 0 {
-            return Ok(());
-        }
-        if let Some(expression) = asked {
-            return self.begin_as_of(expression);
-        }
-        let only_reads = matches!(statement, Statement::Query(query) if only_reads(query));
-        let block = self.ensure_block();
-        if block.kind == BlockKind::Explicit {
-            return Ok(());
-        }
-        match (block.transaction.is_some(), block.age) {
-            (false, Age::Now) if only_reads => {
-                block.age = Age::AtMost(Duration::from_millis(allowed));
-                block.read_only = true;
-            }
-            // A write that follows a stale read in the same implicit block needs a transaction of
-            // its own.
-            (_, Age::AtMost(_)) if !only_reads => self.finish_implicit().await?,
-            _ => {}
-        }
-        Ok(())
+/// Chooses the age of the block's snapshot, before a statement takes it.
+pub async fn choose_age(session: &mut Session, statement: &Statement) -> SqlResult<()> {
+    let as_of = statement.as_of();
+    let max_staleness = session.cell.with_settings(|settings| settings.max_staleness_millis());
+    if as_of.is_none() && max_staleness == 0 {
+        return Ok(());
     }
+    if let Some(expression) = as_of {
+        return begin_as_of(session, expression);
+    }
+    let only_reads = matches!(statement, Statement::Query(query) if only_reads(query));
+    let block = session.ensure_block();
+    if block.is_explicit() {
+        return Ok(());
+    }
+    match (block.transaction().is_some(), block.age()) {
+        (false, Age::Now) if only_reads => {
+            block.set_age(Age::AtMost(Duration::from_millis(max_staleness)));
+            block.make_read_only();
+        }
+        // A write that follows a stale read in the same implicit block needs a transaction of
+        // its own.
+        (_, Age::AtMost(_)) if !only_reads => finish_implicit(session).await?,
+        _ => {}
+    }
+    Ok(())
+}
 
-    /// Whether the open transaction changes what other nodes use without a fresh snapshot: privileges or a sequence.
-    pub fn must_reach_all_nodes(&self) -> bool {
-        let block = self.block.as_ref().filter(|block| !block.sequences_changed.is_empty());
-        let Some(block) = block.filter(|_| self.services.node.others_commit()) else {
-            return false;
-        };
-        let Some(after) = &block.catalog else { return false };
-        let Ok(before) = self.services.latest_catalog(after.database) else {
-            return true;
-        };
-        block.sequences_changed.iter().any(|oid| {
-            before.differs_in_access(after, *oid)
-                || after
-                    .relation(*oid)
-                    .and(before.relation(*oid))
-                    .is_some_and(|one| one.sequence.is_some())
-        })
-    }
+/// Whether the open transaction changes privileges or a sequence, which other nodes use without
+/// taking a fresh snapshot.
+pub fn must_reach_all_nodes(services: &Services, block: &BlockState) -> bool {
+    let block = block.get().filter(|block| !block.changed_objects().is_empty());
+    let Some(block) = block.filter(|_| services.node.others_commit()) else {
+        return false;
+    };
+    let Some(after) = block.catalog() else { return false };
+    let Ok(before) = services.latest_catalog(after.database) else {
+        return true;
+    };
+    block.changed_objects().iter().any(|oid| {
+        before.differs_in_access(after, *oid)
+            || after
+                .relation(*oid)
+                .and(before.relation(*oid))
+                .is_some_and(|one| one.sequence.is_some())
+    })
+}
 
-    /// Waits until every reachable node has applied the session's last commit.
-    pub async fn reach_all_nodes(&mut self) {
-        // The transaction has committed, whatever the replies are.
-        let _ = self.services.ask_cluster(Request::CatchUp(self.state.last_commit)).await;
-    }
+/// Waits until every reachable node has applied the session's last commit.
+pub async fn reach_all_nodes(services: &Arc<Services>, block: &BlockState) {
+    // The transaction has committed, whatever the replies are.
+    let _ = services.ask_cluster(Request::CatchUp(block.last_commit())).await;
+}
 
-    fn begin_as_of(&mut self, expression: &Expr) -> SqlResult<()> {
-        let at = self.moment(expression)?;
-        let block = self.ensure_block();
-        if block.age == Age::At(at) {
-            return Ok(());
-        }
-        if block.kind == BlockKind::Explicit || block.transaction.is_some() {
-            return Err(SqlError::new(
-                sqlstate::ACTIVE_SQL_TRANSACTION,
-                "AS OF SYSTEM TIME must be the same for the whole transaction",
-            )
-            .hint("Begin the transaction with BEGIN AS OF SYSTEM TIME.")
-            .at(location_of(expression)));
-        }
-        block.age = Age::At(at);
-        block.read_only = true;
-        Ok(())
+fn begin_as_of(session: &mut Session, expression: &Expr) -> SqlResult<()> {
+    let at = as_of_timestamp(session, expression)?;
+    let block = session.ensure_block();
+    if block.age() == Age::At(at) {
+        return Ok(());
     }
+    if block.is_explicit() || block.transaction().is_some() {
+        return Err(SqlError::new(
+            sqlstate::ACTIVE_SQL_TRANSACTION,
+            "AS OF SYSTEM TIME must be the same for the whole transaction",
+        )
+        .hint("Begin the transaction with BEGIN AS OF SYSTEM TIME.")
+        .at(location_of(expression)));
+    }
+    block.set_age(Age::At(at));
+    block.make_read_only();
+    Ok(())
+}
 
-    /// `BEGIN AS OF SYSTEM TIME`, `SET TRANSACTION AS OF SYSTEM TIME`.
-    pub fn set_as_of(&mut self, expression: &Expr) -> SqlResult<()> {
-        let at = self.moment(expression)?;
-        let block = self.ensure_block();
-        if block.transaction.is_some() && block.age != Age::At(at) {
-            return Err(SqlError::new(
-                sqlstate::ACTIVE_SQL_TRANSACTION,
-                "SET TRANSACTION AS OF SYSTEM TIME must be called before any query",
-            ));
-        }
-        block.age = Age::At(at);
-        block.read_only = true;
-        Ok(())
+/// `BEGIN AS OF SYSTEM TIME`, `SET TRANSACTION AS OF SYSTEM TIME`.
+pub fn set_as_of(session: &mut Session, expression: &Expr) -> SqlResult<()> {
+    let at = as_of_timestamp(session, expression)?;
+    let block = session.ensure_block();
+    if block.transaction().is_some() && block.age() != Age::At(at) {
+        return Err(SqlError::new(
+            sqlstate::ACTIVE_SQL_TRANSACTION,
+            "SET TRANSACTION AS OF SYSTEM TIME must be called before any query",
+        ));
     }
+    block.set_age(Age::At(at));
+    block.make_read_only();
+    Ok(())
+}
 
-    /// Evaluates AS OF SYSTEM TIME to a timestamp. An interval is relative to the transaction's
-    /// start.
-    fn moment(&mut self, expression: &Expr) -> SqlResult<Timestamp> {
-        let started_at = self.ensure_block().started_at;
-        let formats = self.cell.with_settings(|settings| settings.formats().clone());
-        let input = InputContext { formats: &formats, now: started_at };
-        let ahead = u64::try_from(self.services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
-        let timestamp_of = |micros| timestamp_of(micros).plus_nanos(ahead);
-        let at = match evaluate(expression, &input)? {
-            Moment::Nanos(nanos) => Timestamp(nanos),
-            Moment::Instant(instant) => timestamp_of(instant),
-            Moment::Relative(interval) => timestamp_of(plus(started_at, &interval, &formats)?),
-        };
-        let now = self.services.clock.now().latest;
-        if at > now {
-            let ahead = Duration::from_nanos(at.nanos_since(now));
-            return Err(SqlError::new(
-                sqlstate::INVALID_PARAMETER_VALUE,
-                "AS OF SYSTEM TIME cannot be in the future",
-            )
-            .detail(format!("The time given is {ahead:.0?} ahead."))
-            .at(location_of(expression)));
-        }
-        Ok(at)
+/// Evaluates AS OF SYSTEM TIME to a timestamp. An interval is relative to the transaction's
+/// start.
+fn as_of_timestamp(session: &mut Session, expression: &Expr) -> SqlResult<Timestamp> {
+    let started_at = session.ensure_block().started_at();
+    let formats = session.cell.with_settings(|settings| settings.formats().clone());
+    let input = InputContext { formats: &formats, now: started_at };
+    let ahead = u64::try_from(session.services.clock.ahead_of_wall().as_nanos()).unwrap_or(0);
+    let timestamp_of = |micros| timestamp_of(micros).plus_nanos(ahead);
+    let at = match evaluate(expression, &input)? {
+        AsOf::Nanos(nanos) => Timestamp(nanos),
+        AsOf::Instant(instant) => timestamp_of(instant),
+        AsOf::Relative(interval) => timestamp_of(plus(started_at, &interval, &formats)?),
+    };
+    let now = session.services.clock.now().latest;
+    if at > now {
+        let ahead = Duration::from_nanos(at.nanos_since(now));
+        return Err(SqlError::new(
+            sqlstate::INVALID_PARAMETER_VALUE,
+            "AS OF SYSTEM TIME cannot be in the future",
+        )
+        .detail(format!("The time given is {ahead:.0?} ahead."))
+        .at(location_of(expression)));
     }
+    Ok(at)
 }
 
 /// Whether the query's text has no writes, row locks or INTO clause.
@@ -177,15 +178,15 @@ fn not_constant(expression: &Expr) -> SqlError {
 
 /// Evaluates the usual forms only, because there is no snapshot yet in which to look up functions
 /// and operators.
-fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
+fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<AsOf> {
     let located = |error: SqlError| error.at(location_of(expression));
     match expression {
         Expr::Literal(literal) => match &literal.value {
             LiteralValue::String(text) => from_text(text, input).map_err(located),
-            LiteralValue::Integer(nanos) => Ok(Moment::Nanos(u64::try_from(*nanos).unwrap_or(0))),
+            LiteralValue::Integer(nanos) => Ok(AsOf::Nanos(u64::try_from(*nanos).unwrap_or(0))),
             LiteralValue::Numeric(digits) => {
                 let nanos = digits.split('.').next().and_then(|whole| whole.parse().ok());
-                nanos.map(Moment::Nanos).ok_or_else(|| not_constant(expression))
+                nanos.map(AsOf::Nanos).ok_or_else(|| not_constant(expression))
             }
             _ => Err(not_constant(expression)),
         },
@@ -197,33 +198,33 @@ fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
             match cast.type_name.name() {
                 "interval" => {
                     let read = parse_interval(text, -1, input.formats.interval_format);
-                    read.map(Moment::Relative).map_err(located)
+                    read.map(AsOf::Relative).map_err(located)
                 }
                 "timestamptz" | "timestamp" => {
-                    parse_timestamptz(text, -1, input).map(Moment::Instant).map_err(located)
+                    parse_timestamptz(text, -1, input).map(AsOf::Instant).map_err(located)
                 }
                 _ => Err(not_constant(expression)),
             }
         }
         Expr::SqlValue { function: SqlValueFunction::CurrentTimestamp, .. } => {
-            Ok(Moment::Instant(input.now))
+            Ok(AsOf::Instant(input.now))
         }
         Expr::Function(call)
             if call.arguments.is_empty()
                 && matches!(call.name.name(), "now" | "transaction_timestamp") =>
         {
-            Ok(Moment::Instant(input.now))
+            Ok(AsOf::Instant(input.now))
         }
         Expr::Operator(operator) => {
             let Some(left) = &operator.left else { return Err(not_constant(expression)) };
             let (left, right) = (evaluate(left, input)?, evaluate(&operator.right, input)?);
             match (left, operator.name.as_str(), right) {
-                (Moment::Instant(at), "-", Moment::Relative(interval)) => {
+                (AsOf::Instant(at), "-", AsOf::Relative(interval)) => {
                     let back = types::datetime::interval_neg(&interval)?;
-                    plus(at, &back, input.formats).map(Moment::Instant).map_err(located)
+                    plus(at, &back, input.formats).map(AsOf::Instant).map_err(located)
                 }
-                (Moment::Instant(at), "+", Moment::Relative(interval)) => {
-                    plus(at, &interval, input.formats).map(Moment::Instant).map_err(located)
+                (AsOf::Instant(at), "+", AsOf::Relative(interval)) => {
+                    plus(at, &interval, input.formats).map(AsOf::Instant).map_err(located)
                 }
                 _ => Err(not_constant(expression)),
             }
@@ -233,17 +234,17 @@ fn evaluate(expression: &Expr, input: &InputContext<'_>) -> SqlResult<Moment> {
 }
 
 /// `-5s` is an interval, `1766092800000000000` is in nanoseconds, and anything else is a timestamp.
-fn from_text(text: &str, input: &InputContext<'_>) -> SqlResult<Moment> {
+fn from_text(text: &str, input: &InputContext<'_>) -> SqlResult<AsOf> {
     let text = text.trim();
     if let Ok(nanos) = text.parse::<u64>()
         && text.len() > 14
     {
-        return Ok(Moment::Nanos(nanos));
+        return Ok(AsOf::Nanos(nanos));
     }
     if text.starts_with(['-', '+']) {
-        return parse_interval(text, -1, input.formats.interval_format).map(Moment::Relative);
+        return parse_interval(text, -1, input.formats.interval_format).map(AsOf::Relative);
     }
-    parse_timestamptz(text, -1, input).map(Moment::Instant)
+    parse_timestamptz(text, -1, input).map(AsOf::Instant)
 }
 
 #[cfg(test)]
@@ -252,7 +253,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000;
 
-    fn given(text: &str) -> SqlResult<Moment> {
+    fn given(text: &str) -> SqlResult<AsOf> {
         let query = format!("SELECT 1 FROM t AS OF SYSTEM TIME {text}");
         let parsed = syntax::parse(&query).expect("parses");
         let formats = Formats::default();
@@ -263,11 +264,11 @@ mod tests {
     #[test]
     fn as_of_parses_intervals_timestamps_and_nanoseconds() {
         let back = |seconds: i64| Interval { months: 0, days: 0, microseconds: -seconds * SECOND };
-        assert_eq!(given("'-5s'").ok(), Some(Moment::Relative(back(5))));
-        assert_eq!(given("interval '-1 minute'").ok(), Some(Moment::Relative(back(60))));
-        assert_eq!(given("'2000-01-01 00:00:07+00'").ok(), Some(Moment::Instant(7 * SECOND)));
-        assert_eq!(given("now() - interval '3s'").ok(), Some(Moment::Instant(97 * SECOND)));
-        let nanos = Moment::Nanos(1_766_092_800_000_000_000);
+        assert_eq!(given("'-5s'").ok(), Some(AsOf::Relative(back(5))));
+        assert_eq!(given("interval '-1 minute'").ok(), Some(AsOf::Relative(back(60))));
+        assert_eq!(given("'2000-01-01 00:00:07+00'").ok(), Some(AsOf::Instant(7 * SECOND)));
+        assert_eq!(given("now() - interval '3s'").ok(), Some(AsOf::Instant(97 * SECOND)));
+        let nanos = AsOf::Nanos(1_766_092_800_000_000_000);
         assert_eq!(given("1766092800000000000").ok(), Some(nanos));
         assert_eq!(given("'1766092800000000000'").ok(), Some(nanos));
     }

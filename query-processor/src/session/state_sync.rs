@@ -40,19 +40,19 @@ impl StateReporter {
 
     fn cursor_updates(&mut self, portals: &Portals) -> Vec<(String, CursorUpdate)> {
         let mut updates = Vec::new();
-        for (name, portal, kept) in portals.held() {
-            let told = self.cursors.get(name).map(Weak::as_ptr);
-            let update = match told == Some(Arc::as_ptr(&portal.prepared)) {
+        for (name, portal, buffer) in portals.held() {
+            let reported = self.cursors.get(name).map(Weak::as_ptr);
+            let update = match reported == Some(Arc::as_ptr(&portal.prepared)) {
                 true => CursorUpdate::Position(portal.position),
-                false => CursorUpdate::Declared(Box::new(saved_cursor(portal, kept))),
+                false => CursorUpdate::Declared(Box::new(saved_cursor(portal, buffer))),
             };
             updates.push((name.to_owned(), update));
         }
-        self.cursors_told(portals);
+        self.mark_cursors_reported(portals);
         updates
     }
 
-    fn cursors_told(&mut self, portals: &Portals) {
+    fn mark_cursors_reported(&mut self, portals: &Portals) {
         self.cursors.clear();
         for (name, portal, _) in portals.held() {
             self.cursors.insert(name.to_owned(), Arc::downgrade(&portal.prepared));
@@ -60,62 +60,60 @@ impl StateReporter {
     }
 }
 
-impl Session {
-    /// Marks the restored state as reported, since it came from the node.
-    pub fn assume_state_reported(&mut self) {
-        self.prepared.told();
-        if let Some(reporter) = &mut self.reporter {
-            reporter.cursors_told(&self.portals);
-        }
+/// Marks the restored state as reported, since it came from the node.
+pub fn assume_state_reported(session: &mut Session) {
+    session.prepared.mark_reported();
+    if let Some(reporter) = &mut session.reporter {
+        reporter.mark_cursors_reported(&session.portals);
     }
+}
 
-    /// Whether the node knows all temporary tables, and so discards their rows itself. A query
-    /// processor process must leave that to the node, because it cannot distinguish a session that
-    /// ends from one that moves.
-    pub fn node_tracks_temporary_tables(&self) -> bool {
-        let is_current =
-            |reporter: &StateReporter| self.cell.temporary.since(reporter.temporary).1.is_none();
-        self.reporter.as_ref().is_some_and(is_current)
-    }
+/// Whether the node knows all temporary tables, and so discards their rows itself. A query
+/// processor process must leave that to the node, because it cannot distinguish a session that
+/// ends from one that moves.
+pub fn node_tracks_temporary_tables(session: &Session) -> bool {
+    let is_current =
+        |reporter: &StateReporter| session.cell.temporary.since(reporter.temporary).1.is_none();
+    session.reporter.as_ref().is_some_and(is_current)
+}
 
-    /// Queues a state update that goes to the node with the next output. Called when the session is
-    /// idle at a boundary.
-    pub fn report_state(&mut self) {
-        let Some(reporter) = &mut self.reporter else { return };
-        let taken = reporter.slot.received() - self.connection.unread() as u64;
-        if reporter.taken.replace(taken) == Some(taken) {
-            return;
-        }
-        let user = self.cell.current_user();
-        let settings = (self.cell.settings_epoch(), user.0);
-        let settings = (reporter.settings.replace(settings) != Some(settings)).then(|| {
-            self.cell.with_settings(|settings| ChangedSettings {
-                settings: settings.values().clone(),
-                reset_settings: self.state.reset_settings.clone(),
-                current_user: user.1.to_string(),
-                current_user_oid: user.0,
-            })
-        });
-        let (used, sequences) = self.cell.sequences_since(reporter.sequences);
-        reporter.sequences = used;
-        let (changes, temporary) = self.cell.temporary.since(reporter.temporary);
-        reporter.temporary = changes;
-        let cursors = reporter.cursor_updates(&self.portals);
-        reporter.slot.put(StateUpdate {
-            taken,
-            last_commit: self.state.last_commit,
-            // The channel fills this in.
-            commits: 0,
-            settings,
-            prepared: self.prepared.take_changed(),
-            sequences,
-            temporary,
-            cursors,
-            unnamed_cursors: self.portals.generated_names(),
-            random: self.cell.random_state(),
-            last_statement: self.live.last_statement(self.services.now()),
-        });
+/// Queues a state update that goes to the node with the next output. Called when the session is
+/// idle at a boundary.
+pub fn report_state(session: &mut Session) {
+    let Some(reporter) = &mut session.reporter else { return };
+    let taken = reporter.slot.received() - session.client.unread() as u64;
+    if reporter.taken.replace(taken) == Some(taken) {
+        return;
     }
+    let user = session.cell.current_user();
+    let settings = (session.cell.settings_epoch(), user.0);
+    let settings = (reporter.settings.replace(settings) != Some(settings)).then(|| {
+        session.cell.with_settings(|settings| ChangedSettings {
+            settings: settings.values().clone(),
+            reset_settings: session.initial_state.reset_settings.clone(),
+            current_user: user.1.to_string(),
+            current_user_oid: user.0,
+        })
+    });
+    let (used, sequences) = session.cell.sequences_since(reporter.sequences);
+    reporter.sequences = used;
+    let (changes, temporary) = session.cell.temporary.since(reporter.temporary);
+    reporter.temporary = changes;
+    let cursors = reporter.cursor_updates(&session.portals);
+    reporter.slot.put(StateUpdate {
+        taken,
+        last_commit: session.block.last_commit(),
+        // The channel fills this in.
+        commits: 0,
+        settings,
+        prepared: session.prepared.take_changed(),
+        sequences,
+        temporary,
+        cursors,
+        unnamed_cursors: session.portals.generated_names(),
+        random: session.cell.random_state(),
+        last_statement: session.live.last_statement(session.services.now()),
+    });
 }
 
 /// The changes of an idle session's state since its previous report.

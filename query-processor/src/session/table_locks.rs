@@ -15,10 +15,16 @@ use uuid::Uuid;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::Changes;
+use crate::execution::system_context::with_waiter;
 use crate::services::Services;
 use crate::services::commit::CommitFailure;
 use crate::session::Session;
-use crate::session::portal::PortalState;
+use crate::session::block_state::BlockState;
+use crate::session::function_state::FunctionState;
+use crate::session::locking::catch_up_statement;
+use crate::session::portal::Portals;
+use crate::session::retry::RetryState;
+use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
 use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
@@ -26,8 +32,7 @@ use crate::transaction::table_locks::{Lease, Leases, TableLock};
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// Leases are released in the background, so even NOWAIT allows time for that.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
-/// A transaction that begins this soon after refused DDL of its session counts as the retry.
-const RETRY_WINDOW: Duration = Duration::from_secs(10);
+
 const BARRIER_ATTEMPTS: usize = 10;
 
 /// Whether to wait if another transaction holds a lease.
@@ -46,26 +51,6 @@ pub enum Locked {
     Busy,
 }
 
-/// What a refused commit leaves for its retry.
-#[derive(Default)]
-pub struct LockRetry {
-    ids: Option<(BTreeSet<TableId>, Instant)>,
-    lost_to_ddl: bool,
-}
-
-impl LockRetry {
-    /// The locks of the refused DDL, to be leased before the retry reads anything.
-    pub fn take_ids(&mut self) -> Option<BTreeSet<TableId>> {
-        let (ids, refused_at) = self.ids.take()?;
-        (refused_at.elapsed() < RETRY_WINDOW).then_some(ids)
-    }
-
-    /// Whether the last commit was refused because of another transaction's DDL.
-    pub fn take_lost_to_ddl(&mut self) -> bool {
-        std::mem::take(&mut self.lost_to_ddl)
-    }
-}
-
 /// Sleeps between polls, and ends the wait on a cancel or a timeout.
 struct Poller<'a> {
     environment: &'a StatementEnvironment,
@@ -80,7 +65,7 @@ impl Poller<'_> {
 
     async fn sleep(&mut self) -> SqlResult<()> {
         self.environment.check_interrupts_now()?;
-        let timeout = self.environment.with_waiter(|waiter| Ok(waiter.timeout))?;
+        let timeout = with_waiter(self.environment, |waiter| Ok(waiter.timeout))?;
         if timeout.is_some_and(|timeout| self.began.elapsed() >= timeout) {
             return Err(errors::lock_timeout());
         }
@@ -93,134 +78,136 @@ impl Poller<'_> {
     }
 }
 
-impl Session {
-    /// Makes writers of the locked tables wait, and advances the snapshot past their last commit if possible.
-    pub async fn lease_tables(
-        &mut self,
-        environment: &StatementEnvironment,
-        locks: &[TableLock],
-        wait: Wait,
-    ) -> SqlResult<Locked> {
-        let ids = environment.transaction.tables.unleased(locks);
-        // A read-only transaction may be a historical read, and keeps its snapshot.
-        if ids.is_empty() || environment.read_only || environment.transaction.is_snapshot_fixed() {
-            return Ok(Locked::SameCatalog);
-        }
-        self.lease_ids(environment, ids, wait).await
+/// Makes writers of the locked tables wait, and advances the snapshot past their last commit if possible.
+pub async fn lease_tables(
+    session: &mut Session,
+    environment: &StatementEnvironment,
+    locks: &[TableLock],
+    wait: Wait,
+) -> SqlResult<Locked> {
+    let ids = environment.transaction.tables.unleased(locks);
+    // A read-only transaction may be a historical read, and keeps its snapshot.
+    if ids.is_empty()
+        || environment.modes.is_read_only()
+        || environment.transaction.is_snapshot_fixed()
+    {
+        return Ok(Locked::SameCatalog);
     }
+    lease_ids(session, environment, ids, wait).await
+}
 
-    /// As [`lease_tables`], for lock ids.
-    pub async fn lease_ids(
-        &mut self,
-        environment: &StatementEnvironment,
-        ids: BTreeSet<TableId>,
-        wait: Wait,
-    ) -> SqlResult<Locked> {
-        let (services, transaction) = (&environment.services, &environment.transaction);
-        let database = environment.catalog.database;
-        let lease = transaction.tables.lease().unwrap_or_else(|| {
-            let (session, deadline) = (Arc::clone(&self.live), environment.transaction_deadline);
-            Arc::new(Lease::new(services, database, Some(session), deadline))
-        });
-        let mut poller = Poller::new(environment);
-        loop {
-            let leases = Leases::read(services, database, services.storage.watermark())?;
-            let is_free = !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id));
-            if is_free && lease.try_add(services, &ids).await.map_err(errors::not_committed)? {
-                break;
-            }
-            if wait == Wait::No && poller.began.elapsed() >= RELEASE_TIME {
-                return Ok(Locked::Busy);
-            }
-            poller.sleep().await?;
+/// As [`lease_tables`], for lock ids.
+pub async fn lease_ids(
+    session: &mut Session,
+    environment: &StatementEnvironment,
+    ids: BTreeSet<TableId>,
+    wait: Wait,
+) -> SqlResult<Locked> {
+    let (services, transaction) = (&environment.services, &environment.transaction);
+    let database = environment.catalog.database;
+    let lease = transaction.tables.lease().unwrap_or_else(|| {
+        let (live, deadline) = (Arc::clone(&session.live), environment.interrupts.age_deadline());
+        Arc::new(Lease::new(services, database, Some(live), deadline))
+    });
+    let mut poller = Poller::new(environment);
+    loop {
+        let leases = Leases::read(services, database, services.storage.watermark())?;
+        let is_free = !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id));
+        if is_free && lease.try_add(services, &ids).await.map_err(errors::not_committed)? {
+            break;
         }
-        let restarts = self.can_restart(transaction);
-        let tau = match restarts || transaction.is_read_committed() {
-            true => barrier(services, &ids).await?,
-            false => validating_barrier(environment, &ids).await?,
-        };
-        transaction.tables.add_lease(lease, &ids, tau.is_some());
-        let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
-        services.wait_for_storage(tau).await?;
-        services.wait_until_past(tau).await;
-        transaction.locks.raise_horizon(tau);
-        if transaction.is_read_committed() {
-            transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
-            transaction.read_up_to(tau);
-            let replaced = self.catch_up_statement(environment, Changes::Rows).await?;
-            return Ok(replaced.map_or(Locked::SameCatalog, |_| Locked::NewCatalog));
+        if wait == Wait::No && poller.began.elapsed() >= RELEASE_TIME {
+            return Ok(Locked::Busy);
         }
-        let newer = restarts.then(|| services.catalog_of(database, tau)).transpose()?;
-        transaction.advance_snapshot(tau);
-        let Some(newer) = newer.filter(|newer| newer.version != environment.catalog.version) else {
-            return Ok(Locked::SameCatalog);
-        };
-        let catalog = self.cell.temporary.over(newer);
-        let block = self.ensure_block();
-        let saved = block.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
-        saved.for_each(|saved| *saved = Arc::clone(&catalog));
-        block.catalog = Some(catalog);
-        Ok(Locked::NewCatalog)
+        poller.sleep().await?;
     }
+    let restarts = can_restart(&session.block, &session.portals, &session.functions, transaction);
+    let tau = match restarts || transaction.is_read_committed() {
+        true => barrier(services, &ids).await?,
+        false => validating_barrier(environment, &ids).await?,
+    };
+    transaction.tables.add_lease(lease, &ids, tau.is_some());
+    let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
+    services.wait_for_storage(tau).await?;
+    services.wait_until_past(tau).await;
+    transaction.locks.raise_horizon(tau);
+    if transaction.is_read_committed() {
+        transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
+        transaction.read_up_to(tau);
+        let replaced = catch_up_statement(session, environment, Changes::Rows).await?;
+        return Ok(replaced.map_or(Locked::SameCatalog, |_| Locked::NewCatalog));
+    }
+    let newer = restarts.then(|| services.catalog_of(database, tau)).transpose()?;
+    transaction.advance_snapshot(tau);
+    let Some(newer) = newer.filter(|newer| newer.version != environment.catalog.version) else {
+        return Ok(Locked::SameCatalog);
+    };
+    let catalog = session.cell.temporary.over(newer);
+    session.ensure_block().replace_catalog(catalog);
+    Ok(Locked::NewCatalog)
+}
 
-    /// Whether nothing depends on the transaction's snapshot or catalog yet.
-    fn can_restart(&self, transaction: &Transaction) -> bool {
-        let mut portals = self.portals.iter();
-        transaction.has_only_read()
-            && transaction.tables.has_read_nothing()
-            && self.functions.role().is_none()
-            && self.block.as_ref().is_some_and(|block| !block.defines_temporary)
-            && !portals.any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
-    }
+/// Whether nothing depends on the transaction's snapshot or catalog yet.
+fn can_restart(
+    block: &BlockState,
+    portals: &Portals,
+    functions: &FunctionState,
+    transaction: &Transaction,
+) -> bool {
+    transaction.has_only_read()
+        && transaction.tables.has_read_nothing()
+        && functions.role().is_none()
+        && block.get().is_some_and(|block| !block.defines_temporary())
+        && !portals.has_running()
+}
 
-    /// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it leases its tables.
-    pub fn locking_ddl_needs_lease(&mut self, transaction: &Transaction) -> bool {
-        transaction.is_locking()
-            && (self.lock_retry.take_ids().is_some() || !transaction.is_read_committed())
-    }
+/// Whether DDL of a locking transaction is likely to be aborted by optimistic writers unless it leases its tables.
+pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction) -> bool {
+    transaction.is_locking()
+        && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
+}
 
-    /// Adds the table-level checks to a commit, and waits until no other transaction has leased its tables.
-    pub async fn order_against_ddl(
-        &mut self,
-        transaction: &Transaction,
-        request: &mut CommitRequest,
-    ) -> SqlResult<()> {
-        let catalog = self.current_catalog()?;
-        transaction.tables.add_checks(&catalog, request);
-        if request.schema.is_empty() || !must_wait(&self.services, &catalog, transaction, request)?
-        {
-            return Ok(());
-        }
-        metrics::counter!("quorate_table_lock_waits_total").increment(1);
-        // The lease's holder may be queued for the hot keys that this transaction holds.
-        transaction.locks.release_permits();
-        let environment = Box::pin(self.environment()).await?;
-        let mut poller = Poller::new(&environment);
-        while must_wait(&environment.services, &catalog, transaction, request)? {
-            Box::pin(poller.sleep()).await?;
-        }
-        Ok(())
+/// Adds the table-level checks to a commit, and waits until no other transaction has leased its tables.
+pub async fn order_against_ddl(
+    session: &mut Session,
+    transaction: &Transaction,
+    request: &mut CommitRequest,
+) -> SqlResult<()> {
+    let catalog = session.current_catalog()?;
+    transaction.tables.add_checks(&catalog, request);
+    if request.schema.is_empty() || !must_wait(&session.services, &catalog, transaction, request)? {
+        return Ok(());
     }
+    metrics::counter!("quorate_table_lock_waits_total").increment(1);
+    // The lease's holder may be queued for the hot keys that this transaction holds.
+    transaction.locks.release_permits();
+    let environment = Box::pin(statement_environment(session)).await?;
+    let mut poller = Poller::new(&environment);
+    while must_wait(&environment.services, &catalog, transaction, request)? {
+        Box::pin(poller.sleep()).await?;
+    }
+    Ok(())
+}
 
-    /// Prepares the retry of a refused commit, and adds advice to the error of DDL.
-    pub fn note_refusal(
-        &mut self,
-        transaction: &Transaction,
-        refusal: &Refusal,
-        error: SqlError,
-    ) -> SqlError {
-        let ids = transaction.tables.locked_ids();
-        let ran_ddl = self.block.as_ref().is_some_and(|block| !block.sequences_changed.is_empty());
-        self.lock_retry.lost_to_ddl = ids.is_empty() && matches!(refusal, Refusal::Schema { .. });
-        if ids.is_empty() || !ran_ddl || error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
-            return error;
-        }
-        self.lock_retry.ids = Some((ids, Instant::now()));
-        error.hint(
-            "The transaction was rolled back. Retry it in this session, or begin it with LOCK TABLE, \
-             so that writers wait for it.",
-        )
+/// Prepares the retry of a refused commit, and adds advice to the error of DDL.
+pub fn note_refusal(
+    block: &BlockState,
+    retry: &mut RetryState,
+    transaction: &Transaction,
+    refusal: &Refusal,
+    error: SqlError,
+) -> SqlError {
+    let ids = transaction.tables.locked_ids();
+    let ran_ddl = block.get().is_some_and(|block| !block.changed_objects().is_empty());
+    retry.set_lost_to_ddl(ids.is_empty() && matches!(refusal, Refusal::Schema { .. }));
+    if ids.is_empty() || !ran_ddl || error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
+        return error;
     }
+    retry.note_ddl_locks(ids);
+    error.hint(
+        "The transaction was rolled back. Retry it in this session, or begin it with LOCK TABLE, \
+         so that writers wait for it.",
+    )
 }
 
 /// Whether another transaction has leased a table of the commit, or an online rewrite is about to replace one.
@@ -305,7 +292,7 @@ fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Co
     let [own_descriptors, _] = own_rows(environment.catalog.database);
     let rows = scanned.into_iter().map(|table| prefix(table, PRIMARY_INDEX).to_vec());
     for start in rows.chain([cluster_descriptors(), own_descriptors]) {
-        let end = prefix_end(&start).expect("not the last key");
+        let end = prefix_end(&start).expect("the prefix is not all 0xFF");
         request.ranges.push(RangeCheck { start: start.into(), end: end.into() });
     }
     request

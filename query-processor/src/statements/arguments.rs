@@ -9,7 +9,10 @@ use crate::errors::{guarded, unsupported};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{Prepared, is_planned};
 use crate::session::Session;
-use crate::statements::{Answer, parse_one};
+use crate::session::snapshot::statement_environment;
+use crate::statements::ddl::run_ddl;
+use crate::statements::prepare::bind_execute;
+use crate::statements::{UtilityResult, parse_one};
 
 /// The values of `$1`, `$2` and so on, with their types.
 #[derive(Default)]
@@ -76,35 +79,33 @@ pub(super) fn inner_query(statement: &Statement) -> Option<Statement> {
     }
 }
 
-impl Session {
-    /// CREATE TABLE AS with bound parameters or with EXECUTE.
-    pub(super) async fn create_table_with_arguments(
-        &mut self,
-        create: &ast::CreateTableAs,
-        arguments: Arguments,
-    ) -> SqlResult<Answer> {
-        if create.materialized_view {
-            return Err(unsupported("a materialized view with bound parameters"));
-        }
-        let (query, arguments) = match &*create.source {
-            Statement::Execute(execute) => {
-                let (prepared, values) = self.bind_execute(execute).await?;
-                (prepared.statement.as_deref().cloned(), Arguments::new(&prepared, values))
-            }
-            query => (Some(query.clone()), arguments),
-        };
-        let Some(query @ Statement::Query(_)) = query else {
-            return Err(SqlError::new(
-                sqlstate::WRONG_OBJECT_TYPE,
-                "prepared statement is not a SELECT",
-            ));
-        };
-        let environment = self.environment().await?;
-        let source = Box::new(guarded(|| arguments.inline(&query, &environment))?);
-        Box::pin(self.define(&Statement::CreateTableAs(Box::new(ast::CreateTableAs {
-            source,
-            ..create.clone()
-        }))))
-        .await
+/// CREATE TABLE AS with bound parameters or with EXECUTE.
+pub(super) async fn create_table_with_arguments(
+    session: &mut Session,
+    create: &ast::CreateTableAs,
+    arguments: Arguments,
+) -> SqlResult<UtilityResult> {
+    if create.materialized_view {
+        return Err(unsupported("a materialized view with bound parameters"));
     }
+    let (query, arguments) = match &*create.source {
+        Statement::Execute(execute) => {
+            let (prepared, values) = bind_execute(session, execute).await?;
+            (prepared.statement.as_deref().cloned(), Arguments::new(&prepared, values))
+        }
+        query => (Some(query.clone()), arguments),
+    };
+    let Some(query @ Statement::Query(_)) = query else {
+        return Err(SqlError::new(
+            sqlstate::WRONG_OBJECT_TYPE,
+            "prepared statement is not a SELECT",
+        ));
+    };
+    let environment = statement_environment(session).await?;
+    let source = Box::new(guarded(|| arguments.inline(&query, &environment))?);
+    Box::pin(run_ddl(
+        session,
+        &Statement::CreateTableAs(Box::new(ast::CreateTableAs { source, ..create.clone() })),
+    ))
+    .await
 }

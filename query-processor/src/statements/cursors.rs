@@ -15,283 +15,272 @@ use syntax::ast::{self, LockStrength, Statement};
 use types::{Row, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::errors::{self, guarded, no_cursor};
-use crate::execution::current_of::{CursorPosition, shown, with_keys};
+use crate::execution::current_of::{CursorPosition, visible_columns, with_keys};
 use crate::execution::prepared::{BATCH_ROWS, Prepared, is_planned};
+use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
-use crate::session::portal::{CursorRows, Portal, PortalState};
+use crate::session::execute::{next_batch, start_plan, start_planned};
+use crate::session::portal::{CursorRows, Portal, PortalState, Portals};
+use crate::session::snapshot::statement_environment;
 use crate::statements::arguments::Arguments;
-use crate::statements::{Answer, tag};
+use crate::statements::{UtilityResult, tag};
 
 /// A cursor without SCROLL evicts the rows that it has passed when they exceed this size.
 const WINDOW_BYTES: usize = 4 << 20;
 
-impl Session {
-    pub async fn declare(
-        &mut self,
-        declare: &ast::DeclareCursor,
-        text: &Arc<str>,
-        arguments: Arguments,
-    ) -> SqlResult<Answer> {
-        if !declare.hold && !self.in_transaction_block() {
-            self.require_block("DECLARE CURSOR")?;
-        }
-        check_read_only(declare)?;
-        if self.portals.contains(&declare.name) {
-            return Err(SqlError::new(
-                sqlstate::DUPLICATE_CURSOR,
-                format!("cursor \"{}\" already exists", declare.name),
-            ));
-        }
-        let mut environment = self.environment().await?;
-        if let Some(environment) = Arc::get_mut(&mut environment) {
-            // Functions of the query would inherit the timeout of this statement.
-            environment.deadline = None;
-        }
-        environment.freeze();
-        let options = planner::PlanOptions {
-            parameter_types: &arguments.types,
-            ..planner::PlanOptions::default()
-        };
-        let keyed = with_keys(&declare.query, &environment, |statement| {
-            planner::plan_statement(statement, &*environment, &options).is_ok()
-        });
-        let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
-        let mut prepared =
-            arguments.prepare(text, Statement::Query(Box::new(query)), self.services.now());
-        // A fast-start plan would lock rows one at a time.
-        prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
-        let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
-        if plan.ctes.iter().any(|cte| cte.modifies) {
-            let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
-        }
-        let formats = vec![i16::from(declare.binary)];
-        let running =
-            self.start_plan(&prepared, environment, plan, arguments.values, &formats).await?;
-        prepared.columns = Some(Arc::clone(&running.columns));
-        let kept = CursorRows {
-            scrolls: declare.scroll.unwrap_or(declare.query.locking.is_empty()),
-            hold: declare.hold,
-            is_window: !declare.hold && declare.scroll != Some(true),
-            snapshot: running.environment.snapshot(),
+pub async fn declare_cursor(
+    session: &mut Session,
+    declare: &ast::DeclareCursor,
+    text: &Arc<str>,
+    arguments: Arguments,
+) -> SqlResult<UtilityResult> {
+    if !declare.hold && !session.in_transaction_block() {
+        session.block.require_explicit("DECLARE CURSOR")?;
+    }
+    check_read_only(declare)?;
+    if session.portals.contains(&declare.name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_CURSOR,
+            format!("cursor \"{}\" already exists", declare.name),
+        ));
+    }
+    let mut environment = statement_environment(session).await?;
+    if let Some(environment) = Arc::get_mut(&mut environment) {
+        // Functions of the query would inherit the timeout of this statement.
+        environment.interrupts.set_statement_timeout(None);
+    }
+    environment.freeze();
+    let options = planner::PlanOptions {
+        parameter_types: &arguments.types,
+        ..planner::PlanOptions::default()
+    };
+    let keyed = with_keys(&declare.query, &environment, |statement| {
+        planner::plan_statement(statement, &*environment, &options).is_ok()
+    });
+    let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
+    let mut prepared =
+        arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
+    // A fast-start plan would lock rows one at a time.
+    prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
+    let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
+    if plan.ctes.iter().any(|cte| cte.modifies) {
+        let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    let formats = vec![i16::from(declare.binary)];
+    let running =
+        start_plan(session, &prepared, environment, plan, arguments.values, &formats).await?;
+    prepared.columns = Some(Arc::clone(&running.columns));
+    let buffer = CursorRows {
+        scrolls: declare.scroll.unwrap_or(declare.query.locking.is_empty()),
+        hold: declare.hold,
+        is_window: !declare.hold && declare.scroll != Some(true),
+        snapshot: running.environment.snapshot(),
+        ..CursorRows::default()
+    };
+    let mut portal = Box::new(Portal {
+        prepared: Arc::new(prepared),
+        parameters: Vec::new(),
+        formats,
+        state: PortalState::Running(running),
+        created_at: session.services.now(),
+        is_cursor: true,
+        position: 0,
+        buffer: Some(buffer),
+        tables,
+        savepoint_depth: session.block.savepoint_depth(),
+    });
+    if declare.hold {
+        read_rows(session, &mut portal, 1, i64::MAX).await?;
+    }
+    session.cell.set_cursor_position(&declare.name, Some(CursorPosition::before(&portal.tables)));
+    session.portals.insert(declare.name.clone(), portal);
+    tag("DECLARE CURSOR")
+}
+
+pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResult<UtilityResult> {
+    let mut portal =
+        session.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
+    if !portal.is_cursor {
+        // Execute messages also advance this portal without buffering rows, so the buffer
+        // starts empty.
+        portal.buffer = Some(CursorRows {
+            is_window: true,
+            evicted: portal.position as i64,
             ..CursorRows::default()
+        });
+    }
+    let answer = fetch_from(session, &mut portal, fetch).await;
+    session.portals.insert(fetch.cursor.clone(), portal);
+    answer
+}
+
+async fn fetch_from(
+    session: &mut Session,
+    portal: &mut Portal,
+    fetch: &ast::Fetch,
+) -> SqlResult<UtilityResult> {
+    if matches!(portal.state, PortalState::Failed) {
+        return Err(errors::failed_portal(&fetch.cursor));
+    }
+    let from = portal.position as i64;
+    let (first, last) = needed_rows(fetch.direction, from);
+    let buffer = portal.buffer.as_ref().expect("a cursor has rows");
+    let stays_off_rows = first == from && !(1..=buffer.count()).contains(&from);
+    if first <= from && !stays_off_rows && (!buffer.scrolls || buffer.evicted >= first.max(1)) {
+        return Err(forward_only());
+    }
+    let skips = fetch.is_move && first > from;
+    read_rows(session, portal, if skips { last } else { first }, last).await?;
+
+    let buffer = portal.buffer.as_ref().expect("a cursor has rows");
+    let row =
+        |number: i64| buffer.rows.get(usize::try_from(number - 1 - buffer.evicted).ok()?).cloned();
+    let (numbers, to) = walk(fetch.direction, from, buffer.count());
+    portal.position = to as u64;
+    let position =
+        CursorPosition::at(row(to).as_ref(), &portal.tables, buffer.snapshot, buffer.committed);
+    session.cell.set_cursor_position(&fetch.cursor, Some(position));
+    if fetch.is_move {
+        return Ok(UtilityResult::Tag(format!("MOVE {}", numbers.count())));
+    }
+    let columns: Arc<[OutputColumn]> =
+        visible_columns(portal.prepared.columns.as_deref().unwrap_or_default(), &portal.tables)
+            .into();
+    let mut rows: VecDeque<Row> =
+        numbers.map(row).collect::<Option<_>>().ok_or_else(forward_only)?;
+    rows.iter_mut().for_each(|row| row.truncate(columns.len()));
+    Ok(UtilityResult::Rows { columns, tag: format!("FETCH {}", rows.len()), rows, counts: false })
+}
+
+/// Runs the cursor's query up to row `last`. Rows before `first` may be evicted.
+async fn read_rows(
+    session: &mut Session,
+    portal: &mut Portal,
+    first: i64,
+    last: i64,
+) -> SqlResult<()> {
+    let budget = session.services.config.query_memory;
+    let buffer = portal.buffer.as_mut().expect("a cursor has rows");
+    while buffer.count() < last {
+        let running = match std::mem::replace(&mut portal.state, PortalState::Failed) {
+            PortalState::Ready if portal.prepared.statement.as_deref().is_some_and(is_planned) => {
+                let parameters = std::mem::take(&mut portal.parameters);
+                let running =
+                    start_planned(session, &portal.prepared, parameters, &portal.formats).await?;
+                running.environment.freeze();
+                running
+            }
+            PortalState::Ready => {
+                return Err(errors::unsupported("FETCH from the portal of a utility statement"));
+            }
+            PortalState::Running(running) => running,
+            ended @ (PortalState::Finished | PortalState::Failed) => {
+                portal.state = ended;
+                break;
+            }
         };
-        let mut portal = Box::new(Portal {
-            prepared: Arc::new(prepared),
-            parameters: Vec::new(),
-            formats,
-            state: PortalState::Running(running),
-            created_at: self.services.now(),
-            is_cursor: true,
-            position: 0,
-            kept: Some(kept),
-            tables,
-            savepoint_depth: self.savepoint_depth(),
-        });
-        if declare.hold {
-            self.read_rows(&mut portal, 1, i64::MAX).await?;
-        }
-        self.cell.set_cursor_position(&declare.name, Some(CursorPosition::before(&portal.tables)));
-        self.portals.insert(declare.name.clone(), portal);
-        tag("DECLARE CURSOR")
-    }
-
-    pub async fn fetch(&mut self, fetch: &ast::Fetch) -> SqlResult<Answer> {
-        let mut portal =
-            self.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
-        if !portal.is_cursor {
-            // Execute messages also advance this portal without buffering rows, so the buffer
-            // starts empty.
-            portal.kept = Some(CursorRows {
-                is_window: true,
-                evicted: portal.position as i64,
-                ..CursorRows::default()
-            });
-        }
-        let answer = self.fetch_from(&mut portal, fetch).await;
-        self.portals.insert(fetch.cursor.clone(), portal);
-        answer
-    }
-
-    async fn fetch_from(&mut self, portal: &mut Portal, fetch: &ast::Fetch) -> SqlResult<Answer> {
-        if matches!(portal.state, PortalState::Failed) {
-            return Err(errors::failed_portal(&fetch.cursor));
-        }
-        let from = portal.position as i64;
-        let (first, last) = needed_rows(fetch.direction, from);
-        let kept = portal.kept.as_ref().expect("a cursor has rows");
-        let stays_off_rows = first == from && !(1..=kept.count()).contains(&from);
-        if first <= from && !stays_off_rows && (!kept.scrolls || kept.evicted >= first.max(1)) {
-            return Err(forward_only());
-        }
-        let skips = fetch.is_move && first > from;
-        self.read_rows(portal, if skips { last } else { first }, last).await?;
-
-        let kept = portal.kept.as_ref().expect("a cursor has rows");
-        let row =
-            |place: i64| kept.rows.get(usize::try_from(place - 1 - kept.evicted).ok()?).cloned();
-        let (places, to) = walk(fetch.direction, from, kept.count());
-        portal.position = to as u64;
-        let position =
-            CursorPosition::at(row(to).as_ref(), &portal.tables, kept.snapshot, kept.committed);
-        self.cell.set_cursor_position(&fetch.cursor, Some(position));
-        if fetch.is_move {
-            return Ok(Answer::Tag(format!("MOVE {}", places.count())));
-        }
-        let columns: Arc<[OutputColumn]> =
-            shown(portal.prepared.columns.as_deref().unwrap_or_default(), &portal.tables).into();
-        let mut rows: VecDeque<Row> =
-            places.map(row).collect::<Option<_>>().ok_or_else(forward_only)?;
-        rows.iter_mut().for_each(|row| row.truncate(columns.len()));
-        Ok(Answer::Rows { columns, tag: format!("FETCH {}", rows.len()), rows, counts: false })
-    }
-
-    /// Runs the cursor's query up to row `last`. Rows before `first` may be evicted.
-    async fn read_rows(&mut self, portal: &mut Portal, first: i64, last: i64) -> SqlResult<()> {
-        let budget = self.services.config.query_memory;
-        let kept = portal.kept.as_mut().expect("a cursor has rows");
-        while kept.count() < last {
-            let running = match std::mem::replace(&mut portal.state, PortalState::Failed) {
-                PortalState::Ready
-                    if portal.prepared.statement.as_deref().is_some_and(is_planned) =>
-                {
-                    let parameters = std::mem::take(&mut portal.parameters);
-                    let running =
-                        self.start_planned(&portal.prepared, parameters, &portal.formats).await?;
-                    running.environment.freeze();
-                    running
-                }
-                PortalState::Ready => {
-                    return Err(errors::unsupported(
-                        "FETCH from the portal of a utility statement",
-                    ));
-                }
-                PortalState::Running(running) => running,
-                ended @ (PortalState::Finished | PortalState::Failed) => {
-                    portal.state = ended;
-                    break;
-                }
-            };
-            let limit = (last - kept.count()).min(BATCH_ROWS.get() as i64) as usize;
-            let (running, step) = self.step(running, limit, kept.count() as u64).await?;
-            kept.bytes += step.rows.iter().map(row_bytes).sum::<usize>();
-            kept.rows.extend(step.rows);
-            if kept.is_window && kept.bytes > WINDOW_BYTES {
-                kept.evict_before(first);
-            } else if !kept.is_window && kept.bytes > budget {
-                return Err(out_of_memory(budget));
-            }
-            portal.state = match step.tag {
-                Some(_) => PortalState::Finished,
-                None => PortalState::Running(running),
-            };
-        }
-        Ok(())
-    }
-
-    /// After ROLLBACK TO: closes the portals that were created since the savepoint.
-    pub(super) fn close_portals_of_savepoint(&mut self) {
-        let (depth, cell) = (self.savepoint_depth(), &self.cell);
-        self.portals.retain(|name, portal| {
-            if portal.savepoint_depth >= depth {
-                cell.set_cursor_position(name, None);
-            }
-            portal.savepoint_depth < depth
-        });
-    }
-
-    /// After RELEASE: the enclosing savepoint takes over the portals.
-    pub(super) fn release_portals_of_savepoint(&mut self) {
-        let depth = self.savepoint_depth();
-        self.portals.retain(|_, portal| {
-            portal.savepoint_depth = portal.savepoint_depth.min(depth);
-            true
-        });
-    }
-
-    /// Opens a function's cursor over rows read at `snapshot`. The only column of the reply is
-    /// named after the cursor.
-    pub fn open_inner(&mut self, opened: NewCursor, snapshot: Timestamp) -> SqlResult<Rows> {
-        let name = opened.name.unwrap_or_else(|| self.portals.generate_name());
-        if self.portals.contains(&name) {
-            return Err(SqlError::new(
-                sqlstate::DUPLICATE_CURSOR,
-                format!("cursor \"{name}\" already in use"),
-            ));
-        }
-        let bytes = opened.rows.rows.iter().map(row_bytes).sum::<usize>();
-        let budget = self.services.config.query_memory;
-        if bytes > budget {
+        let limit = (last - buffer.count()).min(BATCH_ROWS.get() as i64) as usize;
+        let (running, step) = next_batch(session, running, limit, buffer.count() as u64).await?;
+        buffer.bytes += step.rows.iter().map(row_bytes).sum::<usize>();
+        buffer.rows.extend(step.rows);
+        if buffer.is_window && buffer.bytes > WINDOW_BYTES {
+            buffer.evict_before(first);
+        } else if !buffer.is_window && buffer.bytes > budget {
             return Err(out_of_memory(budget));
         }
-        let column = |(name, ty)| OutputColumn { name, ty, table: 0, attribute: 0 };
-        let columns: Arc<[OutputColumn]> = opened.rows.columns.into_iter().map(column).collect();
-        let now = self.services.now();
-        let text = Arc::from(opened.query.as_str());
-        let mut prepared = Prepared::new(text, None, Vec::new(), true, now);
-        prepared.columns = Some(columns);
-        let kept = CursorRows {
-            rows: opened.rows.rows,
-            bytes,
-            scrolls: opened.scrolls,
-            snapshot,
-            ..CursorRows::default()
+        portal.state = match step.tag {
+            Some(_) => PortalState::Finished,
+            None => PortalState::Running(running),
         };
-        let portal = Box::new(Portal {
-            prepared: Arc::new(prepared),
-            parameters: Vec::new(),
-            formats: vec![0],
-            state: PortalState::Finished,
-            created_at: now,
-            is_cursor: true,
-            position: 0,
-            kept: Some(kept),
-            tables: opened.tables,
-            savepoint_depth: self.savepoint_depth(),
-        });
-        self.cell.set_cursor_position(&name, Some(CursorPosition::before(&portal.tables)));
-        self.portals.insert(name.clone(), portal);
-        let columns = vec![(name, SqlType::new(types::oid::REFCURSOR))];
-        Ok(Rows { columns, ..Rows::default() })
     }
+    Ok(())
+}
 
-    /// Runs a function's FETCH or MOVE on any cursor of the session.
-    pub async fn fetch_inner(
-        &mut self,
-        cursor: String,
-        direction: ast::FetchDirection,
-        is_move: bool,
-    ) -> SqlResult<Rows> {
-        let fetch = ast::Fetch { is_move: false, cursor, direction, location: 0 };
-        let Answer::Rows { columns, rows, .. } = self.fetch(&fetch).await? else {
-            return Ok(Rows::default());
-        };
-        let columns = columns.iter().map(|column| (column.name.clone(), column.ty)).collect();
-        let count = rows.len() as u64;
-        let rows = if is_move { Vec::new() } else { rows.into() };
-        Ok(Rows { columns, rows, count })
+/// Opens a function's cursor over rows read at `snapshot`. The only column of the reply is
+/// named after the cursor.
+pub fn open_for_function(
+    session: &mut Session,
+    opened: NewCursor,
+    snapshot: Timestamp,
+) -> SqlResult<Rows> {
+    let name = opened.name.unwrap_or_else(|| session.portals.generate_name());
+    if session.portals.contains(&name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_CURSOR,
+            format!("cursor \"{name}\" already in use"),
+        ));
     }
+    let bytes = opened.rows.rows.iter().map(row_bytes).sum::<usize>();
+    let budget = session.services.config.query_memory;
+    if bytes > budget {
+        return Err(out_of_memory(budget));
+    }
+    let column = |(name, ty)| OutputColumn { name, ty, table: 0, attribute: 0 };
+    let columns: Arc<[OutputColumn]> = opened.rows.columns.into_iter().map(column).collect();
+    let now = session.services.now();
+    let text = Arc::from(opened.query.as_str());
+    let mut prepared = Prepared::new(text, None, Vec::new(), true, now);
+    prepared.columns = Some(columns);
+    let buffer = CursorRows {
+        rows: opened.rows.rows,
+        bytes,
+        scrolls: opened.scrolls,
+        snapshot,
+        ..CursorRows::default()
+    };
+    let portal = Box::new(Portal {
+        prepared: Arc::new(prepared),
+        parameters: Vec::new(),
+        formats: vec![0],
+        state: PortalState::Finished,
+        created_at: now,
+        is_cursor: true,
+        position: 0,
+        buffer: Some(buffer),
+        tables: opened.tables,
+        savepoint_depth: session.block.savepoint_depth(),
+    });
+    session.cell.set_cursor_position(&name, Some(CursorPosition::before(&portal.tables)));
+    session.portals.insert(name.clone(), portal);
+    let columns = vec![(name, SqlType::new(types::oid::REFCURSOR))];
+    Ok(Rows { columns, ..Rows::default() })
+}
 
-    pub fn close_cursor(&mut self, name: Option<&str>) -> SqlResult<Answer> {
-        match name {
-            None => {
-                let cell = &self.cell;
-                self.portals.retain(|name, portal| {
-                    if portal.is_cursor {
-                        cell.set_cursor_position(name, None);
-                    }
-                    !portal.is_cursor
-                });
-                tag("CLOSE CURSOR ALL")
-            }
-            Some(name) => match self.portals.remove(name) {
-                Some(_) => {
-                    self.cell.set_cursor_position(name, None);
-                    tag("CLOSE CURSOR")
-                }
-                None => Err(no_cursor(name)),
-            },
+/// Runs a function's FETCH or MOVE on any cursor of the session.
+pub async fn fetch_for_function(
+    session: &mut Session,
+    cursor: String,
+    direction: ast::FetchDirection,
+    is_move: bool,
+) -> SqlResult<Rows> {
+    let fetch = ast::Fetch { is_move: false, cursor, direction, location: 0 };
+    let UtilityResult::Rows { columns, rows, .. } = fetch_cursor(session, &fetch).await? else {
+        return Ok(Rows::default());
+    };
+    let columns = columns.iter().map(|column| (column.name.clone(), column.ty)).collect();
+    let count = rows.len() as u64;
+    let rows = if is_move { Vec::new() } else { rows.into() };
+    Ok(Rows { columns, rows, count })
+}
+
+pub fn close_cursor(
+    cell: &SessionCell,
+    portals: &mut Portals,
+    name: Option<&str>,
+) -> SqlResult<UtilityResult> {
+    match name {
+        None => {
+            portals.close_cursors(cell);
+            tag("CLOSE CURSOR ALL")
         }
+        Some(name) => match portals.remove(name) {
+            Some(_) => {
+                cell.set_cursor_position(name, None);
+                tag("CLOSE CURSOR")
+            }
+            None => Err(no_cursor(name)),
+        },
     }
 }
 
@@ -345,9 +334,9 @@ fn walk(
     count: i64,
 ) -> (Box<dyn Iterator<Item = i64>>, i64) {
     let end = count + 1;
-    let one = |place: i64| -> (Box<dyn Iterator<Item = i64>>, i64) {
-        let place = place.clamp(0, end);
-        (Box::new((place..=place).filter(move |place| (1..end).contains(place))), place)
+    let one = |number: i64| -> (Box<dyn Iterator<Item = i64>>, i64) {
+        let number = number.clamp(0, end);
+        (Box::new((number..=number).filter(move |number| (1..end).contains(number))), number)
     };
     match direction {
         ast::FetchDirection::Forward(0)
@@ -406,9 +395,9 @@ mod tests {
             (0, Forward(i64::MIN), &[], 0),
         ];
         for (from, step, rows, to) in cases {
-            let (places, position) = walk(*step, *from, 3);
+            let (numbers, position) = walk(*step, *from, 3);
             assert_eq!(
-                (places.collect::<Vec<_>>(), position),
+                (numbers.collect::<Vec<_>>(), position),
                 (rows.to_vec(), *to),
                 "{from} {step:?}"
             );

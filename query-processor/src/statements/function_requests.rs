@@ -9,101 +9,109 @@ use procedures::Rows;
 use syntax::ast::{Statement, Transaction as Control};
 use types::{Oid, SqlResult};
 
-use crate::execution::routines::session_requests::{Changed, Operation, Request};
+use crate::execution::routines::session_requests::{FunctionChange, Operation, Request};
 use crate::session::Session;
-use crate::statements::Answer;
+use crate::session::commit::restart_block;
+use crate::session::snapshot::{catch_up_with_locks, statement_environment};
+use crate::statements::cursors::{close_cursor, fetch_for_function, open_for_function};
+use crate::statements::{UtilityResult, run_utility};
 
-impl Session {
-    /// Serves one request of a function that the connection task is waiting for.
-    pub fn serve(&mut self, request: Request) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(async move {
-            let Request { operation, reply } = request;
-            self.functions.enter();
-            let answered = match operation {
-                Operation::CatchUp => self.catch_up_inner().await.map(|()| Rows::default()),
-                Operation::FollowAccess => self.publish_change().await.map(|()| Rows::default()),
-                Operation::Run { statement, text, role } => {
-                    self.run_inner(&statement, &text, role).await
-                }
-                Operation::Restore { catalog, drops } => {
-                    self.restore(catalog, drops).await.map(|()| Rows::default())
-                }
-                Operation::Open(cursor, snapshot) => self.open_inner(cursor, snapshot),
-                Operation::Fetch { cursor, direction, is_move } => {
-                    self.fetch_inner(cursor, direction, is_move).await
-                }
-                Operation::Close { cursor } => {
-                    self.close_cursor(Some(&cursor)).map(|_| Rows::default())
-                }
-            };
-            self.functions.leave();
-            // The send fails only if the function was cancelled.
-            let _ = reply.send(answered);
-        })
-    }
-
-    async fn run_inner(
-        &mut self,
-        statement: &Statement,
-        text: &Arc<str>,
-        role: (Oid, Arc<str>),
-    ) -> SqlResult<Rows> {
-        let mut rows = Rows::default();
-        let result = match statement {
-            Statement::Transaction(Control::Commit { .. }) => self.end_inner(true).await,
-            Statement::Transaction(Control::Rollback { .. }) => self.end_inner(false).await,
-            other => {
-                let before = self.functions.replace_role(Some(role));
-
-                let answered = self.utility(other, text).await;
-                self.functions.replace_role(before);
-                answered.map(|answer| rows = rows_of(answer))
+/// Serves one request of a function that the connection task is waiting for.
+pub fn serve_function_request(
+    session: &mut Session,
+    request: Request,
+) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    Box::pin(async move {
+        let Request { operation, reply } = request;
+        session.functions.enter();
+        let result = match operation {
+            Operation::CatchUp => catch_up_for_function(session).await.map(|()| Rows::default()),
+            Operation::FollowAccess => publish_change(session).await.map(|()| Rows::default()),
+            Operation::Run { statement, text, role } => {
+                run_for_function(session, &statement, &text, role).await
+            }
+            Operation::Restore { catalog, drops } => {
+                undo_function_ddl(session, catalog, drops).await.map(|()| Rows::default())
+            }
+            Operation::Open(cursor, snapshot) => open_for_function(session, cursor, snapshot),
+            Operation::Fetch { cursor, direction, is_move } => {
+                fetch_for_function(session, cursor, direction, is_move).await
+            }
+            Operation::Close { cursor } => {
+                close_cursor(&session.cell, &mut session.portals, Some(&cursor))
+                    .map(|_| Rows::default())
             }
         };
-        if result.is_ok() {
-            self.publish_change().await?;
-        }
-        result.map(|()| rows)
-    }
-
-    async fn catch_up_inner(&mut self) -> SqlResult<()> {
-        self.catch_up_with_locks().await?;
-        self.publish_change().await
-    }
-
-    async fn restore(&mut self, catalog: Arc<Catalog>, drops: usize) -> SqlResult<()> {
-        if let Some(block) = &mut self.block {
-            block.restore_catalog(catalog);
-            block.drops.truncate(drops);
-        }
-        self.publish_change().await
-    }
-
-    async fn publish_change(&mut self) -> SqlResult<()> {
-        let environment = self.environment().await?;
-        environment.transaction.track_reads();
-        let drops = self.block.as_ref().map_or(0, |block| block.drops.len());
-        self.cell.set_changed(Changed {
-            catalog: Arc::clone(&environment.catalog),
-            catalog_at: environment.attempt.catalog_at(),
-            transaction: Arc::clone(&environment.transaction),
-            drops,
-        });
-        Ok(())
-    }
+        session.functions.leave();
+        // The send fails only if the function was cancelled.
+        let _ = reply.send(result);
+    })
 }
 
-fn rows_of(answer: Answer) -> Rows {
+async fn run_for_function(
+    session: &mut Session,
+    statement: &Statement,
+    text: &Arc<str>,
+    role: (Oid, Arc<str>),
+) -> SqlResult<Rows> {
+    let mut rows = Rows::default();
+    let result = match statement {
+        Statement::Transaction(Control::Commit { .. }) => restart_block(session, true).await,
+        Statement::Transaction(Control::Rollback { .. }) => restart_block(session, false).await,
+        other => {
+            let before = session.functions.replace_role(Some(role));
+
+            let result = run_utility(session, other, text).await;
+            session.functions.replace_role(before);
+            result.map(|answer| rows = rows_of(answer))
+        }
+    };
+    if result.is_ok() {
+        publish_change(session).await?;
+    }
+    result.map(|()| rows)
+}
+
+async fn catch_up_for_function(session: &mut Session) -> SqlResult<()> {
+    catch_up_with_locks(session).await?;
+    publish_change(session).await
+}
+
+async fn undo_function_ddl(
+    session: &mut Session,
+    catalog: Arc<Catalog>,
+    drops: usize,
+) -> SqlResult<()> {
+    if let Some(block) = session.block.get_mut() {
+        block.undo_ddl(catalog, drops);
+    }
+    publish_change(session).await
+}
+
+async fn publish_change(session: &mut Session) -> SqlResult<()> {
+    let environment = statement_environment(session).await?;
+    environment.transaction.track_reads();
+    let drops = session.block.get().map_or(0, |block| block.drop_count());
+    session.cell.set_changed(FunctionChange {
+        catalog: Arc::clone(&environment.catalog),
+        catalog_at: environment.attempt.catalog_at(),
+        transaction: Arc::clone(&environment.transaction),
+        drops,
+    });
+    Ok(())
+}
+
+fn rows_of(answer: UtilityResult) -> Rows {
     match answer {
-        Answer::Rows { columns, rows, .. } => Rows {
+        UtilityResult::Rows { columns, rows, .. } => Rows {
             columns: columns.iter().map(|column| (column.name.clone(), column.ty)).collect(),
             count: rows.len() as u64,
             rows: rows.into(),
         },
-        Answer::Tag(tag) => {
+        UtilityResult::Tag(tag) => {
             let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok());
             Rows { count: count.unwrap_or(0), ..Rows::default() }
         }
-        Answer::Planned { .. } => Rows::default(),
+        UtilityResult::Planned { .. } => Rows::default(),
     }
 }

@@ -26,8 +26,11 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::table_mode;
 use crate::session::Session;
-use crate::session::table_locks::{Locked, Wait};
-use crate::statements::{Answer, tag};
+use crate::session::execute::run_blocking;
+use crate::session::locking::lock_relations;
+use crate::session::snapshot::statement_environment;
+use crate::session::table_locks::{Locked, Wait, lease_tables};
+use crate::statements::{UtilityResult, tag};
 use crate::transaction::table_locks::TableLock;
 
 /// The claim that the adjudicators check at COMMIT for this lock mode.
@@ -86,7 +89,7 @@ fn check(catalog: &Catalog, role: Oid, relation: &Relation, mode: LockMode) -> S
 
 /// The relations that the statement names, with the partitions of tables and the relations under views.
 fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Vec<Arc<Relation>>> {
-    let (catalog, user) = (&environment.catalog, environment.current_role);
+    let (catalog, user) = (&environment.catalog, environment.role.oid());
     let (mut relations, mut views) = (Vec::new(), BTreeSet::new());
     for table in &lock.tables {
         let (schema, name) = (table.name.schema(), table.name.name());
@@ -118,59 +121,56 @@ fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Ve
     Ok(relations)
 }
 
-impl Session {
-    pub async fn lock_tables(&mut self, lock: &LockTable) -> SqlResult<Answer> {
-        if self.functions.role().is_none() {
-            self.require_block("LOCK TABLE")?;
+pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<UtilityResult> {
+    if session.functions.role().is_none() {
+        session.block.require_explicit("LOCK TABLE")?;
+    }
+    let mode = table_mode(lock.mode);
+    loop {
+        let mut environment = statement_environment(session).await?;
+        let (transaction, relations) =
+            (Arc::clone(&environment.transaction), resolve(&environment, lock)?);
+        if transaction.is_locking() || !mode.is_weak() {
+            let wanted: Vec<(Oid, Mode)> = relations.iter().map(|one| (one.oid, mode)).collect();
+            let wait = if lock.no_wait { locks::Wait::No } else { locks::Wait::Queue };
+            if !lock_relations(session, &environment, &wanted, wait).await? {
+                continue;
+            }
         }
-        let mode = table_mode(lock.mode);
-        loop {
-            let mut environment = self.environment().await?;
-            let (transaction, relations) =
-                (Arc::clone(&environment.transaction), resolve(&environment, lock)?);
-            if transaction.is_locking() || !mode.is_weak() {
-                let wanted: Vec<(Oid, Mode)> =
-                    relations.iter().map(|one| (one.oid, mode)).collect();
-                let wait = if lock.no_wait { locks::Wait::No } else { locks::Wait::Queue };
-                if !self.lock_relations(&environment, &wanted, wait).await? {
-                    continue;
-                }
-            }
-            if transaction.is_read_committed()
-                && matches!(mode, Mode::TableShare | Mode::ShareUpdateExclusive)
-            {
-                self.run_blocking(move || claim_without_excluding(&environment, &relations, mode))
-                    .await?;
-                return tag("LOCK TABLE");
-            }
-            if !transaction.is_read_committed() && !mode.is_weak() {
-                transaction.request_refresh();
-                environment = self.environment().await?;
-            }
-            let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
-            let locks: Vec<TableLock> = locks.collect();
-            // Leases are exclusive, so a second holder of SHARE continues without one.
-            let is_shared = lock.mode == LockMode::Share;
-            let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
-            match self.lease_tables(&environment, &locks, wait).await? {
-                Locked::NewCatalog => continue,
-                Locked::Busy if !is_shared => {
-                    return Err(errors::relation_is_locked(&relations[0].name));
-                }
-                Locked::Busy | Locked::SameCatalog => {}
-            }
-            transaction.tables.lock(locks);
-            for relation in relations.iter().filter(|relation| !relation.is_temporary()) {
-                match schema_use(lock.mode, TableId(relation.oid)) {
-                    Some(used) => transaction.schema_use(used),
-                    None => transaction.tables.note_relation(relation),
-                }
-                if let Some(mut timestamps) = transaction.timestamps().filter(|_| !mode.is_weak()) {
-                    timestamps.note_rows(relation.table_id, transaction.tau_start());
-                }
-            }
+        if transaction.is_read_committed()
+            && matches!(mode, Mode::TableShare | Mode::ShareUpdateExclusive)
+        {
+            run_blocking(session, move || claim_without_excluding(&environment, &relations, mode))
+                .await?;
             return tag("LOCK TABLE");
         }
+        if !transaction.is_read_committed() && !mode.is_weak() {
+            transaction.request_refresh();
+            environment = statement_environment(session).await?;
+        }
+        let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
+        let locks: Vec<TableLock> = locks.collect();
+        // Leases are exclusive, so a second holder of SHARE continues without one.
+        let is_shared = lock.mode == LockMode::Share;
+        let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
+        match lease_tables(session, &environment, &locks, wait).await? {
+            Locked::NewCatalog => continue,
+            Locked::Busy if !is_shared => {
+                return Err(errors::relation_is_locked(&relations[0].name));
+            }
+            Locked::Busy | Locked::SameCatalog => {}
+        }
+        transaction.tables.lock(locks);
+        for relation in relations.iter().filter(|relation| !relation.is_temporary()) {
+            match schema_use(lock.mode, TableId(relation.oid)) {
+                Some(used) => transaction.schema_use(used),
+                None => transaction.tables.note_relation(relation),
+            }
+            if let Some(mut timestamps) = transaction.timestamps().filter(|_| !mode.is_weak()) {
+                timestamps.note_rows(relation.table_id, transaction.tau_start());
+            }
+        }
+        return tag("LOCK TABLE");
     }
 }
 
@@ -186,7 +186,7 @@ fn claim_without_excluding(
         transaction.tables.note_relation(relation);
         if mode == Mode::TableShare {
             transaction.guard_table(relation.table_id);
-        } else if !environment.read_only {
+        } else if !environment.modes.is_read_only() {
             // No index has the number zero, so the key stands for the table.
             let key = bytes::Bytes::copy_from_slice(&protocol::key::prefix(relation.table_id, 0));
             environment.lock_keys(std::slice::from_ref(&key), Mode::Update)?;

@@ -17,7 +17,9 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::expression_statistics::with_expressions;
 use crate::session::Session;
-use crate::statements::{Answer, find_relation, tag};
+use crate::session::execute::run_blocking;
+use crate::session::snapshot::statement_environment;
+use crate::statements::{UtilityResult, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
 use crate::statistics::sample::{Sample, rows_of};
 
@@ -31,7 +33,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
     let option =
         vacuum.options.iter().rfind(|option| matches!(option.name.as_str(), "analyze" | "analyse"));
     let analyze = option.map_or(Ok(!vacuum.vacuum), explain::boolean)?;
-    let environment = session.environment().await?;
+    let environment = statement_environment(session).await?;
     let mut tables: Vec<Arc<Relation>> = Vec::new();
     for (table, columns) in &vacuum.targets {
         if !analyze && !columns.is_empty() {
@@ -65,14 +67,13 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
             let changes = services.shared.monitor.changed_rows(table);
             let before = environment.analyzed(oid);
             let (earlier, is_temporary) = (before.clone(), relation.is_temporary());
-            let statistics = session
-                .run_blocking(move || {
-                    let before = before.as_ref().map(|before| &*before.statistics);
-                    let sample = sample(&context, &relation)?;
-                    let of_columns = sample.statistics(&relation, &context.catalog, before);
-                    with_expressions(&context, &relation, &sample, of_columns)
-                })
-                .await?;
+            let statistics = run_blocking(session, move || {
+                let before = before.as_ref().map(|before| &*before.statistics);
+                let sample = sample(&context, &relation)?;
+                let of_columns = sample.statistics(&relation, &context.catalog, before);
+                with_expressions(&context, &relation, &sample, of_columns)
+            })
+            .await?;
             if is_temporary {
                 let analyzed = Analyzed::of_session(statistics, earlier.as_deref(), services.now());
                 session.cell.temporary.set_statistics(oid, analyzed);
@@ -135,20 +136,20 @@ fn check_columns(relation: &Relation, columns: &[String]) -> SqlResult<()> {
     Ok(())
 }
 
-pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult<Answer> {
+pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult<UtilityResult> {
     check_options("CLUSTER", &cluster.options)?;
     let Some(table) = &cluster.table else {
         session.require_no_block("CLUSTER")?;
         return tag("CLUSTER");
     };
-    let environment = session.environment().await?;
+    let environment = statement_environment(session).await?;
     let relation = find_relation(&environment, table)?;
     let (catalog, name) = (&environment.catalog, &relation.name);
     let (code, message) = match &cluster.index {
         _ if !catalog::is_stored(relation.kind) => {
             (sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a table or materialized view"))
         }
-        _ if !has_privileges_of(catalog, environment.current_role, relation.owner) => {
+        _ if !has_privileges_of(catalog, environment.role.oid(), relation.owner) => {
             (sqlstate::INSUFFICIENT_PRIVILEGE, format!("must be owner of table {name}"))
         }
         Some(index) if relation.indexes.iter().all(|known| known.name != *index) => (
@@ -164,9 +165,9 @@ pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult
     Err(SqlError::new(code, message))
 }
 
-pub async fn checkpoint(session: &mut Session) -> SqlResult<Answer> {
-    let environment = session.environment().await?;
-    let (catalog, role) = (&environment.catalog, environment.current_role);
+pub async fn checkpoint(session: &mut Session) -> SqlResult<UtilityResult> {
+    let environment = statement_environment(session).await?;
+    let (catalog, role) = (&environment.catalog, environment.role.oid());
     let group = catalog.role_by_name("pg_checkpoint");
     if !environment.is_superuser()
         && group.is_none_or(|group| !has_privileges_of(catalog, role, group.oid))
@@ -179,7 +180,7 @@ pub async fn checkpoint(session: &mut Session) -> SqlResult<Answer> {
 
 /// Whether the role owns the table or the database. If not, sends a warning.
 fn may_maintain(environment: &StatementEnvironment, relation: &Relation, command: &str) -> bool {
-    let is = |owner| has_privileges_of(&environment.catalog, environment.current_role, owner);
+    let is = |owner| has_privileges_of(&environment.catalog, environment.role.oid(), owner);
     let may = is(relation.owner) || is(catalog::databases::DATABASE_OWNER);
     if !may {
         let (verb, name) = (command.to_lowercase(), &relation.name);

@@ -6,129 +6,136 @@ use syntax::ast::{self, Statement};
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::errors::guarded;
+use crate::execution::literals::literal_settings;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
-use crate::statements::{Answer, arguments, tag};
+use crate::session::prepared::PreparedStatements;
+use crate::session::snapshot::statement_environment;
+use crate::session::stale_reads::choose_age;
+use crate::statements::{UtilityResult, arguments, tag, utility_columns};
 use crate::wire;
 
 /// The most prepared statements that one session may hold.
 const MAXIMUM_PREPARED: usize = 10_000;
 
-impl Session {
-    /// Parses and analyzes a statement for later use.
-    pub async fn prepare(
-        &mut self,
-        text: Arc<str>,
-        statement: Option<Arc<Statement>>,
-        given_types: Vec<types::Oid>,
-        from_sql: bool,
-    ) -> SqlResult<Prepared> {
-        if self.prepared.len() >= MAXIMUM_PREPARED {
-            return Err(SqlError::new(
-                sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                format!("a session may hold at most {MAXIMUM_PREPARED} prepared statements"),
-            ));
-        }
-        let now = self.services.now();
-        let mut prepared = Prepared::new(text, statement, given_types, from_sql, now);
-        let Some(statement) = prepared.statement.clone() else { return Ok(prepared) };
-        self.choose_age(&statement).await?;
-        if prepared::is_planned(&statement) {
-            let environment = self.environment().await?;
-            let plan = guarded(|| prepared.plan(&environment))?;
-            prepared.parameters = plan.parameters.clone();
-            prepared.literal_settings = Some(Arc::new(environment.literal_settings()));
-            if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
-                let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
-                prepared.columns = Some(columns);
-            }
-        } else {
-            if prepared.text.contains('$')
-                && let Some(query) = arguments::inner_query(&statement)
-            {
-                let environment = Box::pin(self.environment()).await?;
-                let plan =
-                    guarded(|| prepared::plan(&query, &prepared.given_types, false, &environment))?;
-                prepared.parameters = plan.parameters;
-            }
-            prepared.columns = Box::pin(self.utility_columns(&statement)).await?;
-        }
-        Ok(prepared)
+/// Parses and analyzes a statement for later use.
+pub async fn analyze_statement(
+    session: &mut Session,
+    text: Arc<str>,
+    statement: Option<Arc<Statement>>,
+    given_types: Vec<types::Oid>,
+    from_sql: bool,
+) -> SqlResult<Prepared> {
+    if session.prepared.len() >= MAXIMUM_PREPARED {
+        return Err(SqlError::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            format!("a session may hold at most {MAXIMUM_PREPARED} prepared statements"),
+        ));
     }
-
-    pub(super) async fn prepare_statement(
-        &mut self,
-        prepare: &ast::Prepare,
-        text: &Arc<str>,
-    ) -> SqlResult<Answer> {
-        if self.prepared.contains_key(&prepare.name) {
-            return Err(SqlError::new(
-                sqlstate::DUPLICATE_PREPARED_STATEMENT,
-                format!("prepared statement \"{}\" already exists", prepare.name),
-            ));
+    let now = session.services.now();
+    let mut prepared = Prepared::new(text, statement, given_types, from_sql, now);
+    let Some(statement) = prepared.statement.clone() else { return Ok(prepared) };
+    choose_age(session, &statement).await?;
+    if prepared::is_planned(&statement) {
+        let environment = statement_environment(session).await?;
+        let plan = guarded(|| prepared.plan(&environment))?;
+        prepared.parameters = plan.parameters.clone();
+        prepared.literal_settings =
+            Some(Arc::new(literal_settings(&environment.formats, &environment.times)));
+        if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
+            let columns = wire::client_columns(&plan.root.columns, &environment.catalog);
+            prepared.columns = Some(columns);
         }
-        let environment = self.environment().await?;
-        let given = prepare
-            .types
+    } else {
+        if prepared.text.contains('$')
+            && let Some(query) = arguments::inner_query(&statement)
+        {
+            let environment = Box::pin(statement_environment(session)).await?;
+            let plan =
+                guarded(|| prepared::plan(&query, &prepared.given_types, false, &environment))?;
+            prepared.parameters = plan.parameters;
+        }
+        prepared.columns = utility_columns(&session.prepared, &session.portals, &statement)?;
+    }
+    Ok(prepared)
+}
+
+pub(super) async fn prepare_statement(
+    session: &mut Session,
+    prepare: &ast::Prepare,
+    text: &Arc<str>,
+) -> SqlResult<UtilityResult> {
+    if session.prepared.contains_key(&prepare.name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_PREPARED_STATEMENT,
+            format!("prepared statement \"{}\" already exists", prepare.name),
+        ));
+    }
+    let environment = statement_environment(session).await?;
+    let given = prepare
+        .types
+        .iter()
+        .map(|name| {
+            planner::resolve_type(name, &*environment)
+                .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
+        })
+        .collect::<SqlResult<Vec<_>>>()?;
+    let statement = Arc::new(prepare.statement.clone());
+    let mut prepared =
+        analyze_statement(session, Arc::clone(text), Some(statement), given, true).await?;
+    prepared.position = session.simple_query.position();
+    session.prepared.insert(prepare.name.clone(), Arc::new(prepared));
+    tag("PREPARE")
+}
+
+/// The statement that EXECUTE names, and the values of its arguments.
+pub(super) async fn bind_execute(
+    session: &mut Session,
+    execute: &ast::Execute,
+) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
+    let prepared = session.prepared.require(&execute.name)?;
+    if execute.arguments.len() != prepared.parameters.len() {
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            format!("wrong number of parameters for prepared statement \"{}\"", execute.name),
+        )
+        .detail(format!(
+            "Expected {} parameters but got {}.",
+            prepared.parameters.len(),
+            execute.arguments.len()
+        )));
+    }
+    let environment = statement_environment(session).await?;
+    let types = prepared.parameters.clone();
+    let arguments = execute.arguments.clone();
+    let parameters = guarded(move || {
+        arguments
             .iter()
-            .map(|name| {
-                planner::resolve_type(name, &*environment)
-                    .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
+            .zip(&types)
+            .zip(1..)
+            .map(|((argument, ty), number)| {
+                crate::execution::expressions::argument(argument, number, *ty, &environment)
             })
-            .collect::<SqlResult<Vec<_>>>()?;
-        let statement = Arc::new(prepare.statement.clone());
-        let mut prepared = self.prepare(Arc::clone(text), Some(statement), given, true).await?;
-        prepared.position = self.simple_query.position();
-        self.prepared.insert(prepare.name.clone(), Arc::new(prepared));
-        tag("PREPARE")
-    }
+            .collect::<SqlResult<Vec<_>>>()
+    })?;
+    Ok((prepared, parameters))
+}
 
-    /// The statement that EXECUTE names, and the values of its arguments.
-    pub(super) async fn bind_execute(
-        &mut self,
-        execute: &ast::Execute,
-    ) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
-        let prepared = self.prepared(&execute.name).await?;
-        if execute.arguments.len() != prepared.parameters.len() {
-            return Err(SqlError::new(
-                sqlstate::SYNTAX_ERROR,
-                format!("wrong number of parameters for prepared statement \"{}\"", execute.name),
-            )
-            .detail(format!(
-                "Expected {} parameters but got {}.",
-                prepared.parameters.len(),
-                execute.arguments.len()
-            )));
+pub(super) fn deallocate(
+    prepared: &mut PreparedStatements,
+    name: Option<&str>,
+) -> SqlResult<UtilityResult> {
+    match name {
+        None => {
+            prepared.clear();
+            tag("DEALLOCATE ALL")
         }
-        let environment = self.environment().await?;
-        let types = prepared.parameters.clone();
-        let arguments = execute.arguments.clone();
-        let parameters = guarded(move || {
-            arguments
-                .iter()
-                .zip(&types)
-                .zip(1..)
-                .map(|((argument, ty), number)| {
-                    crate::execution::expressions::argument(argument, number, *ty, &environment)
-                })
-                .collect::<SqlResult<Vec<_>>>()
-        })?;
-        Ok((prepared, parameters))
-    }
-
-    pub(super) fn deallocate(&mut self, name: Option<&str>) -> SqlResult<Answer> {
-        match name {
-            None => {
-                self.prepared.clear();
-                tag("DEALLOCATE ALL")
-            }
-            Some(name) => match self.prepared.remove(name) {
-                Some(_) => tag("DEALLOCATE"),
-                None => Err(SqlError::new(
-                    sqlstate::INVALID_SQL_STATEMENT_NAME,
-                    format!("prepared statement \"{name}\" does not exist"),
-                )),
-            },
-        }
+        Some(name) => match prepared.remove(name) {
+            Some(_) => tag("DEALLOCATE"),
+            None => Err(SqlError::new(
+                sqlstate::INVALID_SQL_STATEMENT_NAME,
+                format!("prepared statement \"{name}\" does not exist"),
+            )),
+        },
     }
 }

@@ -11,180 +11,177 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::errors::warning;
 use crate::execution::identity;
 use crate::execution::prepared::text_column;
+use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::settings::{IDENTITY, MODES, Settings, find, table};
-use crate::statements::transaction_control::isolation_level;
-use crate::statements::{Answer, tag};
+use crate::statements::transaction_control::{apply_modes, isolation_level};
+use crate::statements::{UtilityResult, tag};
 
-impl Session {
-    pub fn set_variable(&mut self, set: &ast::SetVariable) -> SqlResult<Answer> {
-        let local = set.scope == SetScope::Local;
-        if local && !self.in_transaction_block() {
-            self.cell.notice(warning(
-                sqlstate::NO_ACTIVE_SQL_TRANSACTION,
-                "SET LOCAL can only be used in transaction blocks",
-            ));
-        }
-        self.ensure_block();
-        self.apply_present_access()?;
-        let name = set.name.as_str();
-        match &set.value {
-            SetValue::ResetAll => {
-                let names: Vec<String> =
-                    self.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-                for name in names.into_iter().filter(|name| {
-                    !MODES.contains(&name.as_str()) && !IDENTITY.contains(&name.as_str())
-                }) {
-                    self.cell.set(&name, None, false);
-                }
-                return tag("RESET");
+pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<UtilityResult> {
+    let local = set.scope == SetScope::Local;
+    if local && !session.in_transaction_block() {
+        session.cell.notice(warning(
+            sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+            "SET LOCAL can only be used in transaction blocks",
+        ));
+    }
+    session.ensure_block();
+    session.block.refresh_privileges(&session.services)?;
+    let name = set.name.as_str();
+    match &set.value {
+        SetValue::ResetAll => {
+            let names: Vec<String> =
+                session.cell.with_settings(|settings| settings.values().keys().cloned().collect());
+            for name in names.into_iter().filter(|name| {
+                !MODES.contains(&name.as_str()) && !IDENTITY.contains(&name.as_str())
+            }) {
+                session.cell.set(&name, None, false);
             }
-            SetValue::Reset | SetValue::Default => {
-                if self.set_identity(name, None, local)? {
-                    return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
-                }
-                let canonical = Settings::canonical_name(name)?;
-                if canonical.starts_with("transaction_") && canonical != "transaction_timeout" {
-                    return Err(SqlError::new(
-                        sqlstate::FEATURE_NOT_SUPPORTED,
-                        format!("parameter \"{canonical}\" cannot be reset"),
-                    ));
-                }
-                if let Some(setting) = find(name) {
-                    Settings::check(setting.name, setting.default, self.acts_as_superuser())
-                        .or_else(|error| match error.sqlstate() {
-                            sqlstate::CANT_CHANGE_RUNTIME_PARAM
-                            | sqlstate::INSUFFICIENT_PRIVILEGE => Err(error),
-                            _ => Ok((String::new(), String::new())),
-                        })?;
-                }
-                // As in PostgreSQL, a custom parameter becomes empty after RESET, not unknown.
-                let is_known =
-                    self.cell.with_settings(|settings| settings.get(&canonical).is_some());
-                let left = (find(name).is_none() && is_known).then(String::new);
-                self.cell.set(&canonical, left, local);
+            return tag("RESET");
+        }
+        SetValue::Reset | SetValue::Default => {
+            if set_identity(session, name, None, local)? {
                 return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
             }
-            SetValue::FromCurrent => drop(self.cell.with_settings(|settings| settings.show(name))?),
-            SetValue::Values(items) => {
-                let value = set_text(name, items)?;
-                if self.set_identity(name, Some(&value), local)? {
+            let canonical = Settings::canonical_name(name)?;
+            if canonical.starts_with("transaction_") && canonical != "transaction_timeout" {
+                return Err(SqlError::new(
+                    sqlstate::FEATURE_NOT_SUPPORTED,
+                    format!("parameter \"{canonical}\" cannot be reset"),
+                ));
+            }
+            if let Some(setting) = find(name) {
+                Settings::check(setting.name, setting.default, acts_as_superuser(session))
+                    .or_else(|error| match error.sqlstate() {
+                        sqlstate::CANT_CHANGE_RUNTIME_PARAM | sqlstate::INSUFFICIENT_PRIVILEGE => {
+                            Err(error)
+                        }
+                        _ => Ok((String::new(), String::new())),
+                    })?;
+            }
+            // As in PostgreSQL, a custom parameter becomes empty after RESET, not unknown.
+            let is_known =
+                session.cell.with_settings(|settings| settings.get(&canonical).is_some());
+            let left = (find(name).is_none() && is_known).then(String::new);
+            session.cell.set(&canonical, left, local);
+            return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
+        }
+        SetValue::FromCurrent => drop(session.cell.with_settings(|settings| settings.show(name))?),
+        SetValue::Values(items) => {
+            let value = set_text(name, items)?;
+            if set_identity(session, name, Some(&value), local)? {
+                return tag("SET");
+            }
+            match find(name).map_or(name, |setting| setting.name) {
+                "transaction_isolation" => {
+                    let (_, value) = Settings::check(name, &value, false)?;
+                    let level = isolation_level(&value)?;
+                    apply_modes(session, &[TransactionMode::Isolation(level)])?;
                     return tag("SET");
                 }
-                match find(name).map_or(name, |setting| setting.name) {
-                    "transaction_isolation" => {
-                        let (_, value) = Settings::check(name, &value, false)?;
-                        let level = isolation_level(&value)?;
-                        self.apply_modes(&[TransactionMode::Isolation(level)])?;
-                        return tag("SET");
-                    }
-                    name @ "default_text_search_config" => {
-                        self.cell.set(name, Some(self.text_search_configuration(&value)?), local);
-                        return tag("SET");
-                    }
-                    "transaction_read_only" => {
-                        let (_, value) = Settings::check(name, &value, false)?;
-                        self.apply_modes(&[TransactionMode::ReadOnly(value == "on")])?;
-                        return tag("SET");
-                    }
-                    _ => {}
+                name @ "default_text_search_config" => {
+                    session.cell.set(
+                        name,
+                        Some(text_search_configuration(session, &value)?),
+                        local,
+                    );
+                    return tag("SET");
                 }
-                let value = self.cell.with_settings(|settings| settings.completed(name, &value));
-                let (canonical, value) = Settings::check(name, &value, self.acts_as_superuser())?;
-                self.cell.set(
-                    &canonical,
-                    Some(value),
-                    local || MODES.contains(&canonical.as_str()),
-                );
+                "transaction_read_only" => {
+                    let (_, value) = Settings::check(name, &value, false)?;
+                    apply_modes(session, &[TransactionMode::ReadOnly(value == "on")])?;
+                    return tag("SET");
+                }
+                _ => {}
             }
+            let value = session.cell.with_settings(|settings| settings.completed(name, &value));
+            let (canonical, value) = Settings::check(name, &value, acts_as_superuser(session))?;
+            session.cell.set(&canonical, Some(value), local || MODES.contains(&canonical.as_str()));
         }
-        tag("SET")
     }
+    tag("SET")
+}
 
-    /// The configuration's qualified name, which a later change of `search_path` does not affect.
-    fn text_search_configuration(&self, name: &str) -> SqlResult<String> {
-        let catalog = self.current_catalog()?;
-        let path = catalog.complete_path(&self.cell.current_role(&catalog).search_path);
-        catalog::objects::parse_name(name)
-            .and_then(|parts| text_search::find(&catalog, &path, Class::Configuration, &parts).ok())
-            .and_then(|found| text_search::name(&catalog, &[], found.oid))
-            .ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::INVALID_PARAMETER_VALUE,
-                    format!(
-                        "invalid value for parameter \"default_text_search_config\": \"{name}\""
-                    ),
-                )
+/// The configuration's qualified name, which a later change of `search_path` does not affect.
+fn text_search_configuration(session: &Session, name: &str) -> SqlResult<String> {
+    let catalog = session.current_catalog()?;
+    let path = catalog.complete_path(&session.cell.current_role(&catalog).search_path);
+    catalog::objects::parse_name(name)
+        .and_then(|parts| text_search::find(&catalog, &path, Class::Configuration, &parts).ok())
+        .and_then(|found| text_search::name(&catalog, &[], found.oid))
+        .ok_or_else(|| {
+            SqlError::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"default_text_search_config\": \"{name}\""),
+            )
+        })
+}
+
+/// Sets `role` or `session_authorization`. Returns `false` for any other parameter.
+pub fn set_identity(
+    session: &mut Session,
+    name: &str,
+    value: Option<&str>,
+    local: bool,
+) -> SqlResult<bool> {
+    if !identity::is_identity(name) {
+        return Ok(false);
+    }
+    identity::set(&session.cell, &*session.current_catalog()?, name, value, local)?;
+    Ok(true)
+}
+
+/// Whether the role that runs the statement, which may be the owner of a function, is a superuser.
+fn acts_as_superuser(session: &Session) -> bool {
+    let role =
+        session.functions.role().map_or_else(|| session.cell.current_user().0, |role| role.0);
+    session.current_catalog().is_ok_and(|catalog| catalog::privileges::is_superuser(&catalog, role))
+}
+
+pub fn show_setting(cell: &SessionCell, show: &Show) -> SqlResult<UtilityResult> {
+    match show {
+        Show::Name { name, .. } => {
+            let shown = find(name).map_or(name.as_str(), |setting| setting.name);
+            let value = match name.as_str() {
+                "transaction_isolation" => requested_isolation(cell),
+                name => cell.with_settings(|settings| settings.show(name))?,
+            };
+            Ok(UtilityResult::Rows {
+                columns: Arc::from([text_column(shown)]),
+                rows: VecDeque::from([vec![Datum::text(value)]]),
+                tag: "SHOW".to_owned(),
+                counts: false,
             })
-    }
-
-    /// Sets `role` or `session_authorization`. Returns `false` for any other parameter.
-    pub fn set_identity(
-        &mut self,
-        name: &str,
-        value: Option<&str>,
-        local: bool,
-    ) -> SqlResult<bool> {
-        if !identity::is_identity(name) {
-            return Ok(false);
         }
-        identity::set(&self.cell, &*self.current_catalog()?, name, value, local)?;
-        Ok(true)
-    }
-
-    /// Whether the role that runs the statement, which may be the owner of a function, is a superuser.
-    fn acts_as_superuser(&self) -> bool {
-        let role = self.functions.role().map_or_else(|| self.cell.current_user().0, |role| role.0);
-        self.current_catalog()
-            .is_ok_and(|catalog| catalog::privileges::is_superuser(&catalog, role))
-    }
-
-    pub fn show(&mut self, show: &Show) -> SqlResult<Answer> {
-        match show {
-            Show::Name { name, .. } => {
-                let shown = find(name).map_or(name.as_str(), |setting| setting.name);
-                let value = match name.as_str() {
-                    "transaction_isolation" => self.shown_isolation(),
-                    name => self.cell.with_settings(|settings| settings.show(name))?,
-                };
-                Ok(Answer::Rows {
-                    columns: Arc::from([text_column(shown)]),
-                    rows: VecDeque::from([vec![Datum::text(value)]]),
-                    tag: "SHOW".to_owned(),
-                    counts: false,
+        Show::All => {
+            let rows = table::SETTINGS
+                .iter()
+                .filter_map(|setting| {
+                    let value = cell.with_settings(|settings| settings.show(setting.name).ok())?;
+                    Some(vec![
+                        Datum::text(setting.name),
+                        Datum::text(value),
+                        Datum::text(setting.category),
+                    ])
                 })
-            }
-            Show::All => {
-                let rows = table::SETTINGS
-                    .iter()
-                    .filter_map(|setting| {
-                        let value =
-                            self.cell.with_settings(|settings| settings.show(setting.name).ok())?;
-                        Some(vec![
-                            Datum::text(setting.name),
-                            Datum::text(value),
-                            Datum::text(setting.category),
-                        ])
-                    })
-                    .collect();
-                Ok(Answer::Rows {
-                    columns: Arc::from(show_all_columns()),
-                    rows,
-                    tag: "SHOW".to_owned(),
-                    counts: false,
-                })
-            }
+                .collect();
+            Ok(UtilityResult::Rows {
+                columns: Arc::from(show_all_columns()),
+                rows,
+                tag: "SHOW".to_owned(),
+                counts: false,
+            })
         }
     }
+}
 
-    /// The isolation level that the client requested. The actual level may be stronger.
-    pub fn shown_isolation(&self) -> String {
-        let setting = self.cell.with_settings(|settings| {
-            let own = settings.values().get("transaction_isolation").cloned();
-            own.or_else(|| settings.get("default_transaction_isolation").map(str::to_owned))
-        });
-        setting.unwrap_or_else(|| "repeatable read".to_owned())
-    }
+/// The isolation level that the client requested. The actual level may be stronger.
+fn requested_isolation(cell: &SessionCell) -> String {
+    let setting = cell.with_settings(|settings| {
+        let own = settings.values().get("transaction_isolation").cloned();
+        own.or_else(|| settings.get("default_transaction_isolation").map(str::to_owned))
+    });
+    setting.unwrap_or_else(|| "repeatable read".to_owned())
 }
 
 pub fn show_all_columns() -> [OutputColumn; 3] {

@@ -49,7 +49,7 @@ pub fn sort_index(
         EntryEncoder::new(environment, &codec, position, target.indexes.get(position))?;
     let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
     let mut cursor = environment.scan(ReadRequest {
-        end: prefix_end(&start).expect("not the last table").into(),
+        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
         start: start.into(),
         direction: Direction::Ascending,
         filter: None,

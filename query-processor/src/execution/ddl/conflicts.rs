@@ -16,29 +16,29 @@ use crate::execution::ddl::context::row_type;
 use crate::execution::environment::StatementEnvironment;
 use crate::transaction::table_locks::TableLock;
 
-pub fn table_locks(catalog: &Catalog, made: &DdlEffects) -> Vec<TableLock> {
-    let modes = made.locks.modes.iter();
+pub fn table_locks(catalog: &Catalog, effects: &DdlEffects) -> Vec<TableLock> {
+    let modes = effects.locks.modes.iter();
     modes.filter_map(|(oid, mode)| TableLock::new(catalog.relation(*oid)?, *mode)).collect()
 }
 
 /// The conflict class with which the statement writes the descriptor of `object`.
-pub fn descriptor_class(made: &DdlEffects, object: Oid) -> ConflictClass {
-    match made.locks.modes.get(&object) {
+pub fn descriptor_class(effects: &DdlEffects, object: Oid) -> ConflictClass {
+    match effects.locks.modes.get(&object) {
         None | Some(LockMode::AccessExclusive) => ConflictClass::Exclusive,
         Some(_) => ConflictClass::NonKeyUpdate,
     }
 }
 
 /// `environment` has the catalog from before the statement.
-pub fn record(environment: &StatementEnvironment, made: &DdlEffects) {
+pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
-    transaction.tables.lock(table_locks(catalog, made));
-    depend_on(environment, &made.locks.dependencies);
+    transaction.tables.lock(table_locks(catalog, effects));
+    depend_on(environment, &effects.locks.dependencies);
     // A range check, because a key keeps only one class and these already have a key share.
-    for key in made.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
+    for key in effects.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
         transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
     }
-    for change in &made.changes {
+    for change in &effects.changes {
         let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
         let old = catalog.relation(new.oid);
         if old.is_none() {
@@ -56,11 +56,13 @@ pub fn record(environment: &StatementEnvironment, made: &DdlEffects) {
 }
 
 /// Under READ COMMITTED, the rows of the statement's tables must stay as its snapshot has them.
-pub fn record_timestamps(environment: &StatementEnvironment, made: &DdlEffects) {
+pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();
-    let locked = made.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));
-    let claimed = made.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
+    let locked =
+        effects.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));
+    let claimed =
+        effects.schema.iter().filter(|used| matches!(used, SchemaUse::DefinitionAndRows(_)));
     let tables = locked.map(|(oid, _)| *oid).chain(claimed.map(|used| used.table().0));
     for table in tables.filter_map(|oid| environment.catalog.relation(oid)) {
         if catalog::is_stored(table.kind) && !table.is_temporary() {

@@ -7,6 +7,7 @@ use ddl::DdlEnvironment;
 use protocol::{ClusterVersion, TableId};
 use types::{Datum, Oid, SqlResult};
 
+use crate::execution::ddl::databases::sessions_in;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 use crate::settings::Settings;
@@ -48,7 +49,7 @@ impl DdlEnvironment for StatementEnvironment {
     fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
         let mut other = self.again();
         other.catalog = Arc::new(catalog);
-        other.search_path = search_path.into();
+        other.role.set_search_path(search_path);
         Box::new(other)
     }
 
@@ -77,16 +78,16 @@ impl DdlEnvironment for StatementEnvironment {
         self.services.catalog_of(database, self.transaction.tau_start())
     }
 
-    fn other_sessions(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
-        self.sessions_in(database, ends_them)
+    fn other_sessions(&self, database: &str, terminate: bool) -> SqlResult<usize> {
+        sessions_in(self, database, terminate)
     }
 
     fn current_role(&self) -> Oid {
-        self.current_role
+        self.role.oid()
     }
 
     fn search_path(&self) -> Vec<Oid> {
-        self.search_path.to_vec()
+        self.role.search_path().to_vec()
     }
 
     fn check_setting(&self, name: &str, value: &str) -> SqlResult<String> {

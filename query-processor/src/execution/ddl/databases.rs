@@ -18,6 +18,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::peers::{ask_cluster, signal_session};
+use crate::execution::sequences::delete_sequence;
 use crate::services::peers::{Request, SessionFilter, Signal};
 use crate::services::sequences;
 
@@ -28,43 +30,48 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Rows copied at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
 
-impl StatementEnvironment {
-    /// Waits for the other sessions in `database` to end, and returns how many remain on reachable
-    /// nodes. With `terminate`, it signals them first.
-    pub fn sessions_in(&self, database: &str, ends_them: bool) -> SqlResult<usize> {
-        let begun = Instant::now();
-        loop {
-            let request = Request::Sessions(SessionFilter::Database(database.to_owned()));
-            let others: Vec<i32> = self
-                .ask_cluster(request)?
-                .into_sessions()
-                .into_iter()
-                .map(|session| session.process_id)
-                .filter(|process_id| *process_id != self.handle.process_id)
-                .collect();
-            if others.is_empty() || begun.elapsed() >= DISCONNECT_TIMEOUT {
-                return Ok(others.len());
-            }
-            if ends_them {
-                for process_id in others {
-                    self.signal_session(process_id, Signal::Terminate)?;
-                }
-            }
-            self.check_interrupts_now()?;
-            self.services.block_on(tokio::time::sleep(POLL_INTERVAL));
+/// Waits for the other sessions in `database` to end, and returns how many remain on reachable
+/// nodes. With `terminate`, it signals them first.
+pub fn sessions_in(
+    environment: &StatementEnvironment,
+    database: &str,
+    terminate: bool,
+) -> SqlResult<usize> {
+    let begun = Instant::now();
+    loop {
+        let request = Request::Sessions(SessionFilter::Database(database.to_owned()));
+        let others: Vec<i32> = ask_cluster(environment, request)?
+            .into_sessions()
+            .into_iter()
+            .map(|session| session.process_id)
+            .filter(|process_id| *process_id != environment.interrupts.process_id())
+            .collect();
+        if others.is_empty() || begun.elapsed() >= DISCONNECT_TIMEOUT {
+            return Ok(others.len());
         }
+        if terminate {
+            for process_id in others {
+                signal_session(environment, process_id, Signal::Terminate)?;
+            }
+        }
+        environment.check_interrupts_now()?;
+        environment.services.block_on(tokio::time::sleep(POLL_INTERVAL));
     }
 }
 
 /// Copies the template's definitions and rows into a new database. An empty template yields the
 /// standard schemas.
-pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) -> SqlResult<()> {
+pub fn copy_template(
+    environment: &StatementEnvironment,
+    database: Oid,
+    template: Oid,
+) -> SqlResult<()> {
     let write = |key: Bytes, value: Bytes| {
         environment.write(Write { key, value: Some(value), class: Some(ConflictClass::Exclusive) })
     };
     let services = &environment.services;
     let source = services.catalog_of(template, environment.transaction.tau_start())?;
-    let new = numbers(environment, &source)?;
+    let new = new_oids(environment, &source)?;
     let descriptors = services.own_descriptors(template, environment.transaction.tau_start())?;
     if descriptors.is_empty() {
         return first_rows(database).into_iter().try_for_each(|(key, value)| write(key, value));
@@ -93,7 +100,7 @@ pub fn fill(environment: &StatementEnvironment, database: Oid, template: Oid) ->
 
 /// Allocates new OIDs for the objects that are identified cluster-wide: relations, table ids,
 /// indexes and constraints. Types keep their OIDs, because rows may contain them.
-fn numbers(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
+fn new_oids(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<HashMap<Oid, Oid>> {
     let mut new = HashMap::new();
     for relation in source.relations().filter(|relation| !relation.is_virtual()) {
         if relation.indexes.iter().any(|index| index.state == IndexState::Building) {
@@ -121,7 +128,7 @@ fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> 
     let start = from.0.to_be_bytes();
     let mut cursor = environment.scan(ReadRequest {
         start: Bytes::copy_from_slice(&start),
-        end: prefix_end(&start).expect("not the last table").into(),
+        end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
         direction: Direction::Ascending,
         filter: None,
         limit: None,
@@ -141,11 +148,11 @@ fn copy_rows(environment: &StatementEnvironment, from: TableId, to: TableId) -> 
 }
 
 /// Deletes the descriptors and sequence counters of a dropped database.
-pub fn empty(environment: &StatementEnvironment, database: Oid) -> SqlResult<()> {
+pub fn delete_contents(environment: &StatementEnvironment, database: Oid) -> SqlResult<()> {
     let (services, tau) = (&environment.services, environment.transaction.tau_start());
     let dropped = services.catalog_of(database, tau)?;
     for relation in dropped.relations().filter(|relation| relation.sequence.is_some()) {
-        environment.delete_sequence(relation.oid)?;
+        delete_sequence(&environment.services, &environment.transaction, relation.oid)?;
     }
     for start in own_rows(database) {
         for row in services.rows_with_prefix(start, tau)? {

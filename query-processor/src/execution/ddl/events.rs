@@ -23,14 +23,14 @@ const NAMED_OBJECTS: usize = 10;
 pub fn record(
     environment: &StatementEnvironment,
     statement: &Statement,
-    made: &DdlEffects,
+    effects: &DdlEffects,
     job: Option<&Job>,
 ) -> SqlResult<()> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     if !services.allows(ClusterVersion::V3) {
         return Ok(());
     }
-    let Some(objects) = describe(catalog, &made.changes) else { return Ok(()) };
+    let Some(objects) = describe(catalog, &effects.changes) else { return Ok(()) };
     let is_about_roles = matches!(
         statement,
         Statement::CreateRole(_)
@@ -38,12 +38,12 @@ pub fn record(
             | Statement::AlterRoleSetting(_)
             | Statement::DropRole(_)
             | Statement::GrantRole(_)
-    ) || made.tag == "ALTER ROLE";
+    ) || effects.tag == "ALTER ROLE";
     let (happened_at, unique) = match job {
         Some(job) => (job.created_at, job.relation.into()),
         None => (services.now(), rand::random()),
     };
-    let role = environment.current_role;
+    let role = environment.role.oid();
     let database = catalog.own_database().map(|database| database.name.clone());
     let event = Event {
         happened_at,
@@ -54,7 +54,7 @@ pub fn record(
             role_name: role_name(catalog, role),
             database_name: database.unwrap_or_default(),
         }),
-        description: format!("{} {objects}", made.tag),
+        description: format!("{} {objects}", effects.tag),
     };
     environment.transaction.write(Log::Definitions.insertion(event, unique))
 }
@@ -77,7 +77,7 @@ pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
         events
             .extend(log.read(&*services.storage, tau, services.now()).map_err(errors::from_read)?);
     }
-    let role = environment.current_role;
+    let role = environment.role.oid();
     if !reads_all_statistics(catalog, role) {
         let may_see = |author: &Author| has_privileges_of(catalog, role, author.role);
         events.retain(|event| event.author.as_ref().is_none_or(may_see));
@@ -137,9 +137,9 @@ fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
             false => (is_updated, format!("{name} ({})", details.join(", "))),
         });
     }
-    let is_bystander = |(is_updated, text): &(bool, String)| *is_updated && !text.ends_with(')');
-    if !objects.iter().all(is_bystander) {
-        objects.retain(|object| !is_bystander(object));
+    let is_side_effect = |(is_updated, text): &(bool, String)| *is_updated && !text.ends_with(')');
+    if !objects.iter().all(is_side_effect) {
+        objects.retain(|object| !is_side_effect(object));
     }
     objects.sort_by_key(|(is_updated, _)| *is_updated);
     let mut names: Vec<String> = objects.into_iter().map(|(_, text)| text).collect();

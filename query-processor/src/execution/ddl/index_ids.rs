@@ -31,7 +31,9 @@ pub fn allocate(environment: &StatementEnvironment, table: &Relation) -> SqlResu
     if environment.catalog.relation_of_table(rows).is_none() {
         return Ok(table.next_index);
     }
-    if table.is_temporary() || environment.read_only || environment.transaction.is_fresh_table(rows)
+    if table.is_temporary()
+        || environment.modes.is_read_only()
+        || environment.transaction.is_fresh_table(rows)
     {
         return first_empty(services, rows, table.next_index, services.storage.watermark());
     }
@@ -51,7 +53,7 @@ fn first_empty(services: &Services, table: TableId, from: u16, tau: Timestamp) -
         let start = prefix(table, id);
         let request = ScanRequest {
             start: Bytes::copy_from_slice(&start),
-            end: prefix_end(&start).expect("not the last index").into(),
+            end: prefix_end(&start).expect("the prefix is not all 0xFF").into(),
             tau,
             direction: Direction::Ascending,
             filter: None,

@@ -18,7 +18,7 @@ use crate::services::Services;
 const FORMAT: u8 = 1;
 
 /// The first and the longest interval between two polls of a job.
-const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
 /// The node process that has claimed a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,14 +146,14 @@ impl Job {
 
     /// A job's description and error may quote the table's definition and rows.
     fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
-        let (catalog, role) = (&environment.catalog, environment.current_role);
+        let (catalog, role) = (&environment.catalog, environment.role.oid());
         let relation = catalog.relation(self.relation);
         relation.is_some_and(|relation| has_privileges_of(catalog, role, relation.owner))
             || reads_all_statistics(catalog, role)
     }
 
     /// A row of `sys.jobs`.
-    fn shown(self) -> Vec<Datum> {
+    fn into_row(self) -> Vec<Datum> {
         let (state, error) = match &self.state {
             State::Running if self.worker.is_none() => ("pending", None),
             State::Running => ("running", None),
@@ -237,9 +237,11 @@ pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
     // Storage may show a job as finished before new snapshots include its result.
     let tau = environment.services.readable_up_to().max(environment.snapshot());
     match all_at(&environment.services, tau) {
-        Ok(jobs) => {
-            jobs.into_iter().filter(|job| job.is_visible_in(environment)).map(Job::shown).collect()
-        }
+        Ok(jobs) => jobs
+            .into_iter()
+            .filter(|job| job.is_visible_in(environment))
+            .map(Job::into_row)
+            .collect(),
         Err(error) => {
             tracing::warn!(%error, "could not read jobs");
             Vec::new()
@@ -255,7 +257,7 @@ pub fn removal(job: &Job) -> Write {
 /// Blocks the thread until the job ends, and returns its result.
 pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
     let services: &Arc<Services> = &environment.services;
-    let mut pause = LOOKS.0;
+    let mut pause = POLL_INTERVALS.0;
     loop {
         let tau = services.storage.watermark();
         let Some(job) = read_at(services, object, tau)? else {
@@ -272,7 +274,7 @@ pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
         let ended = tokio::time::timeout(pause, services.jobs.any_ended());
         // Only local jobs wake this wait. Jobs on other nodes are found by polling.
         let _ = services.block_on(ended);
-        pause = (pause * 2).min(LOOKS.1);
+        pause = (pause * 2).min(POLL_INTERVALS.1);
     }
 }
 
@@ -291,7 +293,7 @@ mod tests {
         };
         let write = job.write(None).expect("encodes");
         assert_eq!(Job::decode(&write.value.expect("a value")), Some(job.clone()));
-        assert_eq!(Job::decode(&[9, 1, 2]), None, "of a later version");
+        assert_eq!(Job::decode(&[9, 1, 2]), None, "an unknown format byte");
         let error = job.state.outcome().expect("over").expect_err("failed");
         assert_eq!((error.sqlstate(), error.fields().detail.as_deref()), ("23505", Some("which")));
     }

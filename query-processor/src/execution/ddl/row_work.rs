@@ -24,6 +24,8 @@ use crate::execution::bulk_load::{Batches, new_sorter, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::{databases, index_ids};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::table_owner::as_owner;
+use crate::execution::sequences::{delete_sequence, restart_sequence};
 use crate::execution::vector_indexes;
 
 /// Rows handled at a time.
@@ -82,7 +84,7 @@ pub fn write_descriptors_as(
             && let Some(Descriptor::Relation(relation)) = &before
             && relation.sequence.is_some()
         {
-            environment.delete_sequence(oid)?;
+            delete_sequence(&environment.services, &environment.transaction, oid)?;
         }
     }
     Ok(())
@@ -121,7 +123,7 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::FreshTable { .. } => None,
     };
     match maintained {
-        Some(relation) => environment.as_owner(&relation, |owner| perform_as(work, owner)),
+        Some(relation) => as_owner(environment, &relation, |owner| perform_as(work, owner)),
         None => perform_as(work, environment),
     }
 }
@@ -153,7 +155,7 @@ fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRes
         RowWork::ValidateDetached { table, constraint, partition } => {
             validate_foreign_key(environment, *table, *constraint, Some(*partition))
         }
-        RowWork::SetSequence { sequence, next } => environment.restart_sequence(*sequence, *next),
+        RowWork::SetSequence { sequence, next } => restart_sequence(environment, *sequence, *next),
         RowWork::ValidateExclusion { table, constraint } => {
             validate_exclusion(environment, *table, *constraint)
         }
@@ -161,9 +163,9 @@ fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRes
             validate_partition(environment, *table, *is_default)
         }
         RowWork::FillDatabase { database, template } => {
-            databases::fill(environment, *database, *template)
+            databases::copy_template(environment, *database, *template)
         }
-        RowWork::EmptyDatabase { database } => databases::empty(environment, *database),
+        RowWork::EmptyDatabase { database } => databases::delete_contents(environment, *database),
         RowWork::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {
             environment.transaction.write(index_ids::counter_removal(*table))
         }
@@ -181,7 +183,7 @@ pub fn each_row(
     mut take: impl FnMut(&[StoredRow]) -> SqlResult<()>,
 ) -> SqlResult<()> {
     let start = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
-    let end = prefix_end(&start).expect("not the last table");
+    let end = prefix_end(&start).expect("the prefix is not all 0xFF");
     let mut cursor = environment.scan(ReadRequest {
         start: start.into(),
         end: end.into(),
@@ -244,36 +246,35 @@ fn rewrite(
     let new = relation(environment, table)?;
     let conversion = Conversion::new(environment, old, &new, columns)?;
     // USING and DEFAULT are the statement's own expressions; indexes and constraints are the owner's.
-    environment
-        .as_owner(&new, |owner| {
-            vector_indexes::carry_over(owner, old, &new)?;
-            let target = owner.target(table)?;
-            let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
-            let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
-            each_row(environment, old, |stored| {
-                let rows = stored.iter().map(|row| {
-                    let (id, mut row) = conversion.convert(&row.key, &row.value, environment)?;
-                    if let Some(sources) = composites {
-                        for (value, column) in row.iter_mut().zip(&new.columns) {
-                            super::composites::convert(
-                                &environment.catalog,
-                                sources,
-                                column.type_oid,
-                                value,
-                            )?;
-                        }
+    as_owner(environment, &new, |owner| {
+        vector_indexes::carry_over(owner, old, &new)?;
+        let target = owner.target(table)?;
+        let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+        let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
+        each_row(environment, old, |stored| {
+            let rows = stored.iter().map(|row| {
+                let (id, mut row) = conversion.convert(&row.key, &row.value, environment)?;
+                if let Some(sources) = composites {
+                    for (value, column) in row.iter_mut().zip(&new.columns) {
+                        super::composites::convert(
+                            &environment.catalog,
+                            sources,
+                            column.type_oid,
+                            value,
+                        )?;
                     }
-                    Ok((id, row))
-                });
-                let rows = rows.collect::<SqlResult<_>>()?;
-                match &mut sorter {
-                    Some(sorter) => copier.encode(rows, &mut |key, value| sorter.push(key, value)),
-                    None => copier.insert(rows),
                 }
-            })?;
-            sorter.map_or(Ok(()), |sorter| Batches::new(&owner.services, &new, sorter)?.load(owner))
-        })
-        .map_err(|error| while_rewriting(&new, error))
+                Ok((id, row))
+            });
+            let rows = rows.collect::<SqlResult<_>>()?;
+            match &mut sorter {
+                Some(sorter) => copier.encode(rows, &mut |key, value| sorter.push(key, value)),
+                None => copier.insert(rows),
+            }
+        })?;
+        sorter.map_or(Ok(()), |sorter| Batches::new(&owner.services, &new, sorter)?.load(owner))
+    })
+    .map_err(|error| while_rewriting(&new, error))
 }
 
 /// Rewords a unique or exclusion violation among existing rows as index creation reports it.

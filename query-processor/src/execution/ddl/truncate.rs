@@ -11,15 +11,15 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 
 /// The truncated tables that have TRUNCATE triggers.
-pub fn fires(made: &DdlEffects) -> Vec<Oid> {
-    let tables = made.changes.iter().filter_map(|change| {
+pub fn tables_with_triggers(effects: &DdlEffects) -> Vec<Oid> {
+    let tables = effects.changes.iter().filter_map(|change| {
         let DescriptorChange::Put(Descriptor::Relation(table)) = change else { return None };
         table.triggers.iter().any(|trigger| trigger.kind & TRUNCATE != 0).then_some(table.oid)
     });
     tables.collect()
 }
 
-fn each(
+fn fire_for_each(
     environment: &StatementEnvironment,
     tables: &[Oid],
     fire: impl Fn(&Arc<Relation>) -> SqlResult<()>,
@@ -31,11 +31,13 @@ fn each(
 }
 
 pub fn before(environment: &StatementEnvironment, tables: &[Oid]) -> SqlResult<()> {
-    each(environment, tables, |table| before_statement(environment, table, Event::Truncate, &[]))
+    fire_for_each(environment, tables, |table| {
+        before_statement(environment, table, Event::Truncate, &[])
+    })
 }
 
 pub fn after(environment: &StatementEnvironment, tables: &[Oid]) -> SqlResult<()> {
-    each(environment, tables, |table| {
+    fire_for_each(environment, tables, |table| {
         let mut queue = TriggerQueue::default();
         queue.statement(table, Event::Truncate, &[]);
         after_statement(environment, queue)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use catalog::row_security::{self, Policy};
-use catalog::{Relation, TEMPORARY_SCHEMA, UserType};
+use catalog::{Catalog, Relation, TEMPORARY_SCHEMA, UserType};
 use functions::definition::CastDef;
 use functions::type_catalog::TypeFacts;
 use functions::{EvalContext, TypeCatalog};
@@ -11,19 +11,17 @@ use planner::{CatalogView, Statistics};
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::StatementEnvironment;
+use crate::execution::environment::role::EffectiveRole;
+use crate::execution::literals::read_statement_literal;
 
-impl StatementEnvironment {
-    /// The schemas in which functions and operators are looked up.
-    fn schemas_of_calls(&self, schema: Option<&str>) -> Vec<Oid> {
-        match schema {
-            Some(schema) => {
-                self.catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect()
-            }
-            // Functions in the temporary schema must be called by their qualified names.
-            None => {
-                let schemas = self.search_path.iter().copied();
-                schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
-            }
+/// The schemas in which functions and operators are looked up.
+fn schemas_of_calls(catalog: &Catalog, role: &EffectiveRole, schema: Option<&str>) -> Vec<Oid> {
+    match schema {
+        Some(schema) => catalog.schema_by_name(schema).map(|found| found.oid).into_iter().collect(),
+        // Functions in the temporary schema must be called by their qualified names.
+        None => {
+            let schemas = role.search_path().iter().copied();
+            schemas.filter(|schema| *schema != TEMPORARY_SCHEMA).collect()
         }
     }
 }
@@ -35,7 +33,7 @@ impl TypeCatalog for StatementEnvironment {
     }
 
     fn type_name(&self, type_oid: Oid) -> Option<String> {
-        let path = self.catalog.complete_path(&self.search_path);
+        let path = self.catalog.complete_path(self.role.search_path());
         catalog::objects::user_defined_type_name(&self.catalog, &path, type_oid)
             .or_else(|| self.catalog.type_name(type_oid))
     }
@@ -59,7 +57,7 @@ impl TypeCatalog for StatementEnvironment {
 
 impl CatalogView for StatementEnvironment {
     fn find_collation(&self, schema: Option<&str>, name: &str) -> Option<Oid> {
-        self.catalog.find_collation(&self.search_path, schema, name)
+        self.catalog.find_collation(self.role.search_path(), schema, name)
     }
 
     fn collation(&self, oid: Oid) -> Option<&catalog::collations::Collation> {
@@ -83,7 +81,7 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn read_literal(&self, type_oid: Oid, text: &str, modifier: i32) -> SqlResult<Datum> {
-        self.read_statement_literal(type_oid, text, modifier)
+        read_statement_literal(self, type_oid, text, modifier)
     }
 
     fn relation(&self, schema: Option<&str>, name: &str) -> SqlResult<Option<Arc<Relation>>> {
@@ -96,23 +94,33 @@ impl CatalogView for StatementEnvironment {
             };
             return self.catalog.find_relation(&[found.oid], name);
         }
-        if let Some(table) = self.transitions.iter().find(|table| table.relation.name == name) {
+        if let Some(table) =
+            self.calls.transitions().iter().find(|table| table.relation.name == name)
+        {
             return Ok(Some(Arc::clone(&table.relation)));
         }
-        let path = self.catalog.complete_path(&self.search_path);
+        let path = self.catalog.complete_path(self.role.search_path());
         self.catalog.find_relation(&path, name)
     }
 
     fn check_schema_usage(&self, schema: Option<&str>) -> SqlResult<()> {
-        catalog::privileges::check_schema_usage(&self.catalog, self.current_role, schema)
+        catalog::privileges::check_schema_usage(&self.catalog, self.role.oid(), schema)
     }
 
     fn routines(&self, schema: Option<&str>, name: &str) -> Vec<functions::FunctionRef> {
-        catalog::routines::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+        catalog::routines::candidates(
+            &self.catalog,
+            &schemas_of_calls(&self.catalog, &self.role, schema),
+            name,
+        )
     }
 
     fn operators(&self, schema: Option<&str>, name: &str) -> Vec<functions::OperatorDef> {
-        catalog::operators::candidates(&self.catalog, &self.schemas_of_calls(schema), name)
+        catalog::operators::candidates(
+            &self.catalog,
+            &schemas_of_calls(&self.catalog, &self.role, schema),
+            name,
+        )
     }
 
     fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
@@ -132,7 +140,7 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
-        let role = role.unwrap_or(self.current_role);
+        let role = role.unwrap_or(self.role.oid());
         let Some(found) = row_security::enforced(&self.catalog, relation, role) else {
             return Ok(None);
         };
@@ -154,7 +162,7 @@ impl CatalogView for StatementEnvironment {
     fn user_type(&self, schema: Option<&str>, name: &str) -> Option<Arc<UserType>> {
         let schemas = match schema {
             Some(schema) => vec![self.catalog.schema_by_name(schema)?.oid],
-            None => self.catalog.complete_path(&self.search_path),
+            None => self.catalog.complete_path(self.role.search_path()),
         };
         schemas.iter().find_map(|schema| {
             if let Some(found) = self.catalog.user_type_by_name(*schema, name) {

@@ -16,7 +16,7 @@ use protocol::{TableId, Timestamp};
 use types::{SqlError, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::waits::{Outcome, WaitingThread};
+use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, block_on_lock};
 use crate::services::interruptible;
 use crate::transaction::held_locks::MAXIMUM_LOCKS;
 use crate::transaction::{Mark, Transaction};
@@ -62,7 +62,7 @@ struct Candidates {
     snapshot: Timestamp,
 }
 
-/// The timestamps are used under READ COMMITTED only.
+/// The state of a statement's current run. The timestamps are used under READ COMMITTED only.
 pub struct Attempt {
     snapshot: AtomicU64,
     /// The environment's catalog is known to be current as of this.
@@ -75,6 +75,15 @@ impl Attempt {
     pub fn new(transaction: &Transaction) -> Attempt {
         let catalog_at = transaction.timestamps().map_or(0, |all| all.catalog().0).into();
         Attempt { snapshot: transaction.tau_start().0.into(), catalog_at, state: Mutex::default() }
+    }
+
+    /// The statement's snapshot under READ COMMITTED.
+    pub fn snapshot(&self) -> Timestamp {
+        Timestamp(self.snapshot.load(Ordering::Relaxed))
+    }
+
+    pub fn set_snapshot(&self, snapshot: Timestamp) {
+        self.snapshot.store(snapshot.0, Ordering::Relaxed);
     }
 
     pub fn catalog_at(&self) -> Timestamp {
@@ -100,7 +109,7 @@ impl Attempt {
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates,
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
                 let seen = ended.seen.filter(|_| ended.has_seen_all);
-                let snapshot = Timestamp(self.snapshot.load(Ordering::Relaxed));
+                let snapshot = self.snapshot();
                 ended
                     .candidates
                     .or(seen.map(|keys| Candidates { keys: HashSet::from_iter(keys), snapshot }))
@@ -175,87 +184,76 @@ impl Attempt {
     }
 }
 
-impl StatementEnvironment {
-    /// The timestamp at which the statement reads.
-    pub fn snapshot(&self) -> Timestamp {
-        match self.transaction.is_read_committed() {
-            true => Timestamp(self.attempt.snapshot.load(Ordering::Relaxed)),
-            false => self.transaction.tau_start(),
-        }
+/// Under READ COMMITTED, gives the next statement of a volatile function its snapshot. May block.
+pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> {
+    let (services, transaction) = (&environment.services, &environment.transaction);
+    let Some(refreshed) = transaction.timestamps().map(|all| all.last_refresh()) else {
+        return Ok(());
+    };
+    let least = transaction.tau_start().max(transaction.lock_horizon.wanted());
+    if services.node.others_commit() && refreshed.elapsed() >= FUNCTION_SNAPSHOT_AGE {
+        let fresh = services.fresh_snapshot(least);
+        transaction.read_up_to(interruptible::block_on(services, fresh)?);
+        transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
     }
-
-    pub fn set_snapshot(&self, snapshot: Timestamp) {
-        self.attempt.snapshot.store(snapshot.0, Ordering::Relaxed);
+    if least > services.readable_up_to() {
+        services.block_on(services.wait_until_past(least));
     }
+    transaction.read_up_to(services.readable_up_to().max(least));
+    environment.attempt.set_snapshot(transaction.tau_start());
+    Ok(())
+}
 
-    /// Under READ COMMITTED, gives the next statement of a volatile function its snapshot. May block.
-    pub fn refresh_in_function(&self) -> SqlResult<()> {
-        let (services, transaction) = (&self.services, &self.transaction);
-        let Some(refreshed) = transaction.timestamps().map(|all| all.last_refresh()) else {
-            return Ok(());
-        };
-        let least = transaction.tau_start().max(transaction.lock_horizon.wanted());
-        if services.node.others_commit() && refreshed.elapsed() >= FUNCTION_SNAPSHOT_AGE {
-            let fresh = services.fresh_snapshot(least);
-            transaction.read_up_to(interruptible::block_on(services, fresh)?);
-            transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
-        }
-        if least > services.readable_up_to() {
-            services.block_on(services.wait_until_past(least));
-        }
-        transaction.read_up_to(services.readable_up_to().max(least));
-        self.set_snapshot(transaction.tau_start());
-        Ok(())
+/// Takes locks from inside the executor. A statement that must not block fails instead, and later waits in `wait_mode`.
+pub(super) fn acquire_in_place(
+    environment: &StatementEnvironment,
+    keys: &[Bytes],
+    mode: Mode,
+    wait_mode: Mode,
+) -> SqlResult<Outcome> {
+    if keys.iter().all(|key| environment.transaction.locks.holds(key, mode)) {
+        return Ok(Outcome::Granted);
     }
-
-    /// Takes locks from inside the executor. A statement that must not block fails instead, and later waits in `wait_mode`.
-    pub(super) fn acquire_in_place(
-        &self,
-        keys: &[Bytes],
-        mode: Mode,
-        wait_mode: Mode,
-    ) -> SqlResult<Outcome> {
-        if keys.iter().all(|key| self.transaction.locks.holds(key, mode)) {
-            return Ok(Outcome::Granted);
-        }
-        if !self.attempt.must_not_block() {
-            // A deadlock or a timeout ends the statement, even one that was to run again.
-            let acquired = self.block_on_lock(self.acquire(keys, mode, Wait::Queue));
-            return acquired.inspect_err(|_| self.attempt.state.lock().restart = None);
-        }
-        match self.block_on_lock(self.acquire(keys, mode, Wait::No))? {
-            Outcome::Busy => {
-                self.attempt.state.lock().restart =
-                    Some(Restart::WaitFor(keys.to_vec(), wait_mode));
-                Err(outdated())
-            }
-            outcome @ (Outcome::Granted | Outcome::NoRoom) => Ok(outcome),
-        }
+    if !environment.attempt.must_not_block() {
+        // A deadlock or a timeout ends the statement, even one that was to run again.
+        let acquired = block_on_lock(
+            &environment.services,
+            acquire_locks(environment, keys, mode, Wait::Queue),
+        );
+        return acquired.inspect_err(|_| environment.attempt.state.lock().restart = None);
     }
-
-    /// Undoes a run that must be repeated.
-    pub fn undo_attempt(&self, start: &AttemptStart) -> SqlResult<()> {
-        self.check_interrupts_now()?;
-        metrics::counter!("quorate_statement_restarts_total").increment(1);
-        if self.session.change_epoch() != start.change_epoch
-            || !self.transaction.undo_for_restart(start.mark)
-        {
-            return Err(not_repeatable());
+    match block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))? {
+        Outcome::Busy => {
+            environment.attempt.state.lock().restart =
+                Some(Restart::WaitFor(keys.to_vec(), wait_mode));
+            Err(outdated())
         }
-        self.session.undo_settings(start.settings);
-        self.session.truncate_notices(start.notices);
-        self.forget_touched();
-        Ok(())
+        outcome @ (Outcome::Granted | Outcome::NoRoom) => Ok(outcome),
     }
+}
 
-    pub fn begin_attempt(&self, runner: Runner) -> AttemptStart {
-        self.attempt.begin(runner);
-        AttemptStart {
-            mark: self.transaction.mark(),
-            settings: self.session.setting_mark(),
-            notices: self.session.notice_count(),
-            change_epoch: self.session.change_epoch(),
-        }
+/// Undoes a run that must be repeated.
+pub fn undo_attempt(environment: &StatementEnvironment, start: &AttemptStart) -> SqlResult<()> {
+    environment.check_interrupts_now()?;
+    metrics::counter!("quorate_statement_restarts_total").increment(1);
+    if environment.session.change_epoch() != start.change_epoch
+        || !environment.transaction.undo_for_restart(start.mark)
+    {
+        return Err(not_repeatable());
+    }
+    environment.session.undo_settings(start.settings);
+    environment.session.truncate_notices(start.notices);
+    environment.usage.forget_touched();
+    Ok(())
+}
+
+pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> AttemptStart {
+    environment.attempt.begin(runner);
+    AttemptStart {
+        mark: environment.transaction.mark(),
+        settings: environment.session.setting_mark(),
+        notices: environment.session.notice_count(),
+        change_epoch: environment.session.change_epoch(),
     }
 }
 

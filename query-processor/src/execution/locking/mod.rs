@@ -13,5 +13,5 @@ pub(crate) mod attempt;
 mod key_changes;
 mod rows;
 pub(crate) mod tables;
-mod views;
+pub(super) mod views;
 pub(crate) mod waits;

@@ -2,7 +2,7 @@
 //!
 //! | transaction | FOR UPDATE and FOR SHARE | writes | a row that changed since the snapshot |
 //! | --- | --- | --- | --- |
-//! | optimistic | lock if free; only NOWAIT and SKIP LOCKED look at the answer | no lock | 40001 at COMMIT |
+//! | optimistic | lock if free; only NOWAIT and SKIP LOCKED use the result | no lock | 40001 at COMMIT |
 //! | locking, REPEATABLE READ or SERIALIZABLE | wait | wait | 40001 at once |
 //! | locking, READ COMMITTED | wait | wait | the statement runs again |
 //!
@@ -23,9 +23,12 @@ use types::SqlResult;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::attempt::not_repeatable;
+use crate::execution::environment::modes::StatementModes;
+use crate::execution::locking::attempt::{acquire_in_place, not_repeatable};
 use crate::execution::locking::key_changes;
-use crate::execution::locking::waits::Outcome;
+use crate::execution::locking::tables::lock_table_in_place;
+use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock, lock_handle};
+use crate::transaction::Transaction;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
@@ -48,47 +51,54 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-impl StatementEnvironment {
-    /// The keys that need a lock. There are none in a read-only transaction, whose write or row
-    /// lock is rejected next.
-    fn shared_keys(&self, keys: &[Bytes]) -> Keys {
-        let is_shared = |key: &&Bytes| !self.read_only && self.transaction.is_shared(key);
-        keys.iter().filter(is_shared).cloned().collect()
-    }
+/// The keys that need a lock. There are none in a read-only transaction, whose write or row
+/// lock is rejected next.
+fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
+    let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
+    keys.iter().filter(is_shared).cloned().collect()
+}
 
-    /// Starts the validation of keys that were just locked. Returns those that may differ from the statement's snapshot.
-    fn note_locked(&self, mut keys: Keys, mode: Mode) -> Keys {
-        let (snapshot, latest) = (self.snapshot(), self.transaction.tau_start());
-        if let Some((mut timestamps, class)) = self.transaction.timestamps().zip(class_of(mode)) {
-            keys.retain(|key| timestamps.note_key(key, class, latest) > snapshot);
-        }
-        keys
+/// Starts the validation of keys that were just locked. Returns those that may differ from the statement's snapshot.
+fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
+    let (snapshot, latest) = (environment.snapshot(), environment.transaction.tau_start());
+    if let Some((mut timestamps, class)) = environment.transaction.timestamps().zip(class_of(mode))
+    {
+        keys.retain(|key| timestamps.note_key(key, class, latest) > snapshot);
     }
+    keys
+}
 
-    /// The changes to locked keys since the statement's snapshot that conflict with `mode`.
-    fn changes(&self, keys: &[Bytes], mode: Mode) -> SqlResult<Vec<Changed>> {
-        let transaction = &self.transaction;
-        let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
-            (true, _) => transaction.tau_start(),
-            (false, true) => transaction.locks.horizon(),
-            // Most optimistic writers take no lock.
-            (false, false) => transaction.locks.horizon().max(self.services.readable_up_to()),
-        };
-        if keys.is_empty() || latest <= self.snapshot() {
-            return Ok(Vec::new());
-        }
-        let changed = self.services.storage.changed_keys(keys, self.snapshot(), latest);
-        let mut changed = changed.map_err(errors::from_read)?;
-        changed.retain(|one| one.is_deleted || !mode.is_weak() || transaction.is_read_committed());
-        Ok(changed)
+/// The changes to locked keys since the statement's snapshot that conflict with `mode`.
+fn changed_keys(
+    environment: &StatementEnvironment,
+    keys: &[Bytes],
+    mode: Mode,
+) -> SqlResult<Vec<Changed>> {
+    let transaction = &environment.transaction;
+    let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
+        (true, _) => transaction.tau_start(),
+        (false, true) => transaction.locks.horizon(),
+        // Most optimistic writers take no lock.
+        (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
+    };
+    if keys.is_empty() || latest <= environment.snapshot() {
+        return Ok(Vec::new());
     }
+    let changed = environment.services.storage.changed_keys(keys, environment.snapshot(), latest);
+    let mut changed = changed.map_err(errors::from_read)?;
+    changed.retain(|one| one.is_deleted || !mode.is_weak() || transaction.is_read_committed());
+    Ok(changed)
+}
 
-    fn lock_without_waiting(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
-        match self.block_on_lock(self.acquire(keys, mode, Wait::No))? {
-            Outcome::Granted => Ok(true),
-            Outcome::Busy => Ok(false),
-            Outcome::NoRoom => Err(errors::too_many_locks()),
-        }
+fn lock_without_waiting(
+    environment: &StatementEnvironment,
+    keys: &[Bytes],
+    mode: Mode,
+) -> SqlResult<bool> {
+    match block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))? {
+        Outcome::Granted => Ok(true),
+        Outcome::Busy => Ok(false),
+        Outcome::NoRoom => Err(errors::too_many_locks()),
     }
 }
 
@@ -102,7 +112,8 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
-        let (keys, transaction) = (self.shared_keys(keys), &self.transaction);
+        let (keys, transaction) =
+            (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
         // A run that will be repeated locks its rows without writing them.
         transaction.spill_timestamps(self.spill_directory())?;
         let skips_changed =
@@ -113,12 +124,12 @@ impl Locks for StatementEnvironment {
                 keys.iter().for_each(|key| self.lock_entry(key, mode));
                 return Ok(Locked::Current);
             }
-            LockWait::Block => drop(self.acquire_in_place(&keys, mode, mode)?),
-            _ if !self.lock_without_waiting(&keys, mode)? => return Ok(Locked::Busy),
+            LockWait::Block => drop(acquire_in_place(self, &keys, mode, mode)?),
+            _ if !lock_without_waiting(self, &keys, mode)? => return Ok(Locked::Busy),
             LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
             LockWait::NoWait | LockWait::SkipLocked => {}
         }
-        let changed = self.changes(&self.note_locked(keys, mode), mode)?;
+        let changed = changed_keys(self, &note_locked(self, keys, mode), mode)?;
         if changed.is_empty() {
             return Ok(if self.attempt.is_outdated() { Locked::Outdated } else { Locked::Current });
         }
@@ -136,38 +147,47 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
-        let (keys, before) = (self.shared_keys(keys), self.transaction.tau_start());
-        self.acquire_in_place(&keys, mode, mode)?;
-        if !self.reads_latest() && !self.changes(&keys, mode)?.is_empty() {
+        let (keys, before) =
+            (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
+        acquire_in_place(self, &keys, mode, mode)?;
+        if !self.reads_latest() && !changed_keys(self, &keys, mode)?.is_empty() {
             return Err(outdated());
         }
-        self.note_locked(keys, mode);
+        note_locked(self, keys, mode);
         Ok(self.transaction.tau_start() > before)
     }
 
     fn lock_entry(&self, key: &Bytes, mode: Mode) {
-        for key in self.shared_keys(std::slice::from_ref(key)) {
-            self.lock_handle();
+        for key in shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key)) {
+            lock_handle(self);
             self.transaction.locks.add_if_free(&key, mode);
-            self.note_locked([key].into(), mode);
+            note_locked(self, [key].into(), mode);
         }
     }
 
     fn note_entry_read(&self, key: &Bytes) {
-        self.note_locked(self.shared_keys(std::slice::from_ref(key)), Mode::KeyShare);
+        note_locked(
+            self,
+            shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key)),
+            Mode::KeyShare,
+        );
     }
 
     fn refresh_latest(&self) -> SqlResult<bool> {
-        if !self.reads_latest() || self.read_only {
+        if !self.reads_latest() || self.modes.is_read_only() {
             return Ok(false);
         }
         let before = self.transaction.tau_start();
-        self.transaction.read_up_to(self.block_on_lock(self.services.fresh_snapshot(before))?);
+        self.transaction
+            .read_up_to(block_on_lock(&self.services, self.services.fresh_snapshot(before))?);
         Ok(self.transaction.tau_start() > before)
     }
 
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>> {
-        let (keys, transaction) = (self.shared_keys(std::slice::from_ref(key)), &self.transaction);
+        let (keys, transaction) = (
+            shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key)),
+            &self.transaction,
+        );
         let mut value = transaction.get_latest(key)?;
         if value.is_some() && self.lock_keys(&keys, Mode::Probe)? {
             value = transaction.get_latest(key)?;
@@ -178,9 +198,9 @@ impl Locks for StatementEnvironment {
         let before = transaction.tau_start();
         let mark =
             (!transaction.locks.holds(key, Mode::KeyWrite)).then(|| transaction.concurrency_mark());
-        self.acquire_in_place(&keys, Mode::KeyWrite, Mode::Probe)?;
+        acquire_in_place(self, &keys, Mode::KeyWrite, Mode::Probe)?;
         if !self.reads_latest() {
-            return match self.changes(&keys, Mode::KeyWrite)?.is_empty() {
+            return match changed_keys(self, &keys, Mode::KeyWrite)?.is_empty() {
                 true => Ok(None),
                 false if on_duplicate == OnDuplicate::Fail && !transaction.serializable => {
                     let latest = self.services.read_row(key, transaction.locks.horizon())?;
@@ -195,7 +215,7 @@ impl Locks for StatementEnvironment {
         match (&value, mark) {
             // As in PostgreSQL, the row that won the race is not locked.
             (Some(_), Some(mark)) => transaction.unlock_since(mark),
-            _ => drop(self.note_locked(keys, Mode::KeyWrite)),
+            _ => drop(note_locked(self, keys, Mode::KeyWrite)),
         }
         Ok(value)
     }
@@ -209,7 +229,7 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
-        self.lock_table_in_place(relation, mode)
+        lock_table_in_place(self, relation, mode)
     }
 
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
@@ -219,7 +239,11 @@ impl Locks for StatementEnvironment {
             let has_markers = self.transaction.first_cluster_version >= ClusterVersion::V3;
             if !has_markers && self.services.node.others_commit() && since < now {
                 keys.sort_unstable();
-                let changed = storage.changed_keys(&self.shared_keys(&keys), since, now);
+                let changed = storage.changed_keys(
+                    &shared_keys(&self.transaction, &self.modes, &keys),
+                    since,
+                    now,
+                );
                 if changed.map_err(errors::from_read)?.iter().any(|one| one.is_deleted) {
                     return Ok(None);
                 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use catalog::databases::key_in;
-use catalog::{Descriptor, Relation};
+use catalog::{Catalog, Descriptor, Relation};
 use locks::{Mode, Wait};
 use planner::plan::{Access, Statement};
 use protocol::{TableId, Timestamp};
@@ -12,7 +12,9 @@ use types::{Oid, SqlResult};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
-use crate::execution::locking::waits::Outcome;
+use crate::execution::locking::attempt::acquire_in_place;
+use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
+use crate::services::Services;
 
 /// The commits since the statement's snapshot, as found after locking its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,133 +52,161 @@ pub fn takes_row_locks(plan: &Statement) -> bool {
     plan.relations.iter().any(|used| used.access != Access::Select)
 }
 
-impl StatementEnvironment {
-    /// Locks the relations that a plan names.
-    pub async fn lock_plan(&self, plan: &Statement) -> SqlResult<Changes> {
-        let mut changes = Changes::None;
-        for mode in [Mode::RowExclusive, Mode::RowShare, Mode::AccessShare] {
-            let in_mode = plan.relations.iter().filter(|used| {
-                mode == match used.access {
-                    Access::Insert | Access::Update | Access::Delete => Mode::RowExclusive,
-                    Access::Lock => Mode::RowShare,
-                    Access::Select => Mode::AccessShare,
-                }
-            });
-            for used in in_mode.filter(|used| is_lockable(&used.relation)) {
-                let locked = self.lock_table(used.relation.oid, mode, Wait::Queue).await?;
-                changes = changes.max(locked.unwrap_or(Changes::None));
+/// Locks the relations that a plan names.
+pub async fn lock_plan(environment: &StatementEnvironment, plan: &Statement) -> SqlResult<Changes> {
+    let mut changes = Changes::None;
+    for mode in [Mode::RowExclusive, Mode::RowShare, Mode::AccessShare] {
+        let in_mode = plan.relations.iter().filter(|used| {
+            mode == match used.access {
+                Access::Insert | Access::Update | Access::Delete => Mode::RowExclusive,
+                Access::Lock => Mode::RowShare,
+                Access::Select => Mode::AccessShare,
             }
+        });
+        for used in in_mode.filter(|used| is_lockable(&used.relation)) {
+            let locked = lock_table(environment, used.relation.oid, mode, Wait::Queue).await?;
+            changes = changes.max(locked.unwrap_or(Changes::None));
         }
-        Ok(changes)
     }
+    Ok(changes)
+}
 
-    /// As [`lock_plan`], but blocks the thread of a running function.
-    pub fn lock_plan_in_function(&self, plan: &Statement) -> SqlResult<Changes> {
-        self.block_on_lock(self.lock_plan(plan))
+/// As [`lock_plan`], but blocks the thread of a running function.
+pub fn lock_plan_in_function(
+    environment: &StatementEnvironment,
+    plan: &Statement,
+) -> SqlResult<Changes> {
+    block_on_lock(&environment.services, lock_plan(environment, plan))
+}
+
+/// Locks one table. Returns `None` if the lock is busy and `wait` forbids waiting.
+pub async fn lock_table(
+    environment: &StatementEnvironment,
+    relation: Oid,
+    mode: Mode,
+    wait: Wait,
+) -> SqlResult<Option<Changes>> {
+    let key = [lock_key(relation)];
+    if !environment.transaction.locks.holds(&key[0], mode)
+        && acquire_locks(environment, &key, mode, wait).await? == Outcome::Busy
+    {
+        return Ok(None);
     }
+    check_locked_table(environment, relation, mode).map(Some)
+}
 
-    /// Locks one table. Returns `None` if the lock is busy and `wait` forbids waiting.
-    pub async fn lock_table(
-        &self,
-        relation: Oid,
-        mode: Mode,
-        wait: Wait,
-    ) -> SqlResult<Option<Changes>> {
-        let key = [lock_key(relation)];
-        if !self.transaction.locks.holds(&key[0], mode)
-            && self.acquire(&key, mode, wait).await? == Outcome::Busy
+/// Locks a table that the executor reaches indirectly, such as a partition or the parent of a
+/// foreign key.
+pub(crate) fn lock_table_in_place(
+    environment: &StatementEnvironment,
+    relation: &Relation,
+    mode: Mode,
+) -> SqlResult<()> {
+    if !environment.transaction.is_locking() || !is_lockable(relation) {
+        return Ok(());
+    }
+    acquire_in_place(environment, &[lock_key(relation.oid)], mode, mode)?;
+    if check_locked_table(environment, relation.oid, mode)? == Changes::Definitions {
+        environment.attempt.note_outdated(false);
+        return Err(stale_schema());
+    }
+    Ok(())
+}
+
+/// The descriptor keys of the relation and its descendants that changed between the two timestamps.
+fn changed_descriptors(
+    services: &Services,
+    catalog: &Catalog,
+    relation: Oid,
+    known_at: Timestamp,
+    latest: Timestamp,
+) -> SqlResult<Vec<Bytes>> {
+    let storage = &services.storage;
+    if latest.min(storage.catalog_changed_at()) <= known_at {
+        return Ok(Vec::new());
+    }
+    let key = |oid| key_in(catalog.database, catalog::descriptor_key(oid));
+    let keys: Vec<Bytes> = catalog.with_descendants(relation).into_iter().map(key).collect();
+    let changed = storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?;
+    Ok(changed.iter().map(|one| keys[one.position].clone()).collect())
+}
+
+/// Whether a statement that locks the relation in `mode` needs a catalog newer than `known_at`.
+///
+/// A reader or writer cannot always load one, and its lock does not keep out VALIDATE CONSTRAINT or COMMENT. So it
+/// ignores such changes. DDL does not, since it would store the old descriptor again.
+fn is_redefined(
+    services: &Services,
+    catalog: &Catalog,
+    (relation, mode): (Oid, Mode),
+    known_at: Timestamp,
+    latest: Timestamp,
+) -> SqlResult<bool> {
+    let read = |key: &Bytes, tau: Timestamp| -> SqlResult<Option<Relation>> {
+        let stored = services.storage.get(key, tau).map_err(errors::from_read)?;
+        Ok(match stored.and_then(|bytes| Descriptor::decode(&bytes)) {
+            Some(Descriptor::Relation(found)) => Some(found.without_annotations()),
+            _ => None,
+        })
+    };
+    for key in changed_descriptors(services, catalog, relation, known_at, latest)? {
+        let old = read(&key, known_at)?;
+        if !mode.is_weak() || old.is_none() || old != read(&key, latest)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a transaction with one snapshot is about to write or lock rows of a table that was altered after it.
+pub fn writes_redefined_table(
+    environment: &StatementEnvironment,
+    plan: &Statement,
+) -> SqlResult<bool> {
+    if environment.transaction.is_read_committed() {
+        return Ok(false);
+    }
+    let (snapshot, latest) =
+        (environment.transaction.tau_start(), environment.services.readable_up_to());
+    for used in plan.relations.iter().filter(|used| used.access != Access::Select) {
+        if !changed_descriptors(
+            &environment.services,
+            &environment.catalog,
+            used.relation.oid,
+            snapshot,
+            latest,
+        )?
+        .is_empty()
         {
-            return Ok(None);
+            return Ok(true);
         }
-        self.check_locked_table(relation, mode).map(Some)
     }
+    Ok(false)
+}
 
-    /// Locks a table that the executor reaches indirectly, such as a partition or the parent of a
-    /// foreign key.
-    pub(crate) fn lock_table_in_place(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {
-        if !self.transaction.is_locking() || !is_lockable(relation) {
-            return Ok(());
-        }
-        self.acquire_in_place(&[lock_key(relation.oid)], mode, mode)?;
-        if self.check_locked_table(relation.oid, mode)? == Changes::Definitions {
-            self.attempt.note_outdated(false);
-            return Err(stale_schema());
-        }
-        Ok(())
+/// Only READ COMMITTED looks past its snapshot. At other levels COMMIT finds a changed definition.
+fn check_locked_table(
+    environment: &StatementEnvironment,
+    relation: Oid,
+    mode: Mode,
+) -> SqlResult<Changes> {
+    if !environment.transaction.is_read_committed() {
+        return Ok(Changes::None);
     }
-
-    /// The descriptor keys of the relation and its descendants that changed between the two timestamps.
-    fn changed_descriptors(
-        &self,
-        relation: Oid,
-        known_at: Timestamp,
-        latest: Timestamp,
-    ) -> SqlResult<Vec<Bytes>> {
-        let storage = &self.services.storage;
-        if latest.min(storage.catalog_changed_at()) <= known_at {
-            return Ok(Vec::new());
-        }
-        let key = |oid| key_in(self.catalog.database, catalog::descriptor_key(oid));
-        let keys: Vec<Bytes> =
-            self.catalog.with_descendants(relation).into_iter().map(key).collect();
-        let changed = storage.changed_keys(&keys, known_at, latest).map_err(errors::from_read)?;
-        Ok(changed.iter().map(|one| keys[one.position].clone()).collect())
+    let latest = environment.transaction.tau_start();
+    if is_redefined(
+        &environment.services,
+        &environment.catalog,
+        (relation, mode),
+        environment.attempt.catalog_at(),
+        latest,
+    )? {
+        return Ok(Changes::Definitions);
     }
-
-    /// Whether a statement that locks the relation in `mode` needs a catalog newer than `known_at`.
-    ///
-    /// A reader or writer cannot always load one, and its lock does not keep out VALIDATE CONSTRAINT or COMMENT. So it
-    /// ignores such changes. DDL does not, since it would store the old descriptor again.
-    fn is_redefined(
-        &self,
-        (relation, mode): (Oid, Mode),
-        known_at: Timestamp,
-        latest: Timestamp,
-    ) -> SqlResult<bool> {
-        let read = |key: &Bytes, tau: Timestamp| -> SqlResult<Option<Relation>> {
-            let stored = self.services.storage.get(key, tau).map_err(errors::from_read)?;
-            Ok(match stored.and_then(|bytes| Descriptor::decode(&bytes)) {
-                Some(Descriptor::Relation(found)) => Some(found.without_annotations()),
-                _ => None,
-            })
-        };
-        for key in self.changed_descriptors(relation, known_at, latest)? {
-            let old = read(&key, known_at)?;
-            if !mode.is_weak() || old.is_none() || old != read(&key, latest)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+    if let Some(mut timestamps) =
+        environment.transaction.timestamps().filter(|_| mode >= Mode::RowExclusive)
+    {
+        timestamps.note_definition(TableId(relation), Some(latest));
     }
-
-    /// Whether a transaction with one snapshot is about to write or lock rows of a table that was altered after it.
-    pub fn writes_redefined_table(&self, plan: &Statement) -> SqlResult<bool> {
-        if self.transaction.is_read_committed() {
-            return Ok(false);
-        }
-        let (snapshot, latest) = (self.transaction.tau_start(), self.services.readable_up_to());
-        for used in plan.relations.iter().filter(|used| used.access != Access::Select) {
-            if !self.changed_descriptors(used.relation.oid, snapshot, latest)?.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Only READ COMMITTED looks past its snapshot. At other levels COMMIT finds a changed definition.
-    fn check_locked_table(&self, relation: Oid, mode: Mode) -> SqlResult<Changes> {
-        if !self.transaction.is_read_committed() {
-            return Ok(Changes::None);
-        }
-        let latest = self.transaction.tau_start();
-        if self.is_redefined((relation, mode), self.attempt.catalog_at(), latest)? {
-            return Ok(Changes::Definitions);
-        }
-        if let Some(mut timestamps) =
-            self.transaction.timestamps().filter(|_| mode >= Mode::RowExclusive)
-        {
-            timestamps.note_definition(TableId(relation), Some(latest));
-        }
-        Ok(if latest > self.snapshot() { Changes::Rows } else { Changes::None })
-    }
+    Ok(if latest > environment.snapshot() { Changes::Rows } else { Changes::None })
 }

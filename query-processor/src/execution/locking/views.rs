@@ -1,77 +1,75 @@
 //! Shows row and table locks: `pg_locks`, `pg_blocking_pids` and the detail of a deadlock.
 
 use catalog::system::{ROW_PART, TABLE_PART};
-use catalog::{AdvisoryKey, AdvisoryLock};
+use catalog::{AdvisoryKey, AdvisoryLock, Catalog};
 use locks::Entry;
 use protocol::key::table_of;
 use types::{Oid, SqlError, sqlstate};
 
-use crate::execution::environment::StatementEnvironment;
+use crate::services::Services;
 
-impl StatementEnvironment {
-    /// The relation that a lock belongs to. A row lock in another database is shown with its
-    /// storage table id.
-    fn relation_of_lock(&self, entry: &Entry) -> Oid {
-        let Some(table) = table_of(&entry.key) else { return 0 };
-        let stored = self.catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
-        stored.map_or(table.0, |relation| relation.oid)
-    }
+/// The relation that a lock belongs to. A row lock in another database is shown with its
+/// storage table id.
+fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
+    let Some(table) = table_of(&entry.key) else { return 0 };
+    let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
+    stored.map_or(table.0, |relation| relation.oid)
+}
 
-    /// All table locks, and the row locks that are waited for.
-    pub fn shown_locks(&self) -> Vec<AdvisoryLock> {
-        let entries = self.services.block_on(self.services.locks.list(true));
-        // A strong table lock is granted node by node. While some node still queues it, only the
-        // wait is shown.
-        let is_partial = |held: &Entry| {
-            let is_same = |other: &Entry| {
-                (other.owner, &other.key, other.mode) == (held.owner, &held.key, held.mode)
-            };
-            let position = entries.partition_point(|other| other <= held);
-            held.waiting.is_none() && entries.get(position).is_some_and(is_same)
+/// All table locks, and the row locks that are waited for.
+pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock> {
+    let entries = services.block_on(services.locks.list(true));
+    // A strong table lock is granted node by node. While some node still queues it, only the
+    // wait is shown.
+    let is_partial = |held: &Entry| {
+        let is_same = |other: &Entry| {
+            (other.owner, &other.key, other.mode) == (held.owner, &held.key, held.mode)
         };
-        let shown = |entry: &Entry| AdvisoryLock {
-            process_id: entry.owner.process_id,
-            database: entry.owner.database,
-            key: AdvisoryKey {
-                class: self.relation_of_lock(entry),
-                object: 0,
-                part: if entry.mode.is_for_table() { TABLE_PART } else { ROW_PART },
-            },
-            mode: entry.mode.name(),
-            waiting_since: entry.waiting.as_ref().map(|waiting| waiting.since),
-        };
-        entries.iter().filter(|entry| !is_partial(entry)).map(shown).collect()
-    }
+        let position = entries.partition_point(|other| other <= held);
+        held.waiting.is_none() && entries.get(position).is_some_and(is_same)
+    };
+    let shown = |entry: &Entry| AdvisoryLock {
+        process_id: entry.owner.process_id,
+        database: entry.owner.database,
+        key: AdvisoryKey {
+            class: relation_of_lock(catalog, entry),
+            object: 0,
+            part: if entry.mode.is_for_table() { TABLE_PART } else { ROW_PART },
+        },
+        mode: entry.mode.name(),
+        waiting_since: entry.waiting.as_ref().map(|waiting| waiting.since),
+    };
+    entries.iter().filter(|entry| !is_partial(entry)).map(shown).collect()
+}
 
-    /// The sessions that hold, or are queued ahead for, a row or table lock that `process_id` waits
-    /// for.
-    pub fn lock_blockers(&self, process_id: i32) -> Vec<i32> {
-        let entries = self.services.block_on(self.services.locks.list(false));
-        let own = entries.into_iter().filter(|entry| entry.owner.process_id == process_id);
-        let mut blockers: Vec<i32> = own
-            .filter_map(|entry| entry.waiting)
-            .flat_map(|one| [one.holders, one.ahead].concat())
-            .collect();
-        blockers.sort_unstable();
-        blockers.dedup();
-        blockers
-    }
+/// The sessions that hold, or are queued ahead for, a row or table lock that `process_id` waits
+/// for.
+pub fn lock_blockers(services: &Services, process_id: i32) -> Vec<i32> {
+    let entries = services.block_on(services.locks.list(false));
+    let own = entries.into_iter().filter(|entry| entry.owner.process_id == process_id);
+    let mut blockers: Vec<i32> = own
+        .filter_map(|entry| entry.waiting)
+        .flat_map(|one| [one.holders, one.ahead].concat())
+        .collect();
+    blockers.sort_unstable();
+    blockers.dedup();
+    blockers
+}
 
-    pub(super) fn deadlock_error(&self, cycle: &[i32], entries: &[Entry]) -> SqlError {
-        let line = |(waiter, blocker): (&i32, &i32)| {
-            let object = match entries.iter().find(|entry| entry.owner.process_id == *waiter) {
-                Some(entry) => format!(
-                    "{} on {}relation {} of database {}",
-                    entry.mode.name(),
-                    if entry.mode.is_for_table() { "" } else { "a row of " },
-                    self.relation_of_lock(entry),
-                    entry.owner.database
-                ),
-                None => "an advisory lock".to_owned(),
-            };
-            format!("Process {waiter} waits for {object}; blocked by process {blocker}.")
+pub(super) fn deadlock_error(catalog: &Catalog, cycle: &[i32], entries: &[Entry]) -> SqlError {
+    let line = |(waiter, blocker): (&i32, &i32)| {
+        let object = match entries.iter().find(|entry| entry.owner.process_id == *waiter) {
+            Some(entry) => format!(
+                "{} on {}relation {} of database {}",
+                entry.mode.name(),
+                if entry.mode.is_for_table() { "" } else { "a row of " },
+                relation_of_lock(catalog, entry),
+                entry.owner.database
+            ),
+            None => "an advisory lock".to_owned(),
         };
-        let lines: Vec<String> = cycle.iter().zip(cycle.iter().cycle().skip(1)).map(line).collect();
-        SqlError::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected").detail(lines.join("\n"))
-    }
+        format!("Process {waiter} waits for {object}; blocked by process {blocker}.")
+    };
+    let lines: Vec<String> = cycle.iter().zip(cycle.iter().cycle().skip(1)).map(line).collect();
+    SqlError::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected").detail(lines.join("\n"))
 }

@@ -26,65 +26,75 @@ pub(super) fn changed_since_snapshot(name: &str) -> SqlError {
         .hint("Retry the transaction.")
 }
 
-impl StatementEnvironment {
-    pub(super) fn check_superseded(&self, statement: &Statement) -> SqlResult<()> {
-        let catalog = &*self.catalog;
-        let view_owners = || statement.relations.iter().filter_map(|used| used.check_as);
-        for used in statement.relations.iter().filter(|one| catalog.is_superseded(one.relation.oid))
-        {
-            match catalog.is_past() {
-                true => check_relation(used, catalog, self.session.current_user().0)?,
-                false => self.require_no_gain(&used.relation.name, view_owners())?,
-            }
-        }
-        let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
-        for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
-            // A plan does not say whether the statement's text or a stored one calls the function.
-            if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
-                self.check_superseded_routine(routine, view_owners())?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks a function that is about to run. A direct call with the caller's rights is exempt,
-    /// since the client could run the body itself.
-    pub fn check_superseded_call(&self, routine: &Routine) -> SqlResult<()> {
-        let may_show_more =
-            self.routine_depth > 0 || routine.security_definer && !self.catalog.is_past();
-        match may_show_more && self.catalog.is_superseded(routine.oid) {
-            true => self.check_superseded_routine(routine, std::iter::empty()),
-            false => Ok(()),
+pub(super) fn check_superseded(
+    environment: &StatementEnvironment,
+    statement: &Statement,
+) -> SqlResult<()> {
+    let catalog = &*environment.catalog;
+    let view_owners = || statement.relations.iter().filter_map(|used| used.check_as);
+    for used in statement.relations.iter().filter(|one| catalog.is_superseded(one.relation.oid)) {
+        match catalog.is_past() {
+            true => check_relation(used, catalog, environment.session.current_user().0)?,
+            false => require_no_gain(environment, &used.relation.name, view_owners())?,
         }
     }
-
-    fn check_superseded_routine(
-        &self,
-        routine: &Routine,
-        view_owners: impl Iterator<Item = Oid>,
-    ) -> SqlResult<()> {
-        if !self.catalog.is_past() {
-            let definer = routine.security_definer.then_some(routine.owner);
-            return self.require_no_gain(&routine.name, view_owners.chain(definer));
+    let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
+    for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
+        // A plan does not say whether the statement's text or a stored one calls the function.
+        if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
+            check_superseded_routine(environment, routine, view_owners())?;
         }
-        if has_privileges_of(&self.catalog, self.session.current_user().0, routine.owner) {
-            return Ok(());
-        }
-        let message = format!("permission denied for {} {}", routine.kind_word(), routine.name);
-        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
-            .detail("Its definition has changed since that time."))
     }
+    Ok(())
+}
 
-    /// Fails if a role involved has gained a privilege since the snapshot. `owners` are the view
-    /// and function owners whose rights the statement uses.
-    fn require_no_gain(&self, name: &str, owners: impl Iterator<Item = Oid>) -> SqlResult<()> {
-        let (catalog, role) = (&*self.catalog, self.session.current_user().0);
-        let mut roles = owners.chain([self.session.login(), role, self.current_role]);
-        // A superuser can read everything anyway.
-        match !is_superuser(catalog, role) && roles.any(|role| catalog.has_gained_access(role)) {
-            true => Err(changed_since_snapshot(name)),
-            false => Ok(()),
-        }
+/// Checks a function that is about to run. A direct call with the caller's rights is exempt,
+/// since the client could run the body itself.
+pub fn check_superseded_call(
+    environment: &StatementEnvironment,
+    routine: &Routine,
+) -> SqlResult<()> {
+    let may_show_more = environment.calls.routine_depth() > 0
+        || routine.security_definer && !environment.catalog.is_past();
+    match may_show_more && environment.catalog.is_superseded(routine.oid) {
+        true => check_superseded_routine(environment, routine, std::iter::empty()),
+        false => Ok(()),
+    }
+}
+
+fn check_superseded_routine(
+    environment: &StatementEnvironment,
+    routine: &Routine,
+    view_owners: impl Iterator<Item = Oid>,
+) -> SqlResult<()> {
+    if !environment.catalog.is_past() {
+        let definer = routine.security_definer.then_some(routine.owner);
+        return require_no_gain(environment, &routine.name, view_owners.chain(definer));
+    }
+    if has_privileges_of(&environment.catalog, environment.session.current_user().0, routine.owner)
+    {
+        return Ok(());
+    }
+    let message = format!("permission denied for {} {}", routine.kind_word(), routine.name);
+    Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+        .detail("Its definition has changed since that time."))
+}
+
+/// Fails if a role involved has gained a privilege since the snapshot. `owners` are the view
+/// and function owners whose rights the statement uses.
+fn require_no_gain(
+    environment: &StatementEnvironment,
+    name: &str,
+    owners: impl Iterator<Item = Oid>,
+) -> SqlResult<()> {
+    let user = environment.session.current_user().0;
+    let mut roles = owners.chain([environment.session.login(), user, environment.role.oid()]);
+    // A superuser can read everything anyway.
+    match !is_superuser(&environment.catalog, user)
+        && roles.any(|role| environment.catalog.has_gained_access(role))
+    {
+        true => Err(changed_since_snapshot(name)),
+        false => Ok(()),
     }
 }
 

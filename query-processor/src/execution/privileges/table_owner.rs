@@ -10,42 +10,42 @@ use catalog::Relation;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::transaction::Transaction;
 
-impl StatementEnvironment {
-    /// Runs `work` as the relation's owner, as a security-restricted operation if that is another role: changes of
-    /// settings are undone, and temporary objects and deferred triggers are errors.
-    pub fn as_owner<T>(
-        self: &Arc<Self>,
-        relation: &Relation,
-        work: impl FnOnce(&Arc<StatementEnvironment>) -> SqlResult<T>,
-    ) -> SqlResult<T> {
-        if relation.owner == self.current_role {
-            return work(self);
-        }
-        let mut owner = self.for_routine(Some(relation.owner));
-        owner.may_flush = self.may_flush;
-        let owner = Arc::new(owner);
-        let (settings, triggers) = (self.session.setting_mark(), self.deferred_triggers());
-        let result = work(&owner);
-        self.session.undo_settings(settings);
-        let result = result?;
-        if !owner.again().catalog.temporary_objects().eq(owner.catalog.temporary_objects()) {
-            return Err(restricted("create temporary objects"));
-        }
-        if self.deferred_triggers() != triggers {
-            return Err(restricted("fire deferred trigger"));
-        }
-        Ok(result)
+/// Runs `work` as the relation's owner, as a security-restricted operation if that is another role: changes of
+/// settings are undone, and temporary objects and deferred triggers are errors.
+pub fn as_owner<T>(
+    environment: &Arc<StatementEnvironment>,
+    relation: &Relation,
+    work: impl FnOnce(&Arc<StatementEnvironment>) -> SqlResult<T>,
+) -> SqlResult<T> {
+    if relation.owner == environment.role.oid() {
+        return work(environment);
     }
+    let mut owner = environment.for_routine(Some(relation.owner));
+    owner.modes.set_may_flush(environment.modes.may_flush());
+    let owner = Arc::new(owner);
+    let (settings, triggers) =
+        (environment.session.setting_mark(), deferred_triggers(&environment.transaction));
+    let result = work(&owner);
+    environment.session.undo_settings(settings);
+    let result = result?;
+    if !owner.again().catalog.temporary_objects().eq(owner.catalog.temporary_objects()) {
+        return Err(restricted("create temporary objects"));
+    }
+    if deferred_triggers(&environment.transaction) != triggers {
+        return Err(restricted("fire deferred trigger"));
+    }
+    Ok(result)
+}
 
-    fn deferred_triggers(&self) -> usize {
-        let count = Cell::new(0);
-        self.transaction.take_deferred(|check| {
-            count.set(count.get() + usize::from(check.trigger.is_some()));
-            false
-        });
-        count.get()
-    }
+fn deferred_triggers(transaction: &Transaction) -> usize {
+    let count = Cell::new(0);
+    transaction.take_deferred(|check| {
+        count.set(count.get() + usize::from(check.trigger.is_some()));
+        false
+    });
+    count.get()
 }
 
 fn restricted(action: &str) -> SqlError {

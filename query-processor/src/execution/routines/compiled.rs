@@ -18,6 +18,7 @@ use types::{Oid, SqlError, SqlResult};
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::statements::parse;
+use crate::execution::session_cell::SessionCell;
 
 /// Plans by their text and the names and types of their variables.
 pub type Plans = Arc<Mutex<HashMap<String, Arc<CachedStatement>>>>;
@@ -55,7 +56,7 @@ fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResul
     }
     let text = match routine.standard_body {
         Some(_) => Cow::Borrowed(routine.body.as_str()),
-        None => environment.with_escapes(&routine.body),
+        None => with_escapes(&environment.session, &routine.body),
     };
     if routine.language == "sql" {
         let statements = parse(&text)?.into_iter().map(|one| one.text_range).collect();
@@ -68,33 +69,37 @@ fn parse_body(environment: &StatementEnvironment, routine: &Routine) -> SqlResul
     })
 }
 
-impl StatementEnvironment {
-    /// The parsed body and cached plans of a function that is about to run in `environment`.
-    pub(super) fn compiled(&self, routine: &Routine) -> SqlResult<Arc<Compiled>> {
-        let conditions = (self.current_role, self.change_epoch, self.session.settings_epoch());
-        // Plans over transition tables belong to one firing of the trigger.
-        let cache = self.transitions.is_empty().then(|| &self.caller.compiled_routines().0);
-        let known = cache.and_then(|cache| cache.lock().get(&routine.oid).cloned());
-        if let Some(known) = known.filter(|known| known.conditions == conditions) {
-            return Ok(known);
-        }
-        let body = parse_body(self, routine)?;
-        let compiled = Arc::new(Compiled { body, plans: Plans::default(), conditions });
-        if let Some(cache) = cache {
-            cache.lock().insert(routine.oid, Arc::clone(&compiled));
-        }
-        Ok(compiled)
+/// The parsed body and cached plans of a function that is about to run in `environment`.
+pub(super) fn compiled_routine(
+    environment: &StatementEnvironment,
+    routine: &Routine,
+) -> SqlResult<Arc<Compiled>> {
+    let conditions =
+        (environment.role.oid(), environment.change_epoch(), environment.session.settings_epoch());
+    // Plans over transition tables belong to one firing of the trigger.
+    let cache = environment
+        .calls
+        .transitions()
+        .is_empty()
+        .then(|| &environment.calls.compiled_routines().0);
+    let known = cache.and_then(|cache| cache.lock().get(&routine.oid).cloned());
+    if let Some(known) = known.filter(|known| known.conditions == conditions) {
+        return Ok(known);
     }
+    let body = parse_body(environment, routine)?;
+    let compiled = Arc::new(Compiled { body, plans: Plans::default(), conditions });
+    if let Some(cache) = cache {
+        cache.lock().insert(routine.oid, Arc::clone(&compiled));
+    }
+    Ok(compiled)
+}
 
-    /// Rewrites the string literals in a function's text if `standard_conforming_strings` is off.
-    pub(super) fn with_escapes<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        let is_legacy = text.contains('\\')
-            && self
-                .session
-                .with_settings(|settings| !settings.is_on("standard_conforming_strings"));
-        match is_legacy {
-            true => Cow::Owned(syntax::legacy_strings::to_escape_strings(text)),
-            false => Cow::Borrowed(text),
-        }
+/// Rewrites the string literals in a function's text if `standard_conforming_strings` is off.
+pub(super) fn with_escapes<'t>(session: &SessionCell, text: &'t str) -> Cow<'t, str> {
+    let is_legacy = text.contains('\\')
+        && session.with_settings(|settings| !settings.is_on("standard_conforming_strings"));
+    match is_legacy {
+        true => Cow::Owned(syntax::legacy_strings::to_escape_strings(text)),
+        false => Cow::Borrowed(text),
     }
 }

@@ -9,7 +9,7 @@ use procedures::Expression;
 use types::{Datum, Oid, SqlResult, SqlType};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::routines::statements::without_place;
+use crate::execution::routines::statements::without_position;
 
 /// `array_append`, which is also the function of `array || element`.
 const ARRAY_APPEND: Oid = 378;
@@ -83,12 +83,12 @@ impl Expression for SimpleExpression {
     }
 
     fn is_current(&self) -> bool {
-        self.environment.session.epochs() == (self.environment.change_epoch, self.settings_epoch)
+        self.environment.session.epochs() == (self.environment.change_epoch(), self.settings_epoch)
     }
 
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum> {
         let scope = Scope::detached(&*self.environment, values, &[]);
-        limits::catch(|| evaluate(self.expression(), &[], &scope)).map_err(without_place)
+        limits::catch(|| evaluate(self.expression(), &[], &scope)).map_err(without_position)
     }
 
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)> {

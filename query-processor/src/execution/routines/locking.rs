@@ -6,51 +6,51 @@ use planner::plan::Statement;
 use procedures::Rows;
 use types::{Datum, SqlResult};
 
-use crate::execution::lock_visibility::stale_schema;
-use crate::execution::locking::attempt::{MAXIMUM_ATTEMPTS, Runner, not_repeatable};
-use crate::execution::locking::tables::{Changes, takes_row_locks};
+use crate::execution::lock_visibility::{follow_catalog_in_function, stale_schema};
+use crate::execution::locking::attempt::{
+    MAXIMUM_ATTEMPTS, Runner, begin_attempt, not_repeatable, refresh_in_function, undo_attempt,
+};
+use crate::execution::locking::tables::{Changes, lock_plan_in_function, takes_row_locks};
 use crate::execution::routines::statements::Call;
 
-impl Call {
-    pub(super) fn run_locking(
-        &self,
-        mut plan: Arc<Statement>,
-        replan: impl Fn() -> SqlResult<Arc<Statement>>,
-        parameters: Vec<Datum>,
-        limit: usize,
-    ) -> SqlResult<Rows> {
-        if !self.is_volatile() {
-            return match self.environment().lock_plan_in_function(&plan)? {
-                Changes::Definitions => Err(stale_schema()),
-                Changes::None | Changes::Rows => self.run(plan, parameters, limit),
-            };
-        }
-        self.environment().attempt.forget();
-        for _ in 0..MAXIMUM_ATTEMPTS {
-            let environment = self.begin_statement();
-            let transaction = &environment.transaction;
-            environment.refresh_in_function()?;
-            match environment.lock_plan_in_function(&plan)? {
-                Changes::None => {}
-                Changes::Rows => environment.set_snapshot(transaction.tau_start()),
-                Changes::Definitions if environment.follow_catalog_in_function(true)? => {
-                    plan = replan()?;
-                    continue;
-                }
-                Changes::Definitions => return Err(stale_schema()),
-            }
-            let start = takes_row_locks(&plan).then(|| environment.begin_attempt(Runner::Function));
-            let answered = self.run(Arc::clone(&plan), parameters.clone(), limit);
-            if let Some((start, _)) = start.zip(environment.attempt.end()) {
-                environment.undo_attempt(&start)?;
+pub(super) fn run_locking(
+    call: &Call,
+    mut plan: Arc<Statement>,
+    replan: impl Fn() -> SqlResult<Arc<Statement>>,
+    parameters: Vec<Datum>,
+    limit: usize,
+) -> SqlResult<Rows> {
+    if !call.is_volatile() {
+        return match lock_plan_in_function(&call.environment(), &plan)? {
+            Changes::Definitions => Err(stale_schema()),
+            Changes::None | Changes::Rows => call.run(plan, parameters, limit),
+        };
+    }
+    call.environment().attempt.forget();
+    for _ in 0..MAXIMUM_ATTEMPTS {
+        let environment = call.begin_statement();
+        let transaction = &environment.transaction;
+        refresh_in_function(&environment)?;
+        match lock_plan_in_function(&environment, &plan)? {
+            Changes::None => {}
+            Changes::Rows => environment.attempt.set_snapshot(transaction.tau_start()),
+            Changes::Definitions if follow_catalog_in_function(&environment, true)? => {
+                plan = replan()?;
                 continue;
             }
-            match &answered {
-                Ok(_) => transaction.finish_statement(),
-                Err(_) => transaction.abandon_statement(),
-            }
-            return answered;
+            Changes::Definitions => return Err(stale_schema()),
         }
-        Err(not_repeatable())
+        let start = takes_row_locks(&plan).then(|| begin_attempt(&environment, Runner::Function));
+        let result = call.run(Arc::clone(&plan), parameters.clone(), limit);
+        if let Some((start, _)) = start.zip(environment.attempt.end()) {
+            undo_attempt(&environment, &start)?;
+            continue;
+        }
+        match &result {
+            Ok(_) => transaction.finish_statement(),
+            Err(_) => transaction.abandon_statement(),
+        }
+        return result;
     }
+    Err(not_repeatable())
 }

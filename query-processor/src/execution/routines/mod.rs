@@ -5,7 +5,7 @@
 //! view as the calling statement.
 
 mod builtin_triggers;
-pub(crate) mod caller;
+pub(crate) mod call_stack;
 mod compiled;
 mod conversions;
 mod expressions;
@@ -16,16 +16,15 @@ pub(crate) mod statements;
 pub(crate) mod triggers;
 mod utility;
 
-use std::sync::Arc;
-
 use catalog::Routine;
 use functions::RoutineCall;
 use functions::type_catalog::{is_polymorphic, name_of};
 use procedures::{Argument, Interpreter, Returns, Signature, Surroundings};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::execution::environment::{StatementEnvironment, StatementScope};
-use crate::execution::routines::compiled::{Body, Plans};
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::superseded::check_superseded_call;
+use crate::execution::routines::compiled::{Body, Plans, compiled_routine, with_escapes};
 use crate::execution::routines::statements::{Call, Source, fields_of, refused};
 
 /// The deepest nesting of function calls.
@@ -34,10 +33,10 @@ const MAXIMUM_DEPTH: u32 = 256;
 /// Runs the body of DO. Error positions are relative to the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
     let surroundings = Surroundings { returns: Returns::Nothing, variables: Vec::new() };
-    let block = procedures::compile(&environment.with_escapes(body), &surroundings)?;
+    let block = procedures::compile(&with_escapes(&environment.session, body), &surroundings)?;
     let mut inner = environment.for_routine(None);
-    inner.may_commit = environment.may_commit;
-    let frame = inner.push_frame("inline_code_block".to_owned());
+    inner.modes.set_may_commit(environment.modes.may_commit());
+    let frame = inner.calls.push_frame("inline_code_block".to_owned());
     let call = Call::for_block(inner, true, &block);
     let signature = Signature {
         name: String::new(),
@@ -63,8 +62,8 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     if routine.result == oid::TRIGGER {
         return Err(refused("trigger functions can only be called as triggers"));
     }
-    catalog::privileges::check_routine(&environment.catalog, environment.current_role, &routine)?;
-    environment.check_superseded_call(&routine)?;
+    catalog::privileges::check_routine(&environment.catalog, environment.role.oid(), &routine)?;
+    check_superseded_call(environment, &routine)?;
     with_stack(environment, || execute(environment, &routine, called))
 }
 
@@ -73,7 +72,7 @@ pub fn with_stack<T>(
     environment: &StatementEnvironment,
     run: impl FnOnce() -> SqlResult<T>,
 ) -> SqlResult<T> {
-    if environment.routine_depth >= MAXIMUM_DEPTH {
+    if environment.calls.routine_depth() >= MAXIMUM_DEPTH {
         return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
             .hint(format!("Function calls can be nested at most {MAXIMUM_DEPTH} levels deep.")));
     }
@@ -86,13 +85,15 @@ fn execute(
     called: &RoutineCall<'_>,
 ) -> SqlResult<Vec<Row>> {
     let role = declared.security_definer.then_some(declared.owner);
-    let _settings = Settled::new(environment, declared)?;
-    let routine = &bound(environment, declared, called)?;
+    let _settings = SettingOverrides::new(environment, declared)?;
+    let routine = &resolve_polymorphic(environment, declared, called)?;
     let mut inner = environment.for_routine(role);
-    inner.may_commit = environment.may_commit
-        && declared.procedure
-        && !declared.security_definer
-        && declared.settings.is_empty();
+    inner.modes.set_may_commit(
+        environment.modes.may_commit()
+            && declared.procedure
+            && !declared.security_definer
+            && declared.settings.is_empty(),
+    );
     if declared.volatility != 'v' {
         inner.inherit_view(environment);
     }
@@ -108,7 +109,7 @@ fn execute(
         0 | 1 => wants_fields.then(|| called.columns.to_vec()),
         _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
     };
-    let compiled = inner.compiled(declared)?;
+    let compiled = compiled_routine(&inner, declared)?;
     let (arguments, plans) = (called.arguments, &compiled.plans);
     let mut values = match &compiled.body {
         Body::Sql { text, statements } => {
@@ -153,7 +154,7 @@ fn run_plpgsql(
         declared.inputs().map(|input| name_of(&*environment.catalog, input.type_oid)).collect();
     let signature = Signature {
         name: routine.name.clone(),
-        frame: environment.push_frame(format!("{}({})", routine.name, types.join(","))),
+        frame: environment.calls.push_frame(format!("{}({})", routine.name, types.join(","))),
         result: SqlType::new(routine.result),
         fields,
         returns_set: routine.returns_set,
@@ -189,7 +190,7 @@ fn run_plpgsql(
 }
 
 /// The routine with the types of this call in place of polymorphic ones.
-fn bound(
+fn resolve_polymorphic(
     environment: &StatementEnvironment,
     routine: &Routine,
     called: &RoutineCall<'_>,
@@ -210,16 +211,20 @@ fn bound(
 }
 
 /// Applies a function's SET clauses until it is dropped.
-pub struct Settled<'a> {
+pub struct SettingOverrides<'a> {
     session: &'a crate::execution::session_cell::SessionCell,
     before: Vec<(String, Option<String>)>,
     mark: usize,
 }
 
-impl<'a> Settled<'a> {
-    pub fn new(environment: &'a StatementEnvironment, routine: &Routine) -> SqlResult<Settled<'a>> {
+impl<'a> SettingOverrides<'a> {
+    pub fn new(
+        environment: &'a StatementEnvironment,
+        routine: &Routine,
+    ) -> SqlResult<SettingOverrides<'a>> {
         let session = &*environment.session;
-        let mut settled = Settled { session, before: Vec::new(), mark: session.setting_mark() };
+        let mut overrides =
+            SettingOverrides { session, before: Vec::new(), mark: session.setting_mark() };
         for (name, value) in &routine.settings {
             let superuser = environment.is_superuser()
                 || routine.security_definer
@@ -227,80 +232,16 @@ impl<'a> Settled<'a> {
             let value = session.with_settings(|settings| settings.completed(name, value));
             let (name, value) = crate::settings::Settings::check(name, &value, superuser)?;
             let before = session.put_setting(&name, Some(value));
-            settled.before.push((name, before));
+            overrides.before.push((name, before));
         }
-        Ok(settled)
+        Ok(overrides)
     }
 }
 
-impl Drop for Settled<'_> {
+impl Drop for SettingOverrides<'_> {
     fn drop(&mut self) {
         for (name, before) in std::mem::take(&mut self.before).into_iter().rev() {
             self.session.restore_setting(&name, before, self.mark);
         }
-    }
-}
-
-impl StatementEnvironment {
-    /// The surroundings of a function's statements: this transaction, and the role it runs as.
-    pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
-        let mut inner = self.without_view();
-        if let Some(role) = role {
-            inner.fix_role(role);
-        }
-        inner.routine_depth = self.routine_depth + 1;
-        inner.may_commit = false;
-        inner.transitions.clear();
-        inner
-    }
-
-    /// The same for another statement, with the catalog and the transaction of now.
-    pub fn again(&self) -> StatementEnvironment {
-        let mut inner = self.without_view();
-        inner.inherit_view(self);
-        inner
-    }
-
-    /// As [`StatementEnvironment::again`], but it sees the writes that a cursor hides.
-    fn without_view(&self) -> StatementEnvironment {
-        let (epoch, changed) = self.session.changed();
-        let changed = changed.filter(|_| epoch != self.change_epoch);
-        let (transaction, catalog) = match &changed {
-            Some(changed) => (&changed.transaction, &changed.catalog),
-            None => (&self.transaction, &self.catalog),
-        };
-        let scope = StatementScope {
-            transaction: Arc::clone(transaction),
-            catalog: Arc::clone(catalog),
-            transaction_time: self.transaction_time,
-            statement_time: self.services.now(),
-            read_only: self.read_only,
-            may_flush: false,
-            transaction_deadline: self.transaction_deadline,
-            constraint_timing: self.constraint_timing.clone(),
-            may_commit: self.may_commit,
-        };
-        let mut inner = StatementEnvironment::new(
-            Arc::clone(&self.services),
-            Arc::clone(&self.session),
-            self.handle.clone(),
-            scope,
-        );
-        inner.change_epoch = epoch;
-        inner
-            .attempt
-            .set_catalog_at(changed.map_or(self.attempt.catalog_at(), |new| new.catalog_at));
-        if Arc::ptr_eq(&inner.transaction, &self.transaction) {
-            inner.set_snapshot(self.snapshot());
-        }
-        inner.catalog_pin = self.catalog_pin.inherited();
-        inner.deadline = self.deadline;
-        inner.transaction_timeout = self.transaction_timeout;
-        inner.statement_time = self.statement_time;
-        inner.inherit_caller(self);
-        inner.routine_depth = self.routine_depth;
-        inner.trigger_depth = self.trigger_depth;
-        inner.transitions.clone_from(&self.transitions);
-        inner
     }
 }

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The catalog and transaction that apply after a function's utility statement.
 #[derive(Clone)]
-pub struct Changed {
+pub struct FunctionChange {
     pub catalog: Arc<Catalog>,
     /// Under READ COMMITTED, the catalog is known to be current as of this.
     pub catalog_at: protocol::Timestamp,
@@ -72,8 +72,8 @@ pub fn channel() -> (Requester, Requests) {
 
 /// Sends a request and blocks the function's thread until the reply. For OPEN, the only column of
 /// the reply is named after the cursor.
-pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
-    let gone = || {
+pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResult<Rows> {
+    let session_ended = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
     // The planner cannot see every call, such as that of a domain's CHECK when an array is read from text.
@@ -83,8 +83,8 @@ pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResul
             "a function that is called during type input cannot run utility statements or use cursors",
         ));
     }
-    let (reply, answer): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
-    let requester = environment.session.requester().ok_or_else(gone)?;
+    let (reply, receiver): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
+    let requester = environment.session.requester().ok_or_else(session_ended)?;
     let mut request = Request { operation, reply };
     loop {
         match requester.try_send(request) {
@@ -94,14 +94,14 @@ pub fn ask(environment: &StatementEnvironment, operation: Operation) -> SqlResul
                 request = back;
                 std::thread::park_timeout(POLL_INTERVAL);
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(gone()),
+            Err(mpsc::error::TrySendError::Closed(_)) => return Err(session_ended()),
         }
     }
     loop {
-        match answer.recv_timeout(POLL_INTERVAL) {
-            Ok(answered) => return answered,
+        match receiver.recv_timeout(POLL_INTERVAL) {
+            Ok(result) => return result,
             Err(RecvTimeoutError::Timeout) => environment.check_interrupts_now()?,
-            Err(RecvTimeoutError::Disconnected) => return Err(gone()),
+            Err(RecvTimeoutError::Disconnected) => return Err(session_ended()),
         }
     }
 }

@@ -21,9 +21,11 @@ use crate::execution::current_of::with_keys;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
-use crate::execution::lock_visibility::stale_schema;
+use crate::execution::lock_visibility::{catch_up_in_function, stale_schema};
+use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::prepared::is_planned;
-use crate::execution::routines::compiled::{CachedStatement, Plans};
+use crate::execution::privileges::follow_access_in_function;
+use crate::execution::routines::compiled::{CachedStatement, Plans, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::session_requests;
 use crate::transaction::nesting::Suspension;
@@ -61,11 +63,11 @@ pub struct Call {
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
     plans: Plans,
-    marks: Mutex<Vec<Place>>,
+    marks: Mutex<Vec<Subtransaction>>,
 }
 
 /// The state that an exception handler rolls back to.
-struct Place {
+struct Subtransaction {
     mark: crate::transaction::Mark,
     settings: usize,
     catalog: Arc<catalog::Catalog>,
@@ -124,7 +126,7 @@ impl Call {
     pub fn environment(&self) -> Arc<StatementEnvironment> {
         let (environment, settings_epoch) = &mut *self.environment.lock();
         let epochs = (environment.session.change_epoch(), environment.session.settings_epoch());
-        if epochs != (environment.change_epoch, *settings_epoch) {
+        if epochs != (environment.change_epoch(), *settings_epoch) {
             self.plans.lock().clear();
             self.casts.lock().clear();
             (*environment, *settings_epoch) = (Arc::new(environment.again()), epochs.1);
@@ -161,7 +163,7 @@ impl Call {
             return environment;
         }
         let mut atomic = environment.again();
-        atomic.may_commit = false;
+        atomic.modes.set_may_commit(false);
         Arc::new(atomic)
     }
 
@@ -267,7 +269,7 @@ impl Call {
         };
         let environment = &*self.environment();
         let planned =
-            planner::plan_statement(statement, environment, &options).map_err(without_place)?;
+            planner::plan_statement(statement, environment, &options).map_err(without_position)?;
 
         crate::execution::privileges::check(&planned, environment)?;
         Ok(planned)
@@ -281,13 +283,13 @@ impl Call {
         limit: usize,
     ) -> SqlResult<(Command, Rows)> {
         if self.volatile {
-            self.environment().catch_up_with_locks()?;
-            self.environment().follow_access_in_function()?;
+            catch_up_in_function(&self.environment())?;
+            follow_access_in_function(&self.environment())?;
         }
         let escaped;
         let (source, sql) = match source {
             Source::Text(sql) => {
-                escaped = self.environment().with_escapes(sql);
+                escaped = with_escapes(&self.environment().session, sql);
                 (Source::Text(&escaped), &*escaped)
             }
             // Only utility statements and scripts need their text, and a bound definition has neither.
@@ -296,7 +298,7 @@ impl Call {
         let plan = match self.plan(source, variables)? {
             Planned::Rows(plan) => plan,
             Planned::Utility(statement) => {
-                let rows = self.utility(*statement, sql, variables).map_err(without_place)?;
+                let rows = self.utility(*statement, sql, variables).map_err(without_position)?;
                 return Ok((Command::Utility, rows));
             }
             Planned::Explain(explain) => {
@@ -323,20 +325,20 @@ impl Call {
                     Err(stale_schema())
                 }
             };
-            let rows = self.run_locking(plan, replan, parameters, limit);
-            return Ok((command, rows.map_err(without_place)?));
+            let rows = super::locking::run_locking(self, plan, replan, parameters, limit);
+            return Ok((command, rows.map_err(without_position)?));
         }
         if is_plain || !self.volatile {
-            return Ok((command, self.run(plan, parameters, limit).map_err(without_place)?));
+            return Ok((command, self.run(plan, parameters, limit).map_err(without_position)?));
         }
         let environment = self.begin_statement();
         let transaction = &environment.transaction;
-        let answered = self.run(plan, parameters, limit).map_err(without_place);
-        match &answered {
+        let result = self.run(plan, parameters, limit).map_err(without_position);
+        match &result {
             Ok(_) => transaction.finish_statement(),
             Err(_) => transaction.abandon_statement(),
         }
-        Ok((command, answered?))
+        Ok((command, result?))
     }
 
     /// Runs EXPLAIN and returns its lines as rows.
@@ -344,7 +346,7 @@ impl Call {
         if !self.volatile {
             return Err(refused("EXPLAIN is not allowed in a non-volatile function"));
         }
-        let options = explain::Options::read(&explain.options).map_err(without_place)?;
+        let options = explain::Options::read(&explain.options).map_err(without_position)?;
         let environment = self.begin_statement();
         let parameters = variables.iter().map(|variable| variable.value.clone()).collect();
         let _pinned = environment.catalog_pin.hold();
@@ -354,13 +356,13 @@ impl Call {
             let generic = GenericPlan::new(planned, epoch, &environment);
             let syntax = explain.statement.clone();
             let plan = self.choose_plan(&CachedStatement { syntax, generic }, variables)?;
-            if options.analyze && environment.read_only {
+            if options.analyze && environment.modes.is_read_only() {
                 crate::execution::transaction_modes::check_read_only(&plan)?;
             }
             Ok(plan)
         };
         let lines =
-            explain::run(plan, parameters, &environment, &options).map_err(without_place)?;
+            explain::run(plan, parameters, &environment, &options).map_err(without_position)?;
         environment.transaction.finish_statement();
         let rows: Vec<Row> = lines.into_iter().map(|line| vec![Datum::text(line)]).collect();
         let column = explain::column(&explain.options);
@@ -377,7 +379,7 @@ impl Call {
         if plan.kind == StatementKind::Call {
             environment = self.for_nested_call(environment);
         }
-        if environment.read_only {
+        if environment.modes.is_read_only() {
             crate::execution::transaction_modes::check_read_only(&plan)?;
         }
         let writes = plan.kind != StatementKind::Select || plan.ctes.iter().any(|cte| cte.modifies);
@@ -439,7 +441,7 @@ pub fn parse(sql: &str) -> SqlResult<Vec<syntax::ParsedStatement>> {
 
 /// Removes the error's position, which refers to the function's text and not to the client's
 /// statement.
-pub(super) fn without_place(mut failure: SqlError) -> SqlError {
+pub(super) fn without_position(mut failure: SqlError) -> SqlError {
     failure.fields_mut().location = None;
     failure
 }
@@ -460,7 +462,8 @@ impl Host for Call {
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression + '_>>> {
         let environment = self.environment();
-        let planned = self.plan(Source::Text(&environment.with_escapes(sql)), variables)?;
+        let planned =
+            self.plan(Source::Text(&with_escapes(&environment.session, sql)), variables)?;
         let Planned::Rows(plan) = planned else { return Ok(None) };
         Ok(SimpleExpression::new(plan, environment).map(|simple| Box::new(simple) as Box<_>))
     }
@@ -485,7 +488,7 @@ impl Host for Call {
     }
 
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum> {
-        self.convert(value, from, to).map_err(without_place)
+        self.convert(value, from, to).map_err(without_position)
     }
 
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String> {
@@ -496,7 +499,7 @@ impl Host for Call {
         let environment = &*self.environment();
         let name = syntax::parse_type_name(text)
             .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
-        let ty = planner::resolve_type(&name, environment).map_err(without_place)?;
+        let ty = planner::resolve_type(&name, environment).map_err(without_position)?;
         Ok(Shape { ty, fields: fields_of(environment, ty.oid) })
     }
 
@@ -535,9 +538,9 @@ impl Host for Call {
     fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String> {
         let snapshot = self.environment().snapshot();
         if self.volatile {
-            self.environment().refresh_in_function()?;
+            refresh_in_function(&self.environment())?;
         }
-        let opened = session_requests::ask(
+        let opened = session_requests::send(
             &self.environment(),
             session_requests::Operation::Open(cursor, snapshot),
         )?;
@@ -552,7 +555,7 @@ impl Host for Call {
             Direction::Relative(count) => FetchDirection::Relative(count),
         };
         let cursor = cursor.to_owned();
-        session_requests::ask(
+        session_requests::send(
             &self.environment(),
             session_requests::Operation::Fetch { cursor, direction, is_move },
         )
@@ -560,7 +563,7 @@ impl Host for Call {
 
     fn close_cursor(&self, cursor: &str) -> SqlResult<()> {
         let cursor = cursor.to_owned();
-        session_requests::ask(&self.environment(), session_requests::Operation::Close { cursor })
+        session_requests::send(&self.environment(), session_requests::Operation::Close { cursor })
             .map(drop)
     }
 
@@ -575,7 +578,7 @@ impl Host for Call {
         let mark = environment.transaction.mark();
         let drops = environment.session.changed().1.map_or(0, |changed| changed.drops);
         let mut marks = self.marks.lock();
-        marks.push(Place {
+        marks.push(Subtransaction {
             mark,
             settings: environment.session.setting_mark(),
             catalog: Arc::clone(&environment.catalog),
@@ -588,18 +591,19 @@ impl Host for Call {
         let environment = self.environment();
         let mut marks = self.marks.lock();
         marks.truncate(mark + 1);
-        let Some(place) = marks.last() else { return Ok(()) };
+        let Some(subtransaction) = marks.last() else { return Ok(()) };
         let caller = (!self.volatile).then(|| environment.transaction.suspend_statement());
-        environment.transaction.roll_back_to(place.mark);
+        environment.transaction.roll_back_to(subtransaction.mark);
         drop(caller);
-        environment.session.undo_settings(place.settings);
-        environment.forget_touched();
-        if Arc::ptr_eq(&place.catalog, &environment.catalog) {
+        environment.session.undo_settings(subtransaction.settings);
+        environment.usage.forget_touched();
+        if Arc::ptr_eq(&subtransaction.catalog, &environment.catalog) {
             return Ok(());
         }
-        let catalog = Arc::clone(&place.catalog);
-        let operation = session_requests::Operation::Restore { catalog, drops: place.drops };
-        session_requests::ask(&environment, operation).map(drop)
+        let catalog = Arc::clone(&subtransaction.catalog);
+        let operation =
+            session_requests::Operation::Restore { catalog, drops: subtransaction.drops };
+        session_requests::send(&environment, operation).map(drop)
     }
 
     fn forget_mark(&self) {
@@ -621,8 +625,8 @@ pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oi
     let mut inner = environment.for_routine(None);
     inner.inherit_view(environment);
     let call = Call::new(Arc::new(inner), false, VariableConflict::UseColumn);
-    let answered = call.query(sql, &[], usize::MAX)?;
-    Ok((answered.columns.iter().map(|column| column.1.oid).collect(), answered.rows))
+    let result = call.query(sql, &[], usize::MAX)?;
+    Ok((result.columns.iter().map(|column| column.1.oid).collect(), result.rows))
 }
 
 pub fn fields_of(environment: &StatementEnvironment, ty: Oid) -> Option<Vec<(String, SqlType)>> {

@@ -10,9 +10,9 @@ use syntax::ast;
 use types::{Array, Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::routines::compiled::Body;
+use crate::execution::routines::compiled::{Body, compiled_routine};
 use crate::execution::routines::statements::{Call, Source, refused};
-use crate::execution::routines::{Settled, with_stack};
+use crate::execution::routines::{SettingOverrides, with_stack};
 
 /// Transition tables get the two highest OIDs, which no relation has.
 const FIRST_TRANSITION: Oid = Oid::MAX - 1;
@@ -26,23 +26,23 @@ pub struct TransitionTable {
 }
 
 fn transition(name: &str, relation: &Relation, oid: Oid, rows: &Arc<Vec<Row>>) -> TransitionTable {
-    let mut shown = relation.clone();
-    shown.oid = oid;
-    shown.kind = RelationKind::Virtual;
-    name.clone_into(&mut shown.name);
-    shown.indexes.clear();
-    shown.constraints.clear();
-    shown.triggers.clear();
-    shown.referenced_by.clear();
-    shown.grants = None;
-    shown.partitioning = None;
-    shown.partition = None;
-    shown.partitions.clear();
-    shown.inheritance = catalog::inheritance::Inheritance::default();
-    for column in &mut shown.columns {
+    let mut table = relation.clone();
+    table.oid = oid;
+    table.kind = RelationKind::Virtual;
+    name.clone_into(&mut table.name);
+    table.indexes.clear();
+    table.constraints.clear();
+    table.triggers.clear();
+    table.referenced_by.clear();
+    table.grants = None;
+    table.partitioning = None;
+    table.partition = None;
+    table.partitions.clear();
+    table.inheritance = catalog::inheritance::Inheritance::default();
+    for column in &mut table.columns {
         column.grants = None;
     }
-    TransitionTable { relation: Arc::new(shown), rows: Arc::clone(rows) }
+    TransitionTable { relation: Arc::new(table), rows: Arc::clone(rows) }
 }
 
 fn fields_of(relation: &Relation) -> Vec<(String, SqlType)> {
@@ -138,7 +138,7 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
             value: record(firing.relation, row),
         });
     }
-    let answered = match bound::is_bound(condition) {
+    let result = match bound::is_bound(condition) {
         true => {
             let owner = bound::Owner::Relation(firing.relation);
             let syntax =
@@ -147,7 +147,7 @@ fn condition_holds(call: &Call, firing: &Firing<'_>, condition: &str) -> SqlResu
         }
         false => call.query(&format!("SELECT {condition}"), &bindings, 1)?,
     };
-    Ok(matches!(answered.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
+    Ok(matches!(result.rows.first().and_then(|row| row.first()), Some(Datum::Bool(true))))
 }
 
 /// Evaluates a trigger's WHEN condition.
@@ -177,23 +177,23 @@ fn run(
 ) -> SqlResult<Option<Row>> {
     let (relation, trigger) = (firing.relation, firing.trigger);
     let role = routine.security_definer.then_some(routine.owner);
-    let _settings = Settled::new(environment, routine)?;
+    let _settings = SettingOverrides::new(environment, routine)?;
     let mut inner = environment.for_routine(role);
-    inner.trigger_depth += 1;
-    inner.transitions.clear();
+    let mut transitions = Vec::new();
     for (name, rows, oid) in [
         (&trigger.old_table, &firing.old_rows, FIRST_TRANSITION),
         (&trigger.new_table, &firing.new_rows, FIRST_TRANSITION - 1),
     ] {
         if let Some(name) = name {
-            inner.transitions.push(transition(name, relation, oid, rows));
+            transitions.push(transition(name, relation, oid, rows));
         }
     }
+    inner.calls.enter_trigger(transitions);
     let by_row = trigger.kind & ROW != 0;
     let returns_row = by_row && trigger.kind & (BEFORE | INSTEAD) != 0;
     let signature = Signature {
         name: routine.name.clone(),
-        frame: inner.push_frame(format!("{}()", routine.name)),
+        frame: inner.calls.push_frame(format!("{}()", routine.name)),
         result: SqlType::new(oid::TRIGGER),
         fields: returns_row.then(|| fields_of(relation).into_iter().map(|field| field.1).collect()),
         returns_set: false,
@@ -232,14 +232,14 @@ fn run(
             given,
         ),
     ];
-    let compiled = inner.compiled(routine)?;
+    let compiled = compiled_routine(&inner, routine)?;
     let Body::Procedural(block) = &compiled.body else {
         return Err(refused("SQL functions cannot be called as triggers"));
     };
     let call = Call::for_block(inner, routine.volatility == 'v', block).sharing(&compiled.plans);
-    let mut answered = Interpreter::new(&call, &signature, declared).run(block)?;
+    let mut result = Interpreter::new(&call, &signature, declared).run(block)?;
 
-    Ok(match answered.pop() {
+    Ok(match result.pop() {
         Some(Datum::Record(_)) if firing.event == Event::Delete => firing.old.cloned(),
         Some(Datum::Record(fields)) => {
             Some(row_of(relation, fields.iter().map(|field| field.1.clone()).collect()))

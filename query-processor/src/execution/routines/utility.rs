@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use catalog::quote_identifier;
-
 use planner::CatalogView;
 use procedures::{Binding, Host, Rows};
 use syntax::ast::{self, CreateTableAs, Statement, Transaction as Control};
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
+use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::execution::routines::statements::{Call, parse, refused};
 use crate::execution::routines::{run_block, with_stack};
@@ -24,14 +24,14 @@ impl Call {
         if !self.is_volatile() {
             return Err(refused("utility statements are not allowed in a non-volatile function"));
         }
-        self.environment().refresh_in_function()?;
+        refresh_in_function(&self.environment())?;
         let environment = self.begin_statement();
         let restricted = |action: &str| {
             let message = format!("cannot {action} within security-definer function");
             Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
         };
         match &statement {
-            Statement::Transaction(_) if !environment.may_commit => {
+            Statement::Transaction(_) if !environment.modes.may_commit() => {
                 Err(SqlError::new("2D000", "invalid transaction termination"))
             }
             Statement::Transaction(control) if self.has_subtransaction() => {
@@ -43,14 +43,14 @@ impl Call {
                 ))
             }
             Statement::Set(set)
-                if environment.is_role_fixed()
+                if environment.role.is_fixed()
                     && matches!(set.name.as_str(), "role" | "session_authorization") =>
             {
                 restricted(&format!("set parameter \"{}\"", set.name))
             }
             // The cursor's query would run later, with the privileges of the role that fetches from
             // it.
-            Statement::Declare(_) if environment.is_role_fixed() => restricted("declare a cursor"),
+            Statement::Declare(_) if environment.role.is_fixed() => restricted("declare a cursor"),
             Statement::Do(block)
                 if block.language.as_deref().is_none_or(|name| name == "plpgsql") =>
             {
@@ -67,8 +67,8 @@ impl Call {
 
     fn in_session(&self, statement: Statement, sql: &str) -> SqlResult<Rows> {
         let environment = self.environment();
-        let role = (environment.current_role, Arc::clone(&environment.current_role_name));
-        session_requests::ask(
+        let role = (environment.role.oid(), Arc::clone(environment.role.name()));
+        session_requests::send(
             &environment,
             Operation::Run { statement: Arc::new(statement), text: sql.into(), role },
         )

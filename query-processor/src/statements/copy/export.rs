@@ -14,7 +14,10 @@ use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{BATCH_ROWS, is_planned};
 use crate::session::Session;
+use crate::session::execute::{next_batch, start_plan};
+use crate::session::output::complete_utility;
 use crate::session::portal::Running;
+use crate::session::snapshot::statement_environment;
 use crate::statements::arguments::Arguments;
 use crate::statements::copy::options::{CopyFormat, CopyOptions, Header, refused};
 use crate::statements::copy::{binary, copied, lines};
@@ -23,7 +26,7 @@ use crate::wire::{self, Format};
 
 pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) -> SqlResult<()> {
     let mut options = CopyOptions::read(&copy.options, false)?;
-    let charset = *options.charset.get_or_insert(session.charset());
+    let charset = *options.charset.get_or_insert(session.client.charset());
     let (mut running, names) = start(session, copy, text, &options).await?;
     let (columns, environment) = (Arc::clone(&running.columns), Arc::clone(&running.environment));
     let is_binary = options.format == CopyFormat::Binary;
@@ -32,10 +35,10 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
         columns.len() as i16,
         vec![i16::from(is_binary); columns.len()],
     );
-    wire::put(&mut session.connection.output, &response);
+    wire::put(session.client.output(), &response);
     if options.header == Header::Yes {
         let header: Vec<Option<String>> = names.iter().cloned().map(Some).collect();
-        wire::message(&mut session.connection.output, b'd', |output| {
+        wire::message(session.client.output(), b'd', |output| {
             write_line(output, &header, &options, &[])
         })?;
     }
@@ -45,10 +48,10 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
     let mut sent = 0;
     loop {
         let step;
-        (running, step) = session.step(running, BATCH_ROWS.get(), sent).await?;
+        (running, step) = next_batch(session, running, BATCH_ROWS.get(), sent).await?;
         sent += step.rows.len() as u64;
         for row in step.rows {
-            wire::message(&mut session.connection.output, b'd', |output| {
+            wire::message(session.client.output(), b'd', |output| {
                 if !is_binary {
                     return limits::catch(|| {
                         write_line(
@@ -62,8 +65,8 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
                 output.extend_from_slice(&std::mem::take(&mut header));
                 wire::tuple(output, &row, &columns, &formats, &mut codec)
             })?;
-            if session.connection.output.len() >= session::connection::FLUSH_BYTES {
-                session.flush_rows(&running).await?;
+            if session.client.is_output_full() {
+                session.client.flush_rows(&running).await?;
             }
         }
         if step.tag.is_some() {
@@ -72,10 +75,10 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
     }
     if is_binary {
         header.extend_from_slice(&binary::trailer());
-        wire::put(&mut session.connection.output, &CopyData::new(header.into()));
+        wire::put(session.client.output(), &CopyData::new(header.into()));
     }
-    wire::put(&mut session.connection.output, &CopyDone::new());
-    session.complete_utility(&format!("COPY {sent}"));
+    wire::put(session.client.output(), &CopyDone::new());
+    complete_utility(session, &format!("COPY {sent}"));
     Ok(())
 }
 
@@ -86,7 +89,7 @@ async fn start(
     text: &Arc<str>,
     options: &CopyOptions,
 ) -> SqlResult<(Box<Running>, Vec<String>)> {
-    let environment = session.environment().await?;
+    let environment = statement_environment(session).await?;
     let (statement, relation) = match &copy.source {
         CopySource::Statement(statement) if !is_planned(statement) => {
             return Err(refused("COPY (SELECT INTO) is not supported"));
@@ -104,7 +107,7 @@ async fn start(
     }
     let names: Vec<String> = plan.root.columns.iter().map(|column| column.name.clone()).collect();
     options.check_columns(&names, relation.as_deref())?;
-    Ok((session.start_plan(&prepared, environment, plan, Vec::new(), &[]).await?, names))
+    Ok((start_plan(session, &prepared, environment, plan, Vec::new(), &[]).await?, names))
 }
 
 /// The query for `COPY table TO`. It includes partitions, but not tables that inherit.

@@ -30,7 +30,7 @@ pub struct Importer {
     reader: Reader,
     options: CopyOptions,
     /// The input columns, in input order.
-    columns: Vec<(usize, Oid, i32, String)>,
+    columns: Vec<InputColumn>,
     /// Default expressions by row position, for columns that the input omits and for `DEFAULT`
     /// markers.
     defaults: Vec<(usize, Expr)>,
@@ -47,6 +47,13 @@ pub struct Importer {
     batch_rows: usize,
 }
 
+struct InputColumn {
+    /// The column's position in the table's row.
+    position: usize,
+    ty: SqlType,
+    name: String,
+}
+
 enum Reader {
     Lines(LineReader),
     Binary(BinaryReader, u64),
@@ -61,7 +68,7 @@ impl Importer {
         filter: Option<&ast::Expr>,
     ) -> SqlResult<Importer> {
         let relation = find_relation(&environment, name)?;
-        if environment.read_only && !relation.is_temporary() {
+        if environment.modes.is_read_only() && !relation.is_temporary() {
             return Err(crate::transaction::read_only_error("COPY FROM"));
         }
         if relation.kind == catalog::RelationKind::View {
@@ -81,7 +88,7 @@ impl Importer {
         let numbers: Vec<_> = columns.iter().map(|column| column.number).collect();
         catalog::privileges::check_relation(
             &environment.catalog,
-            environment.current_role,
+            environment.role.oid(),
             &relation,
             'a',
             &numbers,
@@ -118,9 +125,10 @@ impl Importer {
         options.check_columns(&names, Some(&relation))?;
         let columns: Vec<_> = columns
             .iter()
-            .map(|column| {
-                let position = column.number as usize - 1;
-                (position, column.type_oid, column.modifier, column.name.clone())
+            .map(|column| InputColumn {
+                position: column.number as usize - 1,
+                ty: SqlType::with_modifier(column.type_oid, column.modifier),
+                name: column.name.clone(),
             })
             .collect();
         let target = environment.target(relation.oid)?;
@@ -284,11 +292,11 @@ impl Importer {
                     position + 1
                 ));
             };
-            if *text != column.3 {
+            if *text != column.name {
                 return mismatch(format!(
                     "column name mismatch in header line field {}: got \"{text}\", expected \"{}\"",
                     position + 1,
-                    column.3
+                    column.name
                 ));
             }
         }
@@ -318,20 +326,20 @@ impl Importer {
         }
         let missing = self.columns.get(fields.len());
         let mut row = self.empty_row()?;
-        for (field, (position, oid, modifier, name)) in fields.into_iter().zip(&self.columns) {
+        for (field, InputColumn { position, ty, name }) in fields.into_iter().zip(&self.columns) {
             row[*position] = match field {
                 Field::Null => {
-                    self.check_null(*oid).map_err(|error| self.null_in_column(error, name))?
+                    self.check_null(ty.oid).map_err(|error| self.null_in_column(error, name))?
                 }
                 Field::Default => self.marked_default(*position, name)?,
                 Field::Text(text) => {
-                    functions::input_output::input(&*self.environment, *oid, &text, *modifier)
+                    functions::input_output::input(&*self.environment, ty.oid, &text, ty.modifier)
                         .map_err(|error| self.in_column(error, name, &text))?
                 }
             };
         }
         match missing {
-            Some((.., name)) => Err(SqlError::new(
+            Some(InputColumn { name, .. }) => Err(SqlError::new(
                 sqlstate::BAD_COPY_FILE_FORMAT,
                 format!("missing data for column \"{name}\""),
             )),
@@ -352,7 +360,7 @@ impl Importer {
 
     fn in_column(&self, error: SqlError, name: &str, value: &str) -> SqlError {
         let shown: String = value.chars().take(100).collect();
-        error.context(format!("{}, column {name}: \"{shown}\"", self.place()))
+        error.context(format!("{}, column {name}: \"{shown}\"", self.error_context()))
     }
 
     /// Returns NULL, or fails if the column's domain forbids it.
@@ -366,7 +374,7 @@ impl Importer {
     }
 
     fn null_in_column(&self, error: SqlError, name: &str) -> SqlError {
-        error.context(format!("{}, column {name}: null input", self.place()))
+        error.context(format!("{}, column {name}: null input", self.error_context()))
     }
 
     fn line(&self) -> u64 {
@@ -376,7 +384,7 @@ impl Importer {
         }
     }
 
-    fn place(&self) -> String {
+    fn error_context(&self) -> String {
         format!("COPY {}, line {}", self.table, self.line())
     }
 
@@ -388,12 +396,12 @@ impl Importer {
             ));
         }
         let mut row = self.empty_row()?;
-        for (field, (position, oid, modifier, _)) in fields.into_iter().zip(&self.columns) {
+        for (field, InputColumn { position, ty, .. }) in fields.into_iter().zip(&self.columns) {
             row[*position] = match field {
-                None => self.check_null(*oid)?,
+                None => self.check_null(ty.oid)?,
                 Some(bytes) => {
                     let codec = self.environment.codec(self.options.charset.unwrap_or_default());
-                    codec.read(SqlType::with_modifier(*oid, *modifier), Format::Binary, &bytes)?
+                    codec.read(*ty, Format::Binary, &bytes)?
                 }
             };
         }

@@ -24,6 +24,10 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::services::interruptible;
 use crate::session::Session;
+use crate::session::execute::run_blocking;
+use crate::session::locking::lock_relations;
+use crate::session::output::complete_utility;
+use crate::session::snapshot::statement_environment;
 use crate::statements::copy::importer::Importer;
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
 use crate::statements::find_relation;
@@ -60,27 +64,28 @@ pub async fn run(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) -> Sq
 
 async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
     let mut options = CopyOptions::read(&copy.options, true)?;
-    options.charset.get_or_insert(session.charset());
+    options.charset.get_or_insert(session.client.charset());
     let overall = i8::from(options.format == CopyFormat::Binary);
     let CopySource::Table { name, columns } = &copy.source else {
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "COPY FROM needs a table"));
     };
-    let mut environment = session.environment().await?;
+    let mut environment = statement_environment(session).await?;
     while environment.transaction.is_locking() {
         let target = [(find_relation(&environment, name)?.oid, locks::Mode::RowExclusive)];
-        if session.lock_relations(&environment, &target, locks::Wait::Queue).await? {
+        if lock_relations(session, &environment, &target, locks::Wait::Queue).await? {
             break;
         }
-        environment = session.environment().await?;
+        environment = statement_environment(session).await?;
     }
     let (name, wanted, filter) = (name.clone(), columns.clone(), copy.filter.clone());
-    let mut importer = session
-        .run_blocking(move || Importer::new(environment, &name, &wanted, options, filter.as_ref()))
-        .await?;
+    let mut importer = run_blocking(session, move || {
+        Importer::new(environment, &name, &wanted, options, filter.as_ref())
+    })
+    .await?;
     let formats = importer.column_formats();
     let response = CopyInResponse::new(overall, formats.len() as i16, formats);
-    wire::put(&mut session.connection.output, &response);
-    session.connection.flush().await.map_err(|_| client_lost())?;
+    wire::put(session.client.output(), &response);
+    session.client.flush().await.map_err(|_| client_lost())?;
     let mut chunk = BytesMut::new();
     loop {
         let frame = next_frame(session).await?;
@@ -98,8 +103,10 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
             b'c' => break,
             b'f' => {
                 let end = frame.body.iter().position(|byte| *byte == 0);
-                let reason =
-                    session.charset().decode(&frame.body[..end.unwrap_or(frame.body.len())])?;
+                let reason = session
+                    .client
+                    .charset()
+                    .decode(&frame.body[..end.unwrap_or(frame.body.len())])?;
                 return Err(SqlError::new(
                     sqlstate::QUERY_CANCELED,
                     format!("COPY from stdin failed: {reason}"),
@@ -116,8 +123,8 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
         }
     }
     let importer = insert(session, importer, chunk.freeze(), true).await?;
-    let rows = session.run_blocking(move || importer.finish()).await?;
-    session.complete_utility(&format!("COPY {rows}"));
+    let rows = run_blocking(session, move || importer.finish()).await?;
+    complete_utility(session, &format!("COPY {rows}"));
     Ok(())
 }
 
@@ -132,7 +139,7 @@ fn client_lost() -> SqlError {
 /// The next message during COPY. A cancel, a timeout or a lack of memory ends the wait.
 async fn next_frame(session: &mut Session) -> SqlResult<Frame> {
     loop {
-        match session.connection.buffered_frame() {
+        match session.client.buffered_frame() {
             Ok(Some(frame)) => return Ok(frame),
             Ok(None) => {}
             Err(_) => {
@@ -140,11 +147,14 @@ async fn next_frame(session: &mut Session) -> SqlResult<Frame> {
                     .severity(Severity::Fatal));
             }
         }
-        governor::admit_input(session.connection.buffered_bytes())?;
+        governor::admit_input(session.client.buffered_bytes())?;
         session.governor.check()?;
-        let reading = std::pin::pin!(session.connection.read_more());
-        if !matches!(interruptible::wait(reading, || session.governor.check()).await?, Ok(true)) {
-            session.lifecycle.disconnect();
+        let read = {
+            let reading = std::pin::pin!(session.client.read_more());
+            interruptible::wait(reading, || session.governor.check()).await?
+        };
+        if !matches!(read, Ok(true)) {
+            session.client.disconnect();
             return Err(client_lost());
         }
     }
@@ -156,12 +166,11 @@ async fn insert(
     bytes: Bytes,
     last: bool,
 ) -> SqlResult<Importer> {
-    session
-        .run_blocking(move || {
-            importer.take(&bytes, last)?;
-            Ok(importer)
-        })
-        .await
+    run_blocking(session, move || {
+        importer.take(&bytes, last)?;
+        Ok(importer)
+    })
+    .await
 }
 
 /// The columns in COPY's column list, or all non-generated columns if it has none.

@@ -1,0 +1,195 @@
+//! Implements [`EvalContext`], through which built-in functions reach the session and the catalog.
+
+use catalog::row_security;
+use functions::EvalContext;
+use functions::context::Formats;
+use types::{Datum, Oid, Row, SqlError, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::identity;
+use crate::execution::identity::set_in_function;
+use crate::execution::transaction_modes::change_transaction_mode;
+use crate::services::snapshots::snapshot_name;
+use crate::settings;
+
+impl EvalContext for StatementEnvironment {
+    fn formats(&self) -> &Formats {
+        &self.formats
+    }
+
+    fn transaction_time(&self) -> i64 {
+        self.times.transaction()
+    }
+
+    fn statement_time(&self) -> i64 {
+        self.times.statement()
+    }
+
+    fn clock_time(&self) -> i64 {
+        self.services.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.session.random()
+    }
+
+    fn set_seed(&self, seed: f64) -> SqlResult<()> {
+        self.session.set_seed(seed);
+        Ok(())
+    }
+
+    fn current_user(&self) -> String {
+        self.role.name().to_string()
+    }
+
+    fn session_user(&self) -> String {
+        catalog::scope::role_name(&self.catalog, self.session.session_user())
+    }
+
+    fn current_database(&self) -> String {
+        self.session.database()
+    }
+
+    fn search_path(&self, with_implicit: bool) -> Vec<String> {
+        let path = match with_implicit {
+            true => self.catalog.complete_path(self.role.search_path()),
+            false => self.role.search_path().to_vec(),
+        };
+        path.iter()
+            .filter_map(|oid| self.catalog.schema(*oid).map(|schema| schema.name.clone()))
+            .collect()
+    }
+
+    fn setting(&self, name: &str) -> SqlResult<Option<String>> {
+        Ok(self.session.with_settings(|settings| settings.show(name).ok()))
+    }
+
+    fn set_setting(&self, name: &str, value: &str, is_local: bool) -> SqlResult<String> {
+        if identity::is_identity(name) {
+            return set_in_function(
+                &self.catalog,
+                &self.session,
+                &self.role,
+                name,
+                value,
+                is_local,
+            )
+            .map(|()| value.to_owned());
+        }
+        let superuser = self.is_superuser();
+        let value = self.session.with_settings(|settings| settings.completed(name, value));
+        let (name, value) = settings::Settings::check(name, &value, superuser)?;
+        let is_mode =
+            change_transaction_mode(&self.transaction, &self.session, &self.modes, &name, &value)?;
+        self.session.set(&name, Some(value.clone()), is_local || is_mode);
+        Ok(self.session.with_settings(|settings| settings.show(&name)).unwrap_or(value))
+    }
+
+    fn backend_pid(&self) -> i32 {
+        self.interrupts.process_id()
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        if self.interrupts.is_check_due() {
+            return self.check_interrupts_now();
+        }
+        Ok(())
+    }
+
+    fn catalog_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {
+        if name == "pg_trigger_depth" {
+            return Ok(Datum::Int4(self.calls.trigger_depth()));
+        }
+        if name == "pg_export_snapshot" {
+            self.transaction.fix_snapshot();
+            return Ok(Datum::text(snapshot_name(self.snapshot())));
+        }
+        catalog::call_function(&self.catalog, self, name, arguments)
+    }
+
+    fn catalog_set_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Vec<Row>> {
+        catalog::call_set_function(&self.catalog, self, name, arguments)
+    }
+
+    fn query(&self, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
+        crate::execution::routines::statements::query(self, sql)
+    }
+
+    fn call_routine(&self, call: &functions::RoutineCall<'_>) -> SqlResult<Vec<Row>> {
+        crate::execution::routines::call(self, call)
+    }
+
+    fn object_by_name(&self, reg_type: Oid, text: &str) -> SqlResult<Oid> {
+        catalog::object_by_name(&self.catalog, self, reg_type, text)
+    }
+
+    fn object_name(&self, reg_type: Oid, object: Oid) -> Option<String> {
+        catalog::object_name(&self.catalog, self, reg_type, object)
+    }
+
+    fn user_type_input(&self, type_oid: Oid, text: &str) -> SqlResult<Datum> {
+        catalog::user_values::read_value(&self.catalog, self, type_oid, text)
+    }
+
+    fn user_type_receive(&self, type_oid: Oid, bytes: &[u8]) -> SqlResult<Datum> {
+        catalog::user_values::receive_value(&self.catalog, self, type_oid, bytes)
+    }
+
+    fn domain_modifier(&self, domain: Oid) -> i32 {
+        catalog::user_values::under_domain(&self.catalog, domain, -1).1
+    }
+
+    fn check_domain(&self, domain: Oid, value: &Datum) -> SqlResult<()> {
+        let check =
+            self.caches.domain_check(domain, || planner::bind_domain_check(domain, self))?;
+        crate::execution::expressions::value(&check, std::slice::from_ref(value), self).map(drop)
+    }
+
+    fn enum_labels(&self, type_oid: Oid) -> Option<Vec<(String, f32)>> {
+        catalog::user_values::enum_labels(&self.catalog, type_oid)
+    }
+
+    fn type_layout(&self, type_oid: Oid) -> Option<functions::context::TypeLayout> {
+        catalog::user_values::layout(&self.catalog, type_oid)
+    }
+
+    fn text_search_mappings(
+        &self,
+        configuration: Oid,
+    ) -> Option<functions::bodies::text_search::Mappings> {
+        self.catalog.text_search_object(configuration)?.mappings().cloned()
+    }
+
+    fn text_search_dictionary(
+        &self,
+        dictionary: Oid,
+    ) -> Option<functions::bodies::text_search::Dictionary> {
+        self.catalog.text_search_object(dictionary)?.dictionary()
+    }
+
+    fn range_element(&self, type_oid: Oid) -> Option<Oid> {
+        catalog::user_values::range_element(&self.catalog, type_oid)
+    }
+
+    fn field_names(&self, type_oid: Oid) -> Option<Vec<String>> {
+        if let Some(names) = functions::record_shapes::names(type_oid) {
+            return Some(names);
+        }
+        let fields = catalog::user_values::composite_fields(&self.catalog, type_oid)?;
+        Some(fields.into_iter().map(|(name, ..)| name).collect())
+    }
+
+    fn may_read(&self, relation: Oid, column: i16) -> bool {
+        let Some(relation) = self.catalog.relation(relation) else { return true };
+        let (catalog, role) = (&self.catalog, self.role.oid());
+        // Row-level security may hide the row, so errors must not show its values.
+        if row_security::enforced(catalog, relation, role).is_some() {
+            return false;
+        }
+        catalog::privileges::has_column_privilege(catalog, role, relation, column, 'r', false)
+    }
+
+    fn notice(&self, notice: SqlError) {
+        self.session.notice(notice);
+    }
+}

@@ -1,0 +1,229 @@
+//! Implements [`Environment`], through which the executor reads and writes in the statement's
+//! transaction.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::Relation;
+use executor::RowCodec;
+use executor::environment::{DeferredCheck, Environment, ReadRequest};
+use executor::locking::{Locks, Mode};
+use executor::vector_lists::Lists;
+use planner::plan::Target;
+use protocol::TableId;
+use protocol::key::is_temporary;
+use protocol::storage::ScanCursor;
+use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
+use types::{Datum, Oid, Row, SqlResult};
+
+use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::tables::lock_table_in_place;
+use crate::settings::Settings;
+use crate::statistics::database::Counter;
+use crate::statistics::usage::RelationUse;
+use crate::transaction::{self, Transaction};
+
+impl Environment for StatementEnvironment {
+    fn base_type(&self, type_oid: Oid) -> Oid {
+        functions::type_catalog::base_type(&*self.catalog, type_oid)
+    }
+
+    fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.transaction.get_in(self.visible(), key)
+    }
+
+    fn multi_get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        self.transaction.multi_get(self.visible(), keys)
+    }
+
+    fn scan(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        self.transaction.scan_in(self.visible(), request, false)
+    }
+
+    fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
+        self.transaction.get_latest(key)
+    }
+
+    fn scan_latest(&self, request: ReadRequest) -> SqlResult<Box<dyn ScanCursor>> {
+        let cursor = self.transaction.scan(request, true)?;
+        Ok(match self.constraint_reads.get() {
+            Some(reads) => Arc::clone(reads).counting(cursor),
+            None => cursor,
+        })
+    }
+
+    fn reads_remotely(&self) -> bool {
+        self.services.storage.is_remote()
+    }
+
+    fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {
+        self.transaction.prefetch(keys)
+    }
+
+    fn written_by_nested_statement(&self, key: &[u8]) -> bool {
+        self.transaction.written_by_nested_statement(key)
+    }
+
+    fn written_by_statement(&self, key: &[u8]) -> bool {
+        self.transaction.written_by_statement(key)
+    }
+
+    fn write(&self, write: Write) -> SqlResult<()> {
+        if self.modes.is_read_only() && !is_temporary(&write.key) {
+            return Err(transaction::read_only_error("a write"));
+        }
+        if !self.transaction.may_spill() && !self.services.allows(protocol::ClusterVersion::V2) {
+            Transaction::check_row_for_version_1(&write)?;
+        }
+        self.transaction.write(write)?;
+        self.flush_bulk()?;
+        self.transaction.spill_if_large(self.spill_directory())
+    }
+
+    fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
+        if self.modes.is_read_only() && !is_temporary(&row_delta.key) {
+            return Err(transaction::read_only_error("a write"));
+        }
+        self.transaction.add(row_delta, value)?;
+        self.transaction.spill_if_large(self.spill_directory())
+    }
+
+    fn check(&self, check: Check) -> SqlResult<()> {
+        if self.modes.is_read_only() && !is_temporary(&check.key) {
+            return Err(transaction::read_only_error("a row lock"));
+        }
+        self.transaction.check(check);
+        self.transaction.spill_if_large(self.spill_directory())
+    }
+
+    fn locks(&self) -> Option<&dyn Locks> {
+        Some(self)
+    }
+
+    fn guard(&self, gap: Gap) -> SqlResult<()> {
+        // No other transaction writes to a temporary table.
+        if !is_temporary(&gap.floor) {
+            self.transaction.guard_gap(gap);
+        }
+        Ok(())
+    }
+
+    fn note_read(&self, relation: &Relation, index: Option<usize>, scans: u64, rows_read: u64) {
+        let last_scan = if scans > 0 { self.times.statement() } else { 0 };
+        let used = RelationUse { scans, rows_read, last_scan, ..RelationUse::default() };
+        let counters = self.services.usage.database(self.catalog.database);
+        counters.add(Counter::RowsReturned, rows_read);
+        counters.add(Counter::RowsFetched, if index.is_some() { rows_read } else { 0 });
+        let index = index.and_then(|index| relation.indexes.get(index));
+        self.services.usage.add(index.map_or(relation.oid, |index| index.oid), &used);
+    }
+
+    fn note_scanned(&self, relation: &Relation, rows: u64) {
+        self.growth_of(relation).note_scanned((relation.oid, relation.table_id), rows as i64);
+    }
+
+    fn note_written(&self, relation: &Relation, [inserted, updated, deleted]: [u64; 3]) {
+        if inserted != deleted {
+            let gained = inserted as i64 - deleted as i64;
+            self.growth_of(relation).note_written((relation.oid, relation.table_id), gained);
+        }
+        let used = RelationUse { inserted, updated, deleted, ..RelationUse::default() };
+        self.services.usage.add(relation.oid, &used);
+        let counters = self.services.usage.database(self.catalog.database);
+        counters.add(Counter::RowsInserted, inserted);
+        counters.add(Counter::RowsUpdated, updated);
+        counters.add(Counter::RowsDeleted, deleted);
+    }
+
+    fn touch(&self, relation: &Relation) -> SqlResult<()> {
+        self.transaction.note_target(relation.oid);
+        // No other transaction can alter a temporary table.
+        if relation.is_temporary() {
+            return Ok(());
+        }
+        if !self.usage.is_touched(relation.oid) {
+            lock_table_in_place(self, relation, Mode::RowExclusive)?;
+            self.usage.touch(relation.oid);
+            self.transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
+        }
+        Ok(())
+    }
+
+    fn defer(&self, check: DeferredCheck) -> SqlResult<()> {
+        self.transaction.defer(check);
+        Ok(())
+    }
+
+    fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
+        self.modes.is_deferred(constraint, initially)
+    }
+
+    fn virtual_rows(&self, relation: &Relation, equals: &[(usize, Datum)]) -> SqlResult<Vec<Row>> {
+        if let Some(table) =
+            self.calls.transitions().iter().find(|table| table.relation.oid == relation.oid)
+        {
+            return Ok(table.rows.to_vec());
+        }
+        catalog::virtual_rows(&self.catalog, relation, equals, self)
+    }
+
+    fn target(&self, relation: Oid) -> SqlResult<Arc<Target>> {
+        self.caches.target(relation, || planner::bind_target(relation, self))
+    }
+
+    fn vector_lists(&self, codec: &RowCodec, position: usize) -> SqlResult<Arc<Lists>> {
+        crate::execution::vector_indexes::lists(self, codec, position)
+    }
+
+    fn trigger_applies(&self, firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {
+        crate::execution::routines::triggers::applies(self, firing)
+    }
+
+    fn fire_trigger(
+        &self,
+        firing: &executor::modify::triggers::Firing<'_>,
+    ) -> SqlResult<Option<Row>> {
+        crate::execution::routines::triggers::fire(self, firing)
+    }
+
+    fn new_row_id(&self) -> [u8; 16] {
+        self.services.new_row_id()
+    }
+
+    fn helpers(&self) -> usize {
+        let wanted = self
+            .session
+            .with_settings(|settings| settings.integer("max_parallel_workers_per_gather"));
+        usize::try_from(wanted).unwrap_or(0)
+    }
+
+    fn help(&self, task: Box<dyn FnOnce() + Send>) -> bool {
+        self.services.try_spawn_worker(task)
+    }
+
+    fn memory_budget(&self) -> usize {
+        // Not every operator can spill, so `work_mem` only raises the budget.
+        let work_mem = self.session.with_settings(Settings::work_mem_bytes);
+        self.services
+            .config
+            .query_memory
+            .max(work_mem.min(limits::Budget::installed().statement_bytes / 2))
+    }
+
+    fn spill_quota(&self) -> Option<executor::spill::SpillQuota> {
+        let counters = self.services.usage.database(self.catalog.database);
+        Some(self.session.spill_quota(Box::new(move |bytes| {
+            counters.add(Counter::TemporaryFiles, 1);
+            counters.add(Counter::TemporaryBytes, bytes);
+        })))
+    }
+
+    fn is_replica(&self) -> bool {
+        self.session.with_settings(Settings::is_replica)
+    }
+
+    fn spill_directory(&self) -> &Path {
+        &self.services.config.spill_directory
+    }
+}

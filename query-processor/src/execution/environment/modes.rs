@@ -1,0 +1,54 @@
+//! The limits that a statement's transaction block and callers put on it.
+
+use types::Oid;
+
+pub struct StatementModes {
+    is_read_only: bool,
+    may_flush: bool,
+    may_commit: bool,
+    /// From SET CONSTRAINTS: a constraint's OID, or 0 for all, and whether it is deferred.
+    constraint_timing: Vec<(Oid, bool)>,
+}
+
+impl StatementModes {
+    pub fn new(
+        is_read_only: bool,
+        may_flush: bool,
+        may_commit: bool,
+        constraint_timing: Vec<(Oid, bool)>,
+    ) -> StatementModes {
+        StatementModes { is_read_only, may_flush, may_commit, constraint_timing }
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// Whether rows of fresh tables may be committed ahead, because no savepoint could undo them.
+    pub fn may_flush(&self) -> bool {
+        self.may_flush
+    }
+
+    pub fn set_may_flush(&mut self, may_flush: bool) {
+        self.may_flush = may_flush;
+    }
+
+    /// Whether a procedure may end the transaction.
+    pub fn may_commit(&self) -> bool {
+        self.may_commit
+    }
+
+    pub fn set_may_commit(&mut self, may_commit: bool) {
+        self.may_commit = may_commit;
+    }
+
+    pub fn constraint_timing(&self) -> &[(Oid, bool)] {
+        &self.constraint_timing
+    }
+
+    /// Whether a constraint is deferred. `initially` applies unless SET CONSTRAINTS has covered it.
+    pub fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
+        let last = self.constraint_timing.iter().rfind(|(oid, _)| *oid == constraint || *oid == 0);
+        last.map_or(initially, |(_, deferred)| *deferred)
+    }
+}

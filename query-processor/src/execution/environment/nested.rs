@@ -1,0 +1,68 @@
+//! Derives the environment of a function's statements from that of the calling statement.
+
+use std::sync::Arc;
+
+use types::Oid;
+
+use crate::execution::environment::{StatementEnvironment, StatementScope};
+
+impl StatementEnvironment {
+    /// The environment of a called function. `role` is its owner, if it runs with the owner's rights.
+    pub fn for_routine(&self, role: Option<Oid>) -> StatementEnvironment {
+        let mut inner = self.without_view();
+        if let Some(role) = role {
+            inner.fix_role(role);
+        }
+        inner.calls.enter_routine();
+        inner.modes.set_may_commit(false);
+        inner
+    }
+
+    /// An environment for another statement at the same depth, with the session's current catalog,
+    /// transaction and settings.
+    pub fn again(&self) -> StatementEnvironment {
+        let mut inner = self.without_view();
+        inner.inherit_view(self);
+        inner
+    }
+
+    /// As [`StatementEnvironment::again`], but it sees the writes that a cursor hides.
+    fn without_view(&self) -> StatementEnvironment {
+        let (epoch, changed) = self.session.changed();
+        let changed = changed.filter(|_| epoch != self.change_epoch);
+        let (transaction, catalog) = match &changed {
+            Some(changed) => (&changed.transaction, &changed.catalog),
+            None => (&self.transaction, &self.catalog),
+        };
+        let scope = StatementScope {
+            transaction: Arc::clone(transaction),
+            catalog: Arc::clone(catalog),
+            transaction_time: self.times.transaction(),
+            statement_time: self.times.statement(),
+            read_only: self.modes.is_read_only(),
+            may_flush: false,
+            transaction_deadline: self.interrupts.age_deadline(),
+            constraint_timing: self.modes.constraint_timing().to_vec(),
+            may_commit: self.modes.may_commit(),
+        };
+        let mut inner = StatementEnvironment::new(
+            Arc::clone(&self.services),
+            Arc::clone(&self.session),
+            self.interrupts.handle().clone(),
+            scope,
+        );
+        inner.change_epoch = epoch;
+        let catalog_at = changed.map_or(self.attempt.catalog_at(), |new| new.catalog_at);
+        inner.attempt.set_catalog_at(catalog_at);
+        if Arc::ptr_eq(&inner.transaction, &self.transaction) {
+            inner.attempt.set_snapshot(self.snapshot());
+        }
+        inner.catalog_pin = self.catalog_pin.inherited();
+        inner.interrupts.inherit_timeouts(&self.interrupts);
+        inner.calls = self.calls.inherited();
+        if self.role.is_fixed() {
+            inner.fix_role(self.role.oid());
+        }
+        inner
+    }
+}

@@ -1,0 +1,47 @@
+//! The tables and sequences that a statement has used so far.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use types::Oid;
+
+#[derive(Default)]
+pub struct StatementUsage {
+    /// The tables that are already locked and registered with the transaction for writing.
+    touched: Mutex<Vec<Oid>>,
+    /// A lower bound of the bytes committed ahead of the transaction.
+    flushed_bytes: AtomicUsize,
+    /// The number of ordered values drawn from each sequence.
+    sequence_draws: Mutex<HashMap<Oid, i64>>,
+}
+
+impl StatementUsage {
+    pub fn is_touched(&self, table: Oid) -> bool {
+        self.touched.lock().contains(&table)
+    }
+
+    pub fn touch(&self, table: Oid) {
+        self.touched.lock().push(table);
+    }
+
+    /// Makes the next write register its table again, after an undo has removed the registrations.
+    pub fn forget_touched(&self) {
+        self.touched.lock().clear();
+    }
+
+    pub fn flushed_bytes(&self) -> usize {
+        self.flushed_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn add_flushed_bytes(&self, bytes: usize) {
+        self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts a value drawn from `sequence`, and returns how many were drawn before it.
+    pub fn count_draw(&self, sequence: Oid) -> i64 {
+        let mut draws = self.sequence_draws.lock();
+        let count = draws.entry(sequence).or_default();
+        std::mem::replace(count, *count + 1)
+    }
+}

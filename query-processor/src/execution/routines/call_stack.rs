@@ -1,0 +1,70 @@
+//! The function calls and triggers that enclose a statement.
+
+use std::sync::{Arc, OnceLock};
+
+use procedures::CallFrame;
+
+use crate::execution::routines::compiled::CompiledRoutines;
+use crate::execution::routines::triggers::TransitionTable;
+
+/// Empty for a statement that the client has sent.
+#[derive(Default)]
+pub struct CallStack {
+    /// The innermost PL/pgSQL call, for error contexts.
+    frame: Option<Arc<CallFrame>>,
+    /// Shared by all calls under one statement of the client.
+    compiled: OnceLock<Arc<CompiledRoutines>>,
+    routine_depth: u32,
+    trigger_depth: i32,
+    transitions: Vec<TransitionTable>,
+}
+
+impl CallStack {
+    /// The same stack for another statement of the innermost function.
+    pub fn inherited(&self) -> CallStack {
+        CallStack {
+            frame: self.frame.clone(),
+            compiled: Arc::clone(self.compiled_routines()).into(),
+            routine_depth: self.routine_depth,
+            trigger_depth: self.trigger_depth,
+            transitions: self.transitions.clone(),
+        }
+    }
+
+    /// Enters a function, which cannot see its caller's transition tables.
+    pub fn enter_routine(&mut self) {
+        self.routine_depth += 1;
+        self.transitions.clear();
+    }
+
+    /// Marks the function just entered as a trigger with these transition tables.
+    pub fn enter_trigger(&mut self, transitions: Vec<TransitionTable>) {
+        self.trigger_depth += 1;
+        self.transitions = transitions;
+    }
+
+    /// Adds the frame of a PL/pgSQL call.
+    pub fn push_frame(&mut self, function: String) -> Arc<CallFrame> {
+        let frame = CallFrame::new(function, self.frame.take());
+        Arc::clone(self.frame.insert(frame))
+    }
+
+    /// The number of function calls between the client's statement and this one.
+    pub fn routine_depth(&self) -> u32 {
+        self.routine_depth
+    }
+
+    /// The number of triggers among those calls.
+    pub fn trigger_depth(&self) -> i32 {
+        self.trigger_depth
+    }
+
+    /// The transition tables of the trigger function that runs this statement.
+    pub fn transitions(&self) -> &[TransitionTable] {
+        &self.transitions
+    }
+
+    pub(super) fn compiled_routines(&self) -> &Arc<CompiledRoutines> {
+        self.compiled.get_or_init(Arc::default)
+    }
+}

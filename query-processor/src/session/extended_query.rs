@@ -1,0 +1,41 @@
+//! The state of the extended query protocol between two messages.
+
+use std::sync::Arc;
+
+use types::SqlResult;
+
+use crate::execution::environment::StatementEnvironment;
+
+/// The state carried between the messages of the extended query protocol.
+#[derive(Default)]
+pub struct ExtendedQueryState {
+    environment: Option<Arc<StatementEnvironment>>,
+    error_text: Option<Arc<str>>,
+}
+
+impl ExtendedQueryState {
+    /// Lets the next message of the same statement reuse the environment; `None` when the statement is over.
+    pub fn keep_environment(&mut self, environment: Option<Arc<StatementEnvironment>>) {
+        self.environment = environment;
+    }
+
+    pub fn take_environment(&mut self) -> Option<Arc<StatementEnvironment>> {
+        self.environment.take()
+    }
+
+    pub fn statement_time(&self) -> Option<i64> {
+        self.environment.as_ref().map(|environment| environment.times.statement())
+    }
+
+    /// Passes `result` through. For an error, remembers `text`, which its position refers to.
+    pub fn locate_error<T>(&mut self, result: SqlResult<T>, text: &Arc<str>) -> SqlResult<T> {
+        if result.is_err() {
+            self.error_text = Some(Arc::clone(text));
+        }
+        result
+    }
+
+    pub fn take_error_text(&mut self) -> Option<Arc<str>> {
+        self.error_text.take()
+    }
+}

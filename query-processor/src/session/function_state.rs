@@ -1,0 +1,59 @@
+//! The receiving end of the requests that running functions send to their session.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use types::Oid;
+
+use crate::execution::routines::session_requests::{Request, Requests};
+use crate::session::Session;
+
+/// Serves a function's request. It is a function pointer because it runs utility statements, which
+/// are a layer above the session.
+pub type FunctionHandler =
+    for<'a> fn(&'a mut Session, Request) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// The requests of running functions.
+pub struct FunctionState {
+    requests: Requests,
+    handler: FunctionHandler,
+    depth: u32,
+    role: Option<(Oid, Arc<str>)>,
+}
+
+impl FunctionState {
+    pub fn new(requests: Requests, handler: FunctionHandler) -> FunctionState {
+        FunctionState { requests, handler, depth: 0, role: None }
+    }
+
+    pub async fn next_request(&mut self) -> Option<Request> {
+        self.requests.recv().await
+    }
+
+    pub fn handler(&self) -> FunctionHandler {
+        self.handler
+    }
+
+    pub fn enter(&mut self) {
+        self.depth += 1;
+    }
+
+    pub fn leave(&mut self) {
+        self.depth -= 1;
+    }
+
+    /// Whether a request is being served.
+    pub fn is_active(&self) -> bool {
+        self.depth > 0
+    }
+
+    /// The role of the function whose utility statement is running.
+    pub fn role(&self) -> Option<&(Oid, Arc<str>)> {
+        self.role.as_ref()
+    }
+
+    pub fn replace_role(&mut self, role: Option<(Oid, Arc<str>)>) -> Option<(Oid, Arc<str>)> {
+        std::mem::replace(&mut self.role, role)
+    }
+}

@@ -1,0 +1,45 @@
+//! The state of the simple query protocol while a query string runs.
+
+/// The progress through a query string. Its last command tag is sent only after the implicit transaction has committed.
+#[derive(Default)]
+pub struct SimpleQueryState {
+    position: usize,
+    is_multi_statement: bool,
+    is_last_statement: bool,
+    deferred_tag: Option<String>,
+}
+
+impl SimpleQueryState {
+    pub fn begin_statement(&mut self, index: usize, count: usize) {
+        self.position = index;
+        self.is_multi_statement = count > 1;
+        self.is_last_statement = index + 1 == count;
+    }
+
+    /// Which statement of the query string is running, from 0.
+    pub fn position(&self) -> usize {
+        self.position
+    }
+
+    /// Whether the statement shares an implicit transaction block with others.
+    pub fn is_multi_statement(&self) -> bool {
+        self.is_multi_statement
+    }
+
+    /// Holds back the tag if it must wait for the commit. Returns whether it did.
+    pub fn defer_tag(&mut self, tag: &str) -> bool {
+        if self.is_last_statement {
+            self.deferred_tag = Some(tag.to_owned());
+        }
+        self.is_last_statement
+    }
+
+    pub fn take_deferred_tag(&mut self) -> Option<String> {
+        self.is_last_statement = false;
+        self.deferred_tag.take()
+    }
+
+    pub fn end(&mut self) {
+        *self = SimpleQueryState::default();
+    }
+}
