@@ -132,7 +132,7 @@ pub fn options(options: &[(String, String)]) -> Datum {
 /// A role's name as aclitem quotes it.
 fn acl_name(name: &str) -> String {
     let safe = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    if safe { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    if safe { name.to_owned() } else { syntax::quote_always(name) }
 }
 
 /// One grant as aclitem's text: `reader=r*/owner`.
