@@ -4,7 +4,7 @@ use types::compare::compare_as;
 use types::{Array, ArrayDimension, Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{
-    array, boolean, check_every, int4, int4_result, reserve_length, text, wrong_kind,
+    array, boolean, check_every, int4, int4_result, out_of_range, reserve_length, text, wrong_kind,
 };
 use crate::context::EvalContext;
 use crate::input_output::output;
@@ -17,7 +17,15 @@ fn subscript_error(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, message)
 }
 
-fn built(element: Oid, dimensions: Vec<ArrayDimension>, elements: Vec<Datum>) -> Datum {
+#[cold]
+fn too_many_elements() -> SqlError {
+    SqlError::new(
+        sqlstate::PROGRAM_LIMIT_EXCEEDED,
+        "array size exceeds the maximum allowed (134217727)",
+    )
+}
+
+fn array_datum(element: Oid, dimensions: Vec<ArrayDimension>, elements: Vec<Datum>) -> Datum {
     Datum::Array(Array { element, dimensions, elements }.into())
 }
 
@@ -82,6 +90,31 @@ fn element_of(types: &[Oid], array_position: usize, value: Option<&Array>) -> Oi
         .unwrap_or(oid::TEXT)
 }
 
+/// Fails with 54000 unless the subscript after the dimension's last one fits in an `integer`.
+fn check_bounds(dimension: ArrayDimension) -> SqlResult<()> {
+    match dimension.lower.checked_add(dimension.length) {
+        Some(_) => Ok(()),
+        None => Err(SqlError::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            format!("array lower bound is too large: {}", dimension.lower),
+        )),
+    }
+}
+
+/// Fails as PostgreSQL does if `dimension` cannot grow by one element at the given end.
+///
+/// PostgreSQL assigns to the subscript just outside the array, and `array_prepend` then restores the
+/// lower bound unchecked. So prepending can reach the subscript `i32::MAX`, but appending cannot.
+fn check_push_bounds(dimension: ArrayDimension, at_end: bool) -> SqlResult<()> {
+    let offset = if at_end { dimension.length } else { -1 };
+    dimension.lower.checked_add(offset).ok_or_else(|| out_of_range("integer"))?;
+    if at_end {
+        check_bounds(ArrayDimension { length: dimension.length.saturating_add(1), ..dimension })
+    } else {
+        check_bounds(dimension).map_err(|_| too_many_elements())
+    }
+}
+
 /// Adds one element at an end of a one-dimensional or empty array.
 fn push(value: Option<&Array>, element: Oid, item: Datum, at_end: bool) -> SqlResult<Datum> {
     let Some(value) = value.filter(|value| !value.dimensions.is_empty()) else {
@@ -95,6 +128,7 @@ fn push(value: Option<&Array>, element: Oid, item: Datum, at_end: bool) -> SqlRe
     };
     let overflow = || subscript_error("array size exceeds the maximum allowed");
     let length = dimension.length.checked_add(1).ok_or_else(overflow)?;
+    check_push_bounds(dimension, at_end)?;
     limits::reserve(size_of_val(&value.elements[..]));
     let mut elements = Vec::with_capacity(value.elements.len() + 1);
     if at_end {
@@ -105,7 +139,7 @@ fn push(value: Option<&Array>, element: Oid, item: Datum, at_end: bool) -> SqlRe
         elements.extend_from_slice(&value.elements);
     }
     let dimension = ArrayDimension { length, lower: dimension.lower };
-    Ok(built(element, vec![dimension], elements))
+    Ok(array_datum(element, vec![dimension], elements))
 }
 
 pub(crate) fn array_append(
@@ -168,12 +202,13 @@ pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         .length
         .checked_add(added)
         .ok_or_else(|| subscript_error("array size exceeds the maximum allowed"))?;
+    check_bounds(dimensions[0])?;
     let elements = left.elements.iter().chain(&right.elements).cloned().collect();
-    Ok(built(left.element, dimensions, elements))
+    Ok(array_datum(left.element, dimensions, elements))
 }
 
 /// NULL elements are never equal for containment.
-fn holds(list: &Array, wanted: &Datum) -> bool {
+fn has_element(list: &Array, wanted: &Datum) -> bool {
     !wanted.is_null() && list.elements.iter().any(|item| found_equal(list, item, wanted))
 }
 
@@ -181,7 +216,7 @@ fn contains(context: &dyn EvalContext, outer: &Array, inner: &Array) -> SqlResul
     for (round, wanted) in inner.elements.iter().enumerate() {
         limits::check();
         check_every(context, round.saturating_mul(64))?;
-        if !holds(outer, wanted) {
+        if !has_element(outer, wanted) {
             return Ok(false);
         }
     }
@@ -198,7 +233,7 @@ pub(crate) fn arraycontained(context: &dyn EvalContext, arguments: &[Datum]) -> 
 
 pub(crate) fn arrayoverlap(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = (array(arguments, 0)?, array(arguments, 1)?);
-    Ok(Datum::Bool(right.elements.iter().any(|wanted| holds(left, wanted))))
+    Ok(Datum::Bool(right.elements.iter().any(|wanted| has_element(left, wanted))))
 }
 
 /// For searches NULL is found by NULL.
@@ -298,7 +333,7 @@ pub(crate) fn array_replace(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResu
             if found_equal(value, item, &arguments[1]) { &arguments[2] } else { item }.clone()
         })
         .collect();
-    Ok(built(value.element, value.dimensions.clone(), elements))
+    Ok(array_datum(value.element, value.dimensions.clone(), elements))
 }
 
 fn joined(
@@ -354,14 +389,14 @@ pub(crate) fn trim_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     let mut dimensions = value.dimensions.clone();
     let kept = length - count;
     if kept == 0 {
-        return Ok(built(value.element, Vec::new(), Vec::new()));
+        return Ok(array_datum(value.element, Vec::new(), Vec::new()));
     }
     dimensions[0].length = kept;
     // As of any slice, subscripts of what is left start with 1.
     dimensions.iter_mut().for_each(|dimension| dimension.lower = 1);
     let per_row = value.elements.len() / length as usize;
     let elements = value.elements[..per_row * kept as usize].to_vec();
-    Ok(built(value.element, dimensions, elements))
+    Ok(array_datum(value.element, dimensions, elements))
 }
 
 fn filled(
@@ -412,21 +447,19 @@ fn filled(
         total = total.saturating_mul(length);
     }
     if total > (1 << 27) {
-        return Err(SqlError::new(
-            sqlstate::PROGRAM_LIMIT_EXCEEDED,
-            "array size exceeds the maximum allowed (134217727)",
-        ));
+        return Err(too_many_elements());
     }
     reserve_length(context, total.saturating_mul(std::mem::size_of::<Datum>()))?;
-    if lengths.is_empty() || total == 0 {
-        return Ok(built(element, Vec::new(), Vec::new()));
-    }
-    let dimensions = lengths
+    let dimensions: Vec<ArrayDimension> = lengths
         .into_iter()
         .zip(lowers)
         .map(|(length, lower)| ArrayDimension { length, lower })
         .collect();
-    Ok(built(element, dimensions, vec![arguments[0].clone(); total]))
+    dimensions.iter().copied().try_for_each(check_bounds)?;
+    if dimensions.is_empty() || total == 0 {
+        return Ok(array_datum(element, Vec::new(), Vec::new()));
+    }
+    Ok(array_datum(element, dimensions, vec![arguments[0].clone(); total]))
 }
 
 pub(crate) fn array_fill(
@@ -449,7 +482,7 @@ pub(crate) fn array_fill_with_lower_bounds(
 
 fn shuffled(context: &dyn EvalContext, value: &Array, wanted: usize) -> Datum {
     let Some(dimension) = value.dimensions.first() else {
-        return built(value.element, Vec::new(), Vec::new());
+        return array_datum(value.element, Vec::new(), Vec::new());
     };
     let length = dimension.length as usize;
     let per_row = value.elements.len() / length.max(1);
@@ -460,7 +493,7 @@ fn shuffled(context: &dyn EvalContext, value: &Array, wanted: usize) -> Datum {
     }
     order.truncate(wanted);
     if order.is_empty() {
-        return built(value.element, Vec::new(), Vec::new());
+        return array_datum(value.element, Vec::new(), Vec::new());
     }
     let mut dimensions = value.dimensions.clone();
     dimensions[0].length = order.len() as i32;
@@ -468,7 +501,7 @@ fn shuffled(context: &dyn EvalContext, value: &Array, wanted: usize) -> Datum {
         .iter()
         .flat_map(|&row| value.elements[row * per_row..(row + 1) * per_row].iter().cloned())
         .collect();
-    built(value.element, dimensions, elements)
+    array_datum(value.element, dimensions, elements)
 }
 
 pub(crate) fn array_shuffle(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -559,3 +592,6 @@ pub(crate) fn pg_options_to_table(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;
