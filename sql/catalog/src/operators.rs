@@ -97,7 +97,7 @@ pub fn cast_definition(catalog: &Catalog, cast: &Cast) -> Option<CastDef> {
             _ => CastContext::Explicit,
         },
         method: match cast.method {
-            'f' => CastMethod::Made(routines::by_oid(catalog, cast.function)?),
+            'f' => CastMethod::UserDefined(routines::by_oid(catalog, cast.function)?),
             'i' => CastMethod::InputOutput,
             _ => CastMethod::Binary,
         },

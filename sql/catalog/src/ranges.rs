@@ -1,7 +1,7 @@
 //! User-defined range types, as overload resolution and coercion need them.
 
 use functions::definition::{CastDef, FunctionDef};
-use functions::made_ranges::{self, RangeType};
+use functions::user_defined_ranges::{self, RangeType};
 use types::Oid;
 
 use crate::descriptor::{UserType, UserTypeKind};
@@ -26,8 +26,10 @@ pub(crate) fn range_type(catalog: &Catalog, type_oid: Oid) -> Option<RangeType> 
 /// The constructor functions of a range or multirange type, which are named after it.
 pub(crate) fn constructors(catalog: &Catalog, user_type: &UserType) -> Vec<FunctionDef> {
     match range_type(catalog, user_type.oid) {
-        Some(ty) if ty.range == user_type.oid => made_ranges::of_range(&user_type.name, &ty),
-        Some(ty) => made_ranges::of_multirange(&user_type.name, &ty),
+        Some(ty) if ty.range == user_type.oid => {
+            user_defined_ranges::of_range(&user_type.name, &ty)
+        }
+        Some(ty) => user_defined_ranges::of_multirange(&user_type.name, &ty),
         None => Vec::new(),
     }
 }
@@ -35,7 +37,7 @@ pub(crate) fn constructors(catalog: &Catalog, user_type: &UserType) -> Vec<Funct
 /// The cast of a range to its multirange.
 pub(crate) fn cast(catalog: &Catalog, source: Oid, target: Oid) -> Option<CastDef> {
     let ty = range_type(catalog, source)?;
-    ((source, target) == (ty.range, ty.multirange)).then(|| made_ranges::cast(&ty))
+    ((source, target) == (ty.range, ty.multirange)).then(|| user_defined_ranges::cast(&ty))
 }
 
 /// The btree operator class for the bounds of a range: the named one, or the subtype's default.

@@ -44,9 +44,9 @@ impl CastPath {
     /// The function that a user named for it.
     pub fn made_function(&self) -> Option<&FunctionRef> {
         match self {
-            CastPath::Function { cast: CastDef { method: CastMethod::Made(function), .. } } => {
-                Some(function)
-            }
+            CastPath::Function {
+                cast: CastDef { method: CastMethod::UserDefined(function), .. },
+            } => Some(function),
             CastPath::Array { element, .. } => element.made_function(),
             CastPath::Domain { base, .. } => base.made_function(),
             _ => None,
@@ -56,7 +56,9 @@ impl CastPath {
     /// Whether NULL always becomes NULL. Only a user's function can give it another value.
     pub fn is_strict(&self) -> bool {
         match self {
-            CastPath::Function { .. } => self.made_function().is_none_or(|made| made.strict),
+            CastPath::Function { .. } => {
+                self.made_function().is_none_or(|function| function.strict)
+            }
             CastPath::Domain { base, .. } => base.is_strict(),
             CastPath::Relabel { .. } | CastPath::InputOutput { .. } | CastPath::Array { .. } => {
                 true
@@ -90,7 +92,7 @@ pub fn find_cast(
         }
         return Some(match cast.method {
             CastMethod::Binary => CastPath::Relabel { target },
-            CastMethod::Function(_) | CastMethod::Made(_) => CastPath::Function { cast },
+            CastMethod::Function(_) | CastMethod::UserDefined(_) => CastPath::Function { cast },
             CastMethod::InputOutput => CastPath::InputOutput { source, target },
         });
     }
@@ -146,7 +148,7 @@ pub fn apply_cast(
         CastPath::Function { cast } => {
             let converted = match &cast.method {
                 CastMethod::Function(function) => function(context, value, modifier, explicit)?,
-                CastMethod::Made(function) => {
+                CastMethod::UserDefined(function) => {
                     let all = [value.clone(), Datum::Int4(modifier), Datum::Bool(explicit)];
                     let taken = &all[..function.arguments.len().min(all.len())];
                     invoke(function, taken, &function.arguments, cast.target, context)?

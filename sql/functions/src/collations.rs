@@ -126,11 +126,11 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
 fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
     /// Users can name any number of locales, so the cache starts over when it has this many.
     const MAXIMUM_COLLATORS: usize = 1_024;
-    static MADE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
+    static CACHE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
         OnceLock::new();
-    let made = MADE.get_or_init(RwLock::default);
-    if let Ok(made) = made.read()
-        && let Some(known) = made.get(locale)
+    let cache = CACHE.get_or_init(RwLock::default);
+    if let Ok(cache) = cache.read()
+        && let Some(known) = cache.get(locale)
     {
         return Ok(known.clone());
     }
@@ -138,11 +138,11 @@ fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
     let collator = Collator::try_new(preferences, locales::options(locale)?)
         .map_err(|failure| unusable(locale, &failure.to_string()))?;
     let collator = Arc::new(collator);
-    if let Ok(mut made) = made.write() {
-        if made.len() >= MAXIMUM_COLLATORS {
-            made.clear();
+    if let Ok(mut cache) = cache.write() {
+        if cache.len() >= MAXIMUM_COLLATORS {
+            cache.clear();
         }
-        made.insert(locale.to_owned(), collator.clone());
+        cache.insert(locale.to_owned(), collator.clone());
     }
     Ok(collator)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use types::{Datum, Oid, Row, SqlResult};
 
 use crate::context::EvalContext;
-use crate::made_aggregate::Running;
+use crate::user_defined_aggregate::UserDefinedAccumulator;
 
 /// How far a result may be reused, as in `pg_proc.provolatile`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,9 @@ impl FunctionDef {
         argument_types: &[Oid],
     ) -> Box<dyn Accumulator> {
         match &self.aggregate {
-            Some(made) => Box::new(Running::new(Arc::clone(made), argument_types)),
+            Some(aggregate) => {
+                Box::new(UserDefinedAccumulator::new(Arc::clone(aggregate), argument_types))
+            }
             None => (definition.start)(argument_types),
         }
     }
@@ -239,7 +241,7 @@ pub enum CastMethod {
     InputOutput,
     /// By a function that CREATE CAST named, of the value and, as far as it takes them, the type modifier and whether the
     /// cast is explicit.
-    Made(FunctionRef),
+    UserDefined(FunctionRef),
 }
 
 /// One row of `pg_cast`.
@@ -269,7 +271,9 @@ impl AggregateDef {
     pub fn user_defined(is_ordered_set: bool, skips_null: bool) -> &'static AggregateDef {
         const fn body(kind: char, skips_null: bool) -> AggregateDef {
             AggregateDef {
-                start: |_| unreachable!("it has a transition function"),
+                start: |_| {
+                    unreachable!("user-defined aggregates start in FunctionDef::accumulator")
+                },
                 skips_null,
                 kind,
             }

@@ -15,13 +15,13 @@ pub mod input_output;
 pub mod inverted;
 pub mod invoke;
 pub mod leakproof;
-mod made_aggregate;
-pub mod made_ranges;
 pub mod polymorphism;
 pub mod record_shapes;
 pub mod resolve;
 pub mod tables;
 pub mod type_catalog;
+mod user_defined_aggregate;
+pub mod user_defined_ranges;
 pub mod vector_index;
 
 pub use bodies::aggregates_ordered::column_orders;

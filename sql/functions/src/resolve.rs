@@ -457,15 +457,16 @@ pub fn resolve_operator_among(
     name: &str,
     left: Option<Oid>,
     right: Oid,
-    made: &MadeOperators,
+    user_defined: &MadeOperators,
 ) -> Result<ResolvedOperator, ResolveError> {
     let given: Vec<Oid> = left.into_iter().chain(Some(right)).collect();
-    let built_in: &[&OperatorDef] = if made.only { &[] } else { tables::operators_named(name) };
+    let built_in: &[&OperatorDef] =
+        if user_defined.only { &[] } else { tables::operators_named(name) };
     let operators: Vec<&OperatorDef> = built_in
         .iter()
         .filter(|known| is_usable(types, of_operator(known.oid)))
         .copied()
-        .chain(&made.operators)
+        .chain(&user_defined.operators)
         .filter(|operator| (operator.left == 0) == left.is_none())
         .collect();
     let declared: Vec<Vec<Oid>> = operators

@@ -97,7 +97,8 @@ mod tests {
     fn nearer_is_less() {
         let classes = ["vector_l2_ops", "vector_ip_ops", "vector_cosine_ops", "vector_l1_ops"];
         for class in classes.map(|name| VectorClass::named(name).expect("a class")) {
-            let prepared = |vector: &[f32]| class.prepared(vector).expect("has a place");
+            let prepared =
+                |vector: &[f32]| class.prepared(vector).expect("the vector is indexable");
             let query: Vec<f32> = (0..11).map(|at| at as f32 / 4.0).collect();
             let near: Vec<f32> = query.iter().map(|value| value + 0.1).collect();
             let far: Vec<f32> = query.iter().rev().map(|value| -value).collect();

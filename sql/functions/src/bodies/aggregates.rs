@@ -37,11 +37,11 @@ normal_aggregates! {
     AVERAGE_FLOAT: true |_| Box::new(FloatSum { average: true, ..FloatSum::default() });
     SUM_INTERVAL: true |_| Box::new(IntervalSum { average: false, ..IntervalSum::default() });
     AVERAGE_INTERVAL: true |_| Box::new(IntervalSum { average: true, ..IntervalSum::default() });
-    MINIMUM: true |types| Box::new(Extreme::new(types, Ordering::Less));
-    MAXIMUM: true |types| Box::new(Extreme::new(types, Ordering::Greater));
-    ANY_VALUE: true |types| Box::new(Extreme::new(types, Ordering::Equal));
-    ALL_TRUE: true |_| Box::new(Truth { all: true, ..Truth::default() });
-    ANY_TRUE: true |_| Box::new(Truth { all: false, ..Truth::default() });
+    MINIMUM: true |types| Box::new(MinMax::new(types, Ordering::Less));
+    MAXIMUM: true |types| Box::new(MinMax::new(types, Ordering::Greater));
+    ANY_VALUE: true |types| Box::new(MinMax::new(types, Ordering::Equal));
+    ALL_TRUE: true |_| Box::new(BoolAggregate { all: true, ..BoolAggregate::default() });
+    ANY_TRUE: true |_| Box::new(BoolAggregate { all: false, ..BoolAggregate::default() });
     BITS_AND: true |_| Box::new(Bits { value: Datum::Null, operation: |a, b| a & b });
     BITS_OR: true |_| Box::new(Bits { value: Datum::Null, operation: |a, b| a | b });
     BITS_XOR: true |_| Box::new(Bits { value: Datum::Null, operation: |a, b| a ^ b });
@@ -61,14 +61,14 @@ normal_aggregates! {
     JSONB_OBJECT_AGG_STRICT: false |types| selective(Box::new(collect::JsonMap::new(types, true)), types, Some(1), false, true);
     JSONB_OBJECT_AGG_UNIQUE: false |types| selective(Box::new(collect::JsonMap::new(types, true)), types, None, true, true);
     JSONB_OBJECT_AGG_UNIQUE_STRICT: false |types| selective(Box::new(collect::JsonMap::new(types, true)), types, Some(1), true, true);
-    VAR_POP_NUMERIC: true |_| Box::new(statistics::NumericSpread::new(false, false));
-    VAR_SAMP_NUMERIC: true |_| Box::new(statistics::NumericSpread::new(true, false));
-    STDDEV_POP_NUMERIC: true |_| Box::new(statistics::NumericSpread::new(false, true));
-    STDDEV_SAMP_NUMERIC: true |_| Box::new(statistics::NumericSpread::new(true, true));
-    VAR_POP_FLOAT: true |_| Box::new(statistics::FloatSpread::new(false, false));
-    VAR_SAMP_FLOAT: true |_| Box::new(statistics::FloatSpread::new(true, false));
-    STDDEV_POP_FLOAT: true |_| Box::new(statistics::FloatSpread::new(false, true));
-    STDDEV_SAMP_FLOAT: true |_| Box::new(statistics::FloatSpread::new(true, true));
+    VAR_POP_NUMERIC: true |_| Box::new(statistics::NumericVariance::new(false, false));
+    VAR_SAMP_NUMERIC: true |_| Box::new(statistics::NumericVariance::new(true, false));
+    STDDEV_POP_NUMERIC: true |_| Box::new(statistics::NumericVariance::new(false, true));
+    STDDEV_SAMP_NUMERIC: true |_| Box::new(statistics::NumericVariance::new(true, true));
+    VAR_POP_FLOAT: true |_| Box::new(statistics::FloatVariance::new(false, false));
+    VAR_SAMP_FLOAT: true |_| Box::new(statistics::FloatVariance::new(true, false));
+    STDDEV_POP_FLOAT: true |_| Box::new(statistics::FloatVariance::new(false, true));
+    STDDEV_SAMP_FLOAT: true |_| Box::new(statistics::FloatVariance::new(true, true));
     CORR: true |_| Box::new(statistics::Regression::new(statistics::Measure::Correlation));
     COVAR_POP: true |_| Box::new(statistics::Regression::new(statistics::Measure::CovariancePopulation));
     COVAR_SAMP: true |_| Box::new(statistics::Regression::new(statistics::Measure::CovarianceSample));
@@ -97,10 +97,10 @@ ordered_aggregates! {
     PERCENTILE_CONT: 'o' |_| Box::new(ordered::Percentile::new(true));
     PERCENTILE_DISC: 'o' |_| Box::new(ordered::Percentile::new(false));
     MODE: 'o' |_| Box::<ordered::Mode>::default();
-    RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::Rank));
-    DENSE_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::DenseRank));
-    PERCENT_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::PercentRank));
-    CUME_DIST: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::Place::CumulativeDistribution));
+    RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::Rank));
+    DENSE_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::DenseRank));
+    PERCENT_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::PercentRank));
+    CUME_DIST: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::CumulativeDistribution));
 }
 
 fn selective(
@@ -351,19 +351,19 @@ impl Accumulator for IntervalSum {
 }
 
 /// The value that comes first in an order, or (for `Equal`) simply the first one.
-struct Extreme {
+struct MinMax {
     value: Datum,
     wanted: Ordering,
     padded: bool,
 }
 
-impl Extreme {
-    fn new(types: &[Oid], wanted: Ordering) -> Extreme {
-        Extreme { value: Datum::Null, wanted, padded: types.first() == Some(&types::oid::BPCHAR) }
+impl MinMax {
+    fn new(types: &[Oid], wanted: Ordering) -> MinMax {
+        MinMax { value: Datum::Null, wanted, padded: types.first() == Some(&types::oid::BPCHAR) }
     }
 }
 
-impl Accumulator for Extreme {
+impl Accumulator for MinMax {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let candidate = &arguments[0];
         let order = match (&self.value, candidate) {
@@ -400,30 +400,30 @@ impl Accumulator for Extreme {
 }
 
 #[derive(Default)]
-struct Truth {
+struct BoolAggregate {
     all: bool,
     rows: u64,
-    hits: u64,
+    true_rows: u64,
 }
 
-impl Accumulator for Truth {
+impl Accumulator for BoolAggregate {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         self.rows += 1;
-        self.hits += u64::from(crate::bodies::arguments::boolean(arguments, 0)?);
+        self.true_rows += u64::from(crate::bodies::arguments::boolean(arguments, 0)?);
         Ok(())
     }
 
     fn remove(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<bool> {
         self.rows -= 1;
-        self.hits -= u64::from(crate::bodies::arguments::boolean(arguments, 0)?);
+        self.true_rows -= u64::from(crate::bodies::arguments::boolean(arguments, 0)?);
         Ok(true)
     }
 
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
         Ok(match self.rows {
             0 => Datum::Null,
-            rows if self.all => Datum::Bool(self.hits == rows),
-            _ => Datum::Bool(self.hits > 0),
+            rows if self.all => Datum::Bool(self.true_rows == rows),
+            _ => Datum::Bool(self.true_rows > 0),
         })
     }
 
@@ -432,13 +432,13 @@ impl Accumulator for Truth {
     }
 
     fn state(&self) -> Option<Row> {
-        let counts = [self.rows, self.hits];
+        let counts = [self.rows, self.true_rows];
         Some(counts.map(|count| Datum::Int8(count.cast_signed())).into())
     }
 
     fn merge(&mut self, _: &dyn EvalContext, state: &[Datum]) -> SqlResult<()> {
         self.rows += integer(&state[0])?.cast_unsigned();
-        self.hits += integer(&state[1])?.cast_unsigned();
+        self.true_rows += integer(&state[1])?.cast_unsigned();
         Ok(())
     }
 }

@@ -139,7 +139,7 @@ impl Accumulator for Mode {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum RankFunction {
     Rank,
     DenseRank,
     PercentRank,
@@ -149,7 +149,7 @@ pub(super) enum Place {
 /// Where the direct arguments would stand among the rows. The first argument says in two bits per column how it is
 /// sorted: whether it falls, and whether NULL comes first.
 pub(super) struct Hypothetical {
-    place: Place,
+    place: RankFunction,
     orders: i64,
     direct: Vec<Datum>,
     rows: Vec<Vec<Datum>>,
@@ -164,7 +164,7 @@ pub fn column_orders(columns: impl Iterator<Item = (bool, bool)>) -> i64 {
 }
 
 impl Hypothetical {
-    pub(super) fn new(place: Place) -> Hypothetical {
+    pub(super) fn new(place: RankFunction) -> Hypothetical {
         Hypothetical { place, orders: 0, direct: Vec::new(), rows: Vec::new(), bytes: 0 }
     }
 }
@@ -191,11 +191,11 @@ impl Accumulator for Hypothetical {
                 .enumerate()
                 .map(|(column, (item, direct))| {
                     let bits = self.orders >> (2 * column.min(31));
-                    let (falls, nulls_first) = (bits & 1 != 0, bits & 2 != 0);
+                    let (is_descending, nulls_first) = (bits & 1 != 0, bits & 2 != 0);
                     // NULL is above all, so it comes first where the order falls.
                     let by_null = item.is_null() != direct.is_null();
                     let order = compare(item, direct);
-                    if (by_null && nulls_first) || (!by_null && falls) {
+                    if (by_null && nulls_first) || (!by_null && is_descending) {
                         order.reverse()
                     } else {
                         order
@@ -208,8 +208,8 @@ impl Accumulator for Hypothetical {
         let peers = self.rows.iter().filter(|row| order(row).is_eq()).count();
         let total = self.rows.len();
         Ok(match self.place {
-            Place::Rank => Datum::Int8(before as i64 + 1),
-            Place::DenseRank => {
+            RankFunction::Rank => Datum::Int8(before as i64 + 1),
+            RankFunction::DenseRank => {
                 let mut distinct = 0;
                 let mut last: Option<&Vec<Datum>> = None;
                 for row in self.rows.iter().filter(|row| order(row).is_lt()) {
@@ -221,9 +221,9 @@ impl Accumulator for Hypothetical {
                 }
                 Datum::Int8(distinct + 1)
             }
-            Place::PercentRank if total == 0 => Datum::Float8(0.0),
-            Place::PercentRank => Datum::Float8(before as f64 / total as f64),
-            Place::CumulativeDistribution => {
+            RankFunction::PercentRank if total == 0 => Datum::Float8(0.0),
+            RankFunction::PercentRank => Datum::Float8(before as f64 / total as f64),
+            RankFunction::CumulativeDistribution => {
                 Datum::Float8((before + peers + 1) as f64 / (total + 1) as f64)
             }
         })

@@ -14,7 +14,7 @@ const EXACT_SQUARE_SCALE: u16 = 8_191;
 const QUOTIENT_SCALE: i32 = 1_000;
 
 /// Exact: the count, the sum and the sum of squares.
-pub(super) struct NumericSpread {
+pub(super) struct NumericVariance {
     rows: i64,
     /// The first value. The sums are of distances from it, so that large values do not overflow them.
     origin: Option<Numeric>,
@@ -26,9 +26,9 @@ pub(super) struct NumericSpread {
     root: bool,
 }
 
-impl NumericSpread {
-    pub(super) fn new(sample: bool, root: bool) -> NumericSpread {
-        NumericSpread {
+impl NumericVariance {
+    pub(super) fn new(sample: bool, root: bool) -> NumericVariance {
+        NumericVariance {
             rows: 0,
             origin: None,
             sum: Numeric::zero(),
@@ -40,7 +40,7 @@ impl NumericSpread {
     }
 }
 
-impl Accumulator for NumericSpread {
+impl Accumulator for NumericVariance {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let value = match &arguments[0] {
             Datum::Numeric(value) => value.clone(),
@@ -103,7 +103,7 @@ impl Accumulator for NumericSpread {
 }
 
 /// Youngs and Cramer's running sums: count, sum, and the sum of squared distances from the mean.
-pub(super) struct FloatSpread {
+pub(super) struct FloatVariance {
     rows: f64,
     sum: f64,
     distances: f64,
@@ -111,13 +111,13 @@ pub(super) struct FloatSpread {
     root: bool,
 }
 
-impl FloatSpread {
-    pub(super) fn new(sample: bool, root: bool) -> FloatSpread {
-        FloatSpread { rows: 0.0, sum: 0.0, distances: 0.0, sample, root }
+impl FloatVariance {
+    pub(super) fn new(sample: bool, root: bool) -> FloatVariance {
+        FloatVariance { rows: 0.0, sum: 0.0, distances: 0.0, sample, root }
     }
 }
 
-impl Accumulator for FloatSpread {
+impl Accumulator for FloatVariance {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let value = float(&arguments[0])?;
         let before = self.sum;

@@ -18,7 +18,7 @@ fn bits(arguments: &[Datum], position: usize) -> SqlResult<&BitString> {
     }
 }
 
-fn made(value: BitString) -> Datum {
+fn bits_datum(value: BitString) -> Datum {
     Datum::Bits(Arc::new(value))
 }
 
@@ -48,39 +48,39 @@ pub(crate) fn bitcmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datu
 }
 
 pub(crate) fn bit_and(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.combine(bits(arguments, 1)?, "AND", |a, b| a & b).map(made)
+    bits(arguments, 0)?.combine(bits(arguments, 1)?, "AND", |a, b| a & b).map(bits_datum)
 }
 
 pub(crate) fn bit_or(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.combine(bits(arguments, 1)?, "OR", |a, b| a | b).map(made)
+    bits(arguments, 0)?.combine(bits(arguments, 1)?, "OR", |a, b| a | b).map(bits_datum)
 }
 
 pub(crate) fn bitxor(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.combine(bits(arguments, 1)?, "XOR", |a, b| a ^ b).map(made)
+    bits(arguments, 0)?.combine(bits(arguments, 1)?, "XOR", |a, b| a ^ b).map(bits_datum)
 }
 
 pub(crate) fn bitnot(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(bits(arguments, 0)?.complement()))
+    Ok(bits_datum(bits(arguments, 0)?.complement()))
 }
 
 pub(crate) fn bitshiftleft(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(bits(arguments, 0)?.shift_left(int4(arguments, 1)?.into())))
+    Ok(bits_datum(bits(arguments, 0)?.shift_left(int4(arguments, 1)?.into())))
 }
 
 pub(crate) fn bitshiftright(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(bits(arguments, 0)?.shift_left(-i64::from(int4(arguments, 1)?))))
+    Ok(bits_datum(bits(arguments, 0)?.shift_left(-i64::from(int4(arguments, 1)?))))
 }
 
 pub(crate) fn bitcat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.concat(bits(arguments, 1)?).map(made)
+    bits(arguments, 0)?.concat(bits(arguments, 1)?).map(bits_datum)
 }
 
 pub(crate) fn bitsubstr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.substring(int4(arguments, 1)?, Some(int4(arguments, 2)?)).map(made)
+    bits(arguments, 0)?.substring(int4(arguments, 1)?, Some(int4(arguments, 2)?)).map(bits_datum)
 }
 
 pub(crate) fn bitsubstr_no_len(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    bits(arguments, 0)?.substring(int4(arguments, 1)?, None).map(made)
+    bits(arguments, 0)?.substring(int4(arguments, 1)?, None).map(bits_datum)
 }
 
 pub(crate) fn bitlength(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -107,11 +107,11 @@ fn width(arguments: &[Datum]) -> SqlResult<usize> {
 }
 
 pub(crate) fn bitfromint4(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    BitString::from_integer(int4(arguments, 0)?.into(), width(arguments)?).map(made)
+    BitString::from_integer(int4(arguments, 0)?.into(), width(arguments)?).map(bits_datum)
 }
 
 pub(crate) fn bitfromint8(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    BitString::from_integer(int8(arguments, 0)?, width(arguments)?).map(made)
+    BitString::from_integer(int8(arguments, 0)?, width(arguments)?).map(bits_datum)
 }
 
 pub(crate) fn bittoint4(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -146,12 +146,12 @@ pub(crate) fn varbit(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datu
 
 pub(crate) fn bitoverlay(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (start, length) = (int4(arguments, 2)?, int4(arguments, 3)?);
-    bits(arguments, 0)?.overlay(bits(arguments, 1)?, start, length).map(made)
+    bits(arguments, 0)?.overlay(bits(arguments, 1)?, start, length).map(bits_datum)
 }
 
 pub(crate) fn bitoverlay_no_len(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let placed = bits(arguments, 1)?;
-    bits(arguments, 0)?.overlay(placed, int4(arguments, 2)?, placed.len() as i32).map(made)
+    bits(arguments, 0)?.overlay(placed, int4(arguments, 2)?, placed.len() as i32).map(bits_datum)
 }
 
 fn bit_position(arguments: &[Datum]) -> SqlResult<usize> {
@@ -179,18 +179,18 @@ pub(crate) fn bitsetbit(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     };
     let mut changed = bits(arguments, 0)?.clone();
     changed.set(position, value);
-    Ok(made(changed))
+    Ok(bits_datum(changed))
 }
 
 type Combine = fn(&dyn EvalContext, &[Datum]) -> SqlResult<Datum>;
 
 /// `bit_and`, `bit_or` and `bit_xor` of bit strings.
-struct Combined {
+struct BitwiseAggregate {
     so_far: Datum,
     combine: Combine,
 }
 
-impl Accumulator for Combined {
+impl Accumulator for BitwiseAggregate {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let next = arguments[0].clone();
         self.so_far = match std::mem::take(&mut self.so_far) {
@@ -212,7 +212,7 @@ impl Accumulator for Combined {
 macro_rules! aggregates {
     ($($name:ident: $combine:ident;)*) => {$(
         pub(crate) static $name: AggregateDef = AggregateDef {
-            start: |_| Box::new(Combined { so_far: Datum::Null, combine: $combine }),
+            start: |_| Box::new(BitwiseAggregate { so_far: Datum::Null, combine: $combine }),
             skips_null: true,
             kind: 'n',
         };

@@ -29,7 +29,7 @@ fn blob(value: impl AsRef<[u8]>) -> Datum {
     Datum::Bytea(value.as_ref().into())
 }
 
-fn external(message: String) -> SqlError {
+fn crypto_error(message: String) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn pg_digest(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         "sha256" => blob(digest::<Sha256>(message)),
         "sha384" => blob(digest::<Sha384>(message)),
         "sha512" => blob(digest::<Sha512>(message)),
-        _ => return Err(external(format!("Cannot use \"{name}\": No such hash algorithm"))),
+        _ => return Err(crypto_error(format!("Cannot use \"{name}\": No such hash algorithm"))),
     })
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn pg_hmac(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
             let hashed = (key.len() > 1024).then(|| digest::<$hash>(key));
             let key = hashed.as_deref().unwrap_or(key);
             let mut mac = <Hmac<$hash> as KeyInit>::new_from_slice(key)
-                .map_err(|_| external(format!("Cannot use \"{name}\": Invalid key")))?;
+                .map_err(|_| crypto_error(format!("Cannot use \"{name}\": Invalid key")))?;
             pieces(message).for_each(|piece| mac.update(piece));
             blob(mac.finalize().into_bytes())
         }};
@@ -68,7 +68,7 @@ pub(crate) fn pg_hmac(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
         "sha256" => with!(Sha256),
         "sha384" => with!(Sha384),
         "sha512" => with!(Sha512),
-        _ => return Err(external(format!("Cannot use \"{name}\": No such hash algorithm"))),
+        _ => return Err(crypto_error(format!("Cannot use \"{name}\": No such hash algorithm"))),
     })
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn pg_random_bytes(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     Ok(blob(bytes))
 }
 
-fn blowfish_letters() -> base64::engine::GeneralPurpose {
+fn bcrypt_base64() -> base64::engine::GeneralPurpose {
     base64::engine::GeneralPurpose::new(
         &base64::alphabet::BCRYPT,
         base64::engine::GeneralPurposeConfig::new()
@@ -100,7 +100,7 @@ pub(crate) fn pg_gen_salt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
         "bf" if (4..=31).contains(&rounds) => {
             let mut salt = [0_u8; 16];
             rand::RngCore::fill_bytes(&mut rand::rng(), &mut salt);
-            Ok(Datum::text(format!("$2a${rounds:02}${}", blowfish_letters().encode(salt))))
+            Ok(Datum::text(format!("$2a${rounds:02}${}", bcrypt_base64().encode(salt))))
         }
         "bf" => Err(invalid_parameter("gen_salt: Incorrect number of rounds")),
         "md5" | "des" | "xdes" => Err(SqlError::new(
@@ -132,7 +132,7 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     };
     let rounds: u32 = salt.get(4..6).and_then(|digits| digits.parse().ok()).ok_or_else(invalid)?;
     let letters = salt.get(7..29).ok_or_else(invalid)?;
-    let bytes = blowfish_letters().decode(letters).map_err(|_| invalid())?;
+    let bytes = bcrypt_base64().decode(letters).map_err(|_| invalid())?;
     let bytes: [u8; 16] = bytes.try_into().map_err(|_| invalid())?;
     if rounds > MAXIMUM_ROUNDS {
         return Err(SqlError::new(
@@ -143,8 +143,8 @@ pub(crate) fn pg_crypt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     if rounds < MINIMUM_ROUNDS {
         return Err(invalid());
     }
-    let hash = blowfish_letters().encode(bcrypt(password, rounds, &bytes));
-    Ok(Datum::text(format!("{version}{rounds:02}${}{hash}", blowfish_letters().encode(bytes))))
+    let hash = bcrypt_base64().encode(bcrypt(password, rounds, &bytes));
+    Ok(Datum::text(format!("{version}{rounds:02}${}{hash}", bcrypt_base64().encode(bytes))))
 }
 
 /// bcrypt (Provos and Mazières, 1999). The cost loop is here, not in a library, so that it can be cancelled.
@@ -194,7 +194,7 @@ constant_uuids! {
 }
 
 /// A name in a namespace, hashed (RFC 9562, sections 5.3 and 5.5).
-fn named(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
+fn name_based_uuid(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
     let Datum::Uuid(namespace) = &arguments[0] else {
         return Err(wrong_kind("uuid", &arguments[0]));
     };
@@ -212,11 +212,11 @@ fn named(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
 }
 
 pub(crate) fn uuid_generate_v3(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    named(arguments, 3)
+    name_based_uuid(arguments, 3)
 }
 
 pub(crate) fn uuid_generate_v5(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    named(arguments, 5)
+    name_based_uuid(arguments, 5)
 }
 
 /// By time, with a random node marked as such: nothing is told about the machine.

@@ -198,33 +198,81 @@ fn invalid_for_interval() -> SqlError {
     .hint("Intervals are not tied to specific calendar dates.")
 }
 
+impl Fields {
+    /// The date. An interval has none, which is an error.
+    fn calendar_date(&self) -> SqlResult<i32> {
+        self.date.ok_or_else(invalid_for_interval)
+    }
+
+    /// The date, or for an interval the date that has the same year, month and day fields.
+    fn equivalent_date(&self) -> SqlResult<i32> {
+        let (year, month) = match self.month {
+            0 => (self.year - 1, 12),
+            month => (self.year, month),
+        };
+        let of_interval = || {
+            let first = datetime::date_from_fields(year as i32, month as u32, 1)?;
+            first.checked_add(self.day as i32)?.checked_sub(1)
+        };
+        self.date.or_else(of_interval).ok_or_else(invalid_for_interval)
+    }
+
+    /// Converts an astronomical year for display: 0 is 1 BC. The years of an interval are unchanged.
+    fn displayed_year(&self, year: i64) -> i64 {
+        if self.date.is_some() && year <= 0 { 1 - year } else { year }
+    }
+
+    fn iso_year(&self) -> SqlResult<i64> {
+        Ok(self.displayed_year(iso_week(self.equivalent_date()?).0))
+    }
+
+    fn century(&self) -> i64 {
+        if self.date.is_none() {
+            self.year / 100
+        } else if self.year > 0 {
+            (self.year - 1) / 100 + 1
+        } else {
+            self.year / 100 - 1
+        }
+    }
+
+    fn month_name(&self) -> SqlResult<&'static str> {
+        self.calendar_date()?;
+        Ok(MONTHS[(self.month.clamp(1, 12) - 1) as usize])
+    }
+
+    /// `None` for an interval without years and months. Negative intervals count back from December.
+    fn roman_month(&self) -> Option<&'static str> {
+        if self.year == 0 && self.month == 0 {
+            return None;
+        }
+        let is_negative = self.date.is_none() && (self.year < 0 || self.month < 0);
+        let index = if is_negative { self.month } else { self.month - 1 };
+        Some(ROMAN[index.rem_euclid(12) as usize])
+    }
+
+    fn day_of_year(&self) -> i64 {
+        let Some(date) = self.date else {
+            return (self.year * 12 + self.month) * 30 + self.day;
+        };
+        let first = datetime::date_from_fields(self.year as i32, 1, 1).unwrap_or(date);
+        i64::from(date - first) + 1
+    }
+
+    /// Sunday is 0.
+    fn weekday(&self) -> SqlResult<i64> {
+        Ok(i64::from((self.calendar_date()? + 6).rem_euclid(7)))
+    }
+}
+
+/// Formats one template keyword. Also returns the number, if the field can take an ordinal suffix.
 fn write_word(
     fields: &Fields,
     word: &str,
     written: &str,
     fill: bool,
 ) -> SqlResult<(String, Option<i64>)> {
-    let shown_year = match fields.date {
-        Some(_) if fields.year <= 0 => 1 - fields.year,
-        _ => fields.year,
-    };
-    let date = || fields.date.ok_or_else(invalid_for_interval);
-    // An interval is counted as the date it would be after the year 0, where that makes any sense.
-    let counted = || {
-        let (year, month) = match fields.month {
-            0 => (fields.year - 1, 12),
-            month => (fields.year, month),
-        };
-        fields.date.or_else(|| {
-            let first = datetime::date_from_fields(year as i32, month as u32, 1)?;
-            first.checked_add(fields.day as i32)?.checked_sub(1)
-        })
-    };
-    let day_count = || counted().ok_or_else(invalid_for_interval);
-    let iso_year = || -> SqlResult<i64> {
-        let year = iso_week(day_count()?).0;
-        Ok(if fields.date.is_some() && year <= 0 { 1 - year } else { year })
-    };
+    let year = fields.displayed_year(fields.year);
     let padded = |name: &str, width: usize| {
         let name = cased(name, written);
         if fill { format!("{name:<width$}") } else { name }
@@ -234,78 +282,41 @@ fn write_word(
         let text = if fill { format!("{value:0width$}") } else { value.to_string() };
         (text, Some(value))
     };
-    let twelve = if fields.hour % 12 == 0 { 12 } else { fields.hour % 12 };
-    let day_of_year = || -> SqlResult<i64> {
-        let Some(date) = fields.date else {
-            return Ok((fields.year * 12 + fields.month) * 30 + fields.day);
-        };
-        let first = datetime::date_from_fields(fields.year as i32, 1, 1).unwrap_or(date);
-        Ok(i64::from(date - first) + 1)
-    };
-    let weekday = || -> SqlResult<i64> { Ok(i64::from((date()? + 6).rem_euclid(7))) };
-    let month_index = (fields.month.clamp(1, 12) - 1) as usize;
     if matches!(word, "AD" | "BC" | "A.D." | "B.C." | "TZ" | "TZH" | "TZM" | "OF") {
-        date()?;
+        fields.calendar_date()?;
     }
     Ok(match word {
-        "YYYY" => number(shown_year, 4),
-        "Y,YYY" => (format!("{},{:03}", shown_year / 1000, shown_year % 1000), Some(shown_year)),
-        "YYY" => number(shown_year % 1000, 3),
-        "YY" => number(shown_year % 100, 2),
-        "Y" => number(shown_year % 10, 1),
-        "IYYY" => number(iso_year()?, 4),
-        "IYY" => number(iso_year()? % 1000, 3),
-        "IY" => number(iso_year()? % 100, 2),
-        "I" => number(iso_year()? % 10, 1),
+        "YYYY" => number(year, 4),
+        "Y,YYY" => (format!("{},{:03}", year / 1000, year % 1000), Some(year)),
+        "YYY" => number(year % 1000, 3),
+        "YY" => number(year % 100, 2),
+        "Y" => number(year % 10, 1),
+        "IYYY" => number(fields.iso_year()?, 4),
+        "IYY" => number(fields.iso_year()? % 1000, 3),
+        "IY" => number(fields.iso_year()? % 100, 2),
+        "I" => number(fields.iso_year()? % 10, 1),
         "MM" => number(fields.month, 2),
-        "MONTH" => {
-            date()?;
-            (padded(MONTHS[month_index], 9), None)
-        }
-        "MON" => {
-            date()?;
-            (cased(&MONTHS[month_index][..3], written), None)
-        }
-        "RM" => match (fields.year, fields.month) {
-            (0, 0) => (String::new(), None),
-            // Negative intervals count back from December.
-            (year, month) => {
-                let is_negative = fields.date.is_none() && (year < 0 || month < 0);
-                let index = if is_negative { month } else { month - 1 };
-                (padded(ROMAN[index.rem_euclid(12) as usize], 4), None)
-            }
-        },
+        "MONTH" => (padded(fields.month_name()?, 9), None),
+        "MON" => (cased(&fields.month_name()?[..3], written), None),
+        "RM" => (fields.roman_month().map(|month| padded(month, 4)).unwrap_or_default(), None),
         "DD" => number(fields.day, 2),
-        "DDD" => number(day_of_year()?, 3),
+        "DDD" => number(fields.day_of_year(), 3),
         "IDDD" => {
-            let (_, week, day) = iso_week(day_count()?);
+            let (_, week, day) = iso_week(fields.equivalent_date()?);
             number((week - 1) * 7 + day, 3)
         }
-        "D" => number(weekday()? + 1, 1),
-        "ID" => number(iso_week(date()?).2, 1),
-        "DAY" => (padded(DAYS[weekday()? as usize], 9), None),
-        "DY" => (cased(&DAYS[weekday()? as usize][..3], written), None),
-        "WW" => number((day_of_year()? - 1) / 7 + 1, 2),
+        "D" => number(fields.weekday()? + 1, 1),
+        "ID" => number(iso_week(fields.calendar_date()?).2, 1),
+        "DAY" => (padded(DAYS[fields.weekday()? as usize], 9), None),
+        "DY" => (cased(&DAYS[fields.weekday()? as usize][..3], written), None),
+        "WW" => number((fields.day_of_year() - 1) / 7 + 1, 2),
         "W" => number((fields.day - 1) / 7 + 1, 1),
-        "IW" => number(iso_week(day_count()?).1, 2),
+        "IW" => number(iso_week(fields.equivalent_date()?).1, 2),
         "Q" => number((fields.month - 1) / 3 + 1, 1),
-        "CC" => {
-            let century = if fields.date.is_none() {
-                fields.year / 100
-            } else if fields.year > 0 {
-                (fields.year - 1) / 100 + 1
-            } else {
-                fields.year / 100 - 1
-            };
-            if fill && century < 0 {
-                (format!("{century:03}"), Some(century))
-            } else {
-                number(century, 2)
-            }
-        }
-        "J" => number(i64::from(day_count()?) + 2_451_545, 1),
+        "CC" => number(fields.century(), 2),
+        "J" => number(i64::from(fields.equivalent_date()?) + 2_451_545, 1),
         "HH24" => number(fields.hour, 2),
-        "HH" | "HH12" => number(twelve, 2),
+        "HH" | "HH12" => number(if fields.hour % 12 == 0 { 12 } else { fields.hour % 12 }, 2),
         "MI" => number(fields.minute, 2),
         "SS" => number(fields.second, 2),
         "MS" | "FF3" => (format!("{:03}", fields.microsecond / 1000), None),
@@ -325,23 +336,24 @@ fn write_word(
             let name = fields.zone.as_ref().map_or("", |zone| &zone.1);
             (if written == "tz" { name.to_lowercase() } else { name.to_owned() }, None)
         }
-        "TZH" => {
-            let east = fields.zone.as_ref().map_or(0, |zone| zone.0);
-            (format!("{}{:02}", if east < 0 { '-' } else { '+' }, east.abs() / 3600), None)
-        }
-        "TZM" => {
-            let east = fields.zone.as_ref().map_or(0, |zone| zone.0);
-            (format!("{:02}", east.abs() / 60 % 60), None)
-        }
-        "OF" => {
-            let east = fields.zone.as_ref().map_or(0, |zone| zone.0);
-            let minutes = east.abs() / 60 % 60;
-            let sign = if east < 0 { '-' } else { '+' };
-            let tail = if minutes == 0 { String::new() } else { format!(":{minutes:02}") };
-            (format!("{sign}{}{tail}", number((east.abs() / 3600).into(), 2).0), None)
+        "TZH" | "TZM" | "OF" => {
+            (write_offset(fields.zone.as_ref().map_or(0, |zone| zone.0), word, fill), None)
         }
         _ => (written.to_owned(), None),
     })
+}
+
+/// Formats an offset in seconds east of UTC for the keyword `TZH`, `TZM` or `OF`.
+fn write_offset(east: i32, word: &str, fill: bool) -> String {
+    let sign = if east < 0 { '-' } else { '+' };
+    let (hours, minutes) = (east.abs() / 3600, east.abs() / 60 % 60);
+    let width: usize = if fill { 2 } else { 1 };
+    match word {
+        "TZH" => format!("{sign}{hours:02}"),
+        "TZM" => format!("{minutes:02}"),
+        _ if minutes == 0 => format!("{sign}{hours:0width$}"),
+        _ => format!("{sign}{hours:0width$}:{minutes:02}"),
+    }
 }
 
 fn write_fields(context: &dyn EvalContext, fields: &Fields, template: &str) -> SqlResult<Datum> {

@@ -1,7 +1,7 @@
 //! `jsonb_path_*`: the functions around the evaluation of a `jsonpath`. Functions are named as `pg_proc.prosrc`.
 
+mod datetime_item;
 mod evaluate;
-mod moments;
 mod object_ids;
 
 use std::cell::RefCell;

@@ -272,9 +272,9 @@ fn small_sine(angle: f64) -> f64 {
 }
 
 /// The cosine of an angle up to 60 degrees.
-fn large_sine(from_top: f64) -> f64 {
+fn small_cosine(angle: f64) -> f64 {
     let whole = 1.0 - (60.0 * RADIANS_PER_DEGREE).cos();
-    1.0 - (1.0 - (from_top * RADIANS_PER_DEGREE).cos()) / whole / 2.0
+    1.0 - (1.0 - (angle * RADIANS_PER_DEGREE).cos()) / whole / 2.0
 }
 
 fn sine_of_degrees(angle: f64) -> f64 {
@@ -292,7 +292,7 @@ fn sine_of_degrees(angle: f64) -> f64 {
         angle = 180.0 - angle;
     }
     // Sines up to 30 degrees and cosines up to 60 are scaled so that both ends are exact.
-    let sine = if angle <= 30.0 { small_sine(angle) } else { large_sine(90.0 - angle) };
+    let sine = if angle <= 30.0 { small_sine(angle) } else { small_cosine(90.0 - angle) };
     sign * sine
 }
 

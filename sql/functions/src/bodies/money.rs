@@ -77,11 +77,11 @@ fn from_float(value: f64) -> SqlResult<Datum> {
     checked(fits.then_some(rounded as i64))
 }
 
-fn scaled(money: i64, factor: &Datum) -> SqlResult<Datum> {
+fn times_float(money: i64, factor: &Datum) -> SqlResult<Datum> {
     from_float(money as f64 * float(factor)?)
 }
 
-fn shared(money: i64, divisor: &Datum) -> SqlResult<Datum> {
+fn divided_by_float(money: i64, divisor: &Datum) -> SqlResult<Datum> {
     let divisor = float(divisor)?;
     if divisor == 0.0 {
         return Err(division_by_zero());
@@ -107,12 +107,12 @@ with_numbers! {
     cash_div_int2: divided 0 1;
     cash_div_int4: divided 0 1;
     cash_div_int8: divided 0 1;
-    cash_mul_flt4: scaled 0 1;
-    cash_mul_flt8: scaled 0 1;
-    flt4_mul_cash: scaled 1 0;
-    flt8_mul_cash: scaled 1 0;
-    cash_div_flt4: shared 0 1;
-    cash_div_flt8: shared 0 1;
+    cash_mul_flt4: times_float 0 1;
+    cash_mul_flt8: times_float 0 1;
+    flt4_mul_cash: times_float 1 0;
+    flt8_mul_cash: times_float 1 0;
+    cash_div_flt4: divided_by_float 0 1;
+    cash_div_flt8: divided_by_float 0 1;
 }
 
 pub(crate) fn cash_div_cash(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

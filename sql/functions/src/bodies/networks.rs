@@ -22,7 +22,7 @@ fn address(arguments: &[Datum], position: usize) -> SqlResult<u64> {
     }
 }
 
-fn made(value: Inet) -> Datum {
+fn inet_datum(value: Inet) -> Datum {
     Datum::Inet(Arc::new(value))
 }
 
@@ -66,12 +66,12 @@ pub(crate) fn network_cmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
 
 pub(crate) fn network_larger(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = two(arguments)?;
-    Ok(made(*left.max(right)))
+    Ok(inet_datum(*left.max(right)))
 }
 
 pub(crate) fn network_smaller(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = two(arguments)?;
-    Ok(made(*left.min(right)))
+    Ok(inet_datum(*left.min(right)))
 }
 
 pub(crate) fn network_host(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -116,13 +116,13 @@ pub(crate) fn network_family(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
 }
 
 pub(crate) fn network_network(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(inet(arguments, 0)?.network()))
+    Ok(inet_datum(inet(arguments, 0)?.network()))
 }
 
 pub(crate) use network_network as inet_to_cidr;
 
 pub(crate) fn network_broadcast(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(inet(arguments, 0)?.broadcast()))
+    Ok(inet_datum(inet(arguments, 0)?.broadcast()))
 }
 
 /// An address of the same family with these bytes, whole.
@@ -131,7 +131,7 @@ fn with_bytes(like: &Inet, byte: impl Fn(usize) -> u8) -> Datum {
     for at in 0..like.bytes().len() {
         changed.address[at] = byte(at);
     }
-    made(changed)
+    inet_datum(changed)
 }
 
 pub(crate) fn network_netmask(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -159,11 +159,11 @@ fn new_bits(arguments: &[Datum]) -> SqlResult<Inet> {
 }
 
 pub(crate) fn inet_set_masklen(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    new_bits(arguments).map(made)
+    new_bits(arguments).map(inet_datum)
 }
 
 pub(crate) fn cidr_set_masklen(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(new_bits(arguments)?.network()))
+    Ok(inet_datum(new_bits(arguments)?.network()))
 }
 
 pub(crate) fn inet_merge(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -173,7 +173,7 @@ pub(crate) fn inet_merge(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     }
     let most = left.bits.min(right.bits);
     let bits = (0..=most).rev().find(|&bits| left.shares_prefix(right, bits)).unwrap_or(0);
-    Ok(made(Inet { bits, ..*left }.network()))
+    Ok(inet_datum(Inet { bits, ..*left }.network()))
 }
 
 fn combined(arguments: &[Datum], verb: &str, with: fn(u8, u8) -> u8) -> SqlResult<Datum> {
@@ -185,7 +185,7 @@ fn combined(arguments: &[Datum], verb: &str, with: fn(u8, u8) -> u8) -> SqlResul
     for at in 0..left.bytes().len() {
         changed.address[at] = with(left.address[at], right.address[at]);
     }
-    Ok(made(changed))
+    Ok(inet_datum(changed))
 }
 
 pub(crate) fn inetand(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -202,7 +202,7 @@ pub(crate) fn inetnot(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     for at in 0..value.bytes().len() {
         changed.address[at] = !value.address[at];
     }
-    Ok(made(changed))
+    Ok(inet_datum(changed))
 }
 
 fn result_out_of_range() -> SqlError {
@@ -211,18 +211,18 @@ fn result_out_of_range() -> SqlError {
 
 pub(crate) fn inetpl(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let moved = inet(arguments, 0)?.plus(int8(arguments, 1)?);
-    moved.map(made).ok_or_else(result_out_of_range)
+    moved.map(inet_datum).ok_or_else(result_out_of_range)
 }
 
 pub(crate) fn int8pl_inet(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let moved = inet(arguments, 1)?.plus(int8(arguments, 0)?);
-    moved.map(made).ok_or_else(result_out_of_range)
+    moved.map(inet_datum).ok_or_else(result_out_of_range)
 }
 
 pub(crate) fn inetmi_int8(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let offset = int8(arguments, 1)?.checked_neg();
     let value = inet(arguments, 0)?;
-    offset.and_then(|offset| value.plus(offset)).map(made).ok_or_else(result_out_of_range)
+    offset.and_then(|offset| value.plus(offset)).map(inet_datum).ok_or_else(result_out_of_range)
 }
 
 pub(crate) fn inetmi(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

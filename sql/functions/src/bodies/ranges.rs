@@ -33,11 +33,11 @@ fn single(range: &Range) -> Arc<Multirange> {
     Arc::new(Multirange::new(range.element, vec![range.clone()]))
 }
 
-fn made(range: Range) -> Datum {
+fn range_datum(range: Range) -> Datum {
     Datum::Range(Arc::new(range))
 }
 
-fn made_many(multirange: Multirange) -> Datum {
+fn multirange_datum(multirange: Multirange) -> Datum {
     Datum::Multirange(Arc::new(multirange))
 }
 
@@ -69,7 +69,7 @@ fn constructed(
         inclusive,
     };
     let element = element_of(context, result)?;
-    Range::new(element, bound(&arguments[0], lower), bound(&arguments[1], upper)).map(made)
+    Range::new(element, bound(&arguments[0], lower), bound(&arguments[1], upper)).map(range_datum)
 }
 
 pub(crate) fn range_constructor2(
@@ -102,7 +102,7 @@ pub(crate) fn multirange_constructor0(
     _: &[Oid],
     result: Oid,
 ) -> SqlResult<Datum> {
-    Ok(made_many(Multirange::new(element_of(context, result)?, Vec::new())))
+    Ok(multirange_datum(Multirange::new(element_of(context, result)?, Vec::new())))
 }
 
 pub(crate) fn multirange_constructor1(
@@ -136,7 +136,7 @@ pub(crate) fn multirange_constructor2(
             )),
         })
         .collect();
-    Ok(made_many(Multirange::new(element_of(context, result)?, ranges?)))
+    Ok(multirange_datum(Multirange::new(element_of(context, result)?, ranges?)))
 }
 
 fn lower_bound(range: &Range) -> Datum {
@@ -148,15 +148,15 @@ fn upper_bound(range: &Range) -> Datum {
 }
 
 macro_rules! of_range {
-    ($($name:ident $many:ident: $ask:expr;)*) => {$(
+    ($($name:ident $many:ident: $property:expr;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-            let ask: fn(&Range) -> Datum = $ask;
-            Ok(ask(range(arguments, 0)?))
+            let property: fn(&Range) -> Datum = $property;
+            Ok(property(range(arguments, 0)?))
         }
 
         pub(crate) fn $many(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-            let ask: fn(&Range) -> Datum = $ask;
-            Ok(ask(&multirange(arguments, 0)?.span()))
+            let property: fn(&Range) -> Datum = $property;
+            Ok(property(&multirange(arguments, 0)?.span()))
         }
     )*};
 }
@@ -176,7 +176,7 @@ pub(crate) fn range_canonical(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     if value.is_empty {
         return Ok(arguments[0].clone());
     }
-    Range::new(value.element, value.lower.clone(), value.upper.clone()).map(made)
+    Range::new(value.element, value.lower.clone(), value.upper.clone()).map(range_datum)
 }
 
 pub(crate) use range_canonical as int4range_canonical;
@@ -279,34 +279,34 @@ multirange_tests! {
 }
 
 pub(crate) fn range_union(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    range(arguments, 0)?.union(range(arguments, 1)?).map(made)
+    range(arguments, 0)?.union(range(arguments, 1)?).map(range_datum)
 }
 
 pub(crate) fn range_intersect(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(range(arguments, 0)?.intersection(range(arguments, 1)?)))
+    Ok(range_datum(range(arguments, 0)?.intersection(range(arguments, 1)?)))
 }
 
 pub(crate) use range_intersect as range_intersect_agg_transfn;
 
 pub(crate) fn range_minus(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    range(arguments, 0)?.difference(range(arguments, 1)?).map(made)
+    range(arguments, 0)?.difference(range(arguments, 1)?).map(range_datum)
 }
 
 pub(crate) fn range_merge(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(made(range(arguments, 0)?.merge(range(arguments, 1)?)))
+    Ok(range_datum(range(arguments, 0)?.merge(range(arguments, 1)?)))
 }
 
 pub(crate) fn range_merge_from_multirange(
     _: &dyn EvalContext,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    Ok(made(multirange(arguments, 0)?.span()))
+    Ok(range_datum(multirange(arguments, 0)?.span()))
 }
 
 macro_rules! multirange_results {
     ($($name:ident: $method:ident;)*) => {$(
         pub(crate) fn $name(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-            Ok(made_many(multirange(arguments, 0)?.$method(&*multirange(arguments, 1)?)))
+            Ok(multirange_datum(multirange(arguments, 0)?.$method(&*multirange(arguments, 1)?)))
         }
     )*};
 }
@@ -323,7 +323,7 @@ pub(crate) fn multirange_unnest(
     emit: &mut dyn FnMut(Row) -> SqlResult<bool>,
 ) -> SqlResult<()> {
     for range in &multirange(arguments, 0)?.ranges {
-        if !emit(vec![made(range.clone())])? {
+        if !emit(vec![range_datum(range.clone())])? {
             break;
         }
     }
@@ -331,13 +331,13 @@ pub(crate) fn multirange_unnest(
 }
 
 /// `range_agg`: everything in one multirange; no rows are NULL.
-struct Gathered {
+struct RangeAgg {
     element: Oid,
     ranges: Option<Vec<Range>>,
     bytes: usize,
 }
 
-impl Accumulator for Gathered {
+impl Accumulator for RangeAgg {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         if !arguments[0].is_null() {
             let ranges = self.ranges.get_or_insert_with(Vec::new);
@@ -352,7 +352,7 @@ impl Accumulator for Gathered {
     fn result(&mut self, _: &dyn EvalContext) -> SqlResult<Datum> {
         Ok(match &self.ranges {
             None => Datum::Null,
-            Some(ranges) => made_many(Multirange::new(self.element, ranges.clone())),
+            Some(ranges) => multirange_datum(Multirange::new(self.element, ranges.clone())),
         })
     }
 
@@ -362,11 +362,11 @@ impl Accumulator for Gathered {
 }
 
 /// `range_intersect_agg`, of ranges and of multiranges.
-struct Intersected {
+struct RangeIntersectAgg {
     so_far: Datum,
 }
 
-impl Accumulator for Intersected {
+impl Accumulator for RangeIntersectAgg {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let both = [std::mem::take(&mut self.so_far), arguments[0].clone()];
         self.so_far = match &both {
@@ -389,14 +389,14 @@ impl Accumulator for Intersected {
 pub(crate) static RANGE_AGG: AggregateDef = AggregateDef {
     start: |_| {
         let element = types::oid::UNKNOWN;
-        Box::new(Gathered { element, ranges: None, bytes: 0 })
+        Box::new(RangeAgg { element, ranges: None, bytes: 0 })
     },
     skips_null: false,
     kind: 'n',
 };
 
 pub(crate) static RANGE_INTERSECT_AGG: AggregateDef = AggregateDef {
-    start: |_| Box::new(Intersected { so_far: Datum::Null }),
+    start: |_| Box::new(RangeIntersectAgg { so_far: Datum::Null }),
     skips_null: true,
     kind: 'n',
 };

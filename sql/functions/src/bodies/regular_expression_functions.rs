@@ -5,7 +5,7 @@ use std::rc::Rc;
 use types::{Array, Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, int4_result, invalid_parameter, reserve_length, text};
-use crate::bodies::regular_expressions::{Flags, Found, Pattern, compile};
+use crate::bodies::regular_expressions::{Flags, Match, Pattern, compile};
 use crate::context::EvalContext;
 
 /// Compiles the second argument, for the locale of the context.
@@ -151,7 +151,7 @@ pub(crate) fn substring_similar(
 }
 
 /// Appends the replacement for one match: `\1` to `\9` are groups, `\&` the match, `\\` a backslash.
-fn append_replacement(replacement: &str, found: &Found<'_>, out: &mut String) {
+fn append_replacement(replacement: &str, found: &Match<'_>, out: &mut String) {
     let mut characters = replacement.chars();
     while let Some(character) = characters.next() {
         limits::check();
@@ -282,7 +282,7 @@ fn flags_at(arguments: &[Datum], position: usize, function: &str) -> SqlResult<F
 }
 
 /// The groups of a match as an array; the whole match if there are no groups.
-fn groups(found: &Found<'_>) -> Datum {
+fn groups(found: &Match<'_>) -> Datum {
     let first = usize::from(found.len() > 1);
     let parts = (first..found.len())
         .map(|group| found.group(group).map_or(Datum::Null, Datum::text))

@@ -15,7 +15,7 @@ mod tests;
 mod tree;
 
 pub(crate) use characters::{is_letter, is_mark};
-pub(crate) use pattern::{Found, Pattern};
+pub(crate) use pattern::{Match, Pattern};
 
 use std::cell::RefCell;
 use std::rc::Rc;

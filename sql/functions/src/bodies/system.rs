@@ -93,16 +93,16 @@ system_functions! {
     gen_random_uuid(c, a) => {
         let mut bytes = [0u8; 16];
         rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
-        let made = uuid::Builder::from_random_bytes(bytes).into_uuid();
-        Ok(Datum::Uuid(made.into()))
+        let generated = uuid::Builder::from_random_bytes(bytes).into_uuid();
+        Ok(Datum::Uuid(generated.into()))
     };
     uuidv7(c, a) => {
         let mut bytes = [0u8; 10];
         rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
         // Microseconds since 2000 to milliseconds since 1970.
         let milliseconds = u64::try_from(c.clock_time() / 1000 + 946_684_800_000).unwrap_or(0);
-        let made = uuid::Builder::from_unix_timestamp_millis(milliseconds, &bytes).into_uuid();
-        Ok(Datum::Uuid(made.into()))
+        let generated = uuid::Builder::from_unix_timestamp_millis(milliseconds, &bytes).into_uuid();
+        Ok(Datum::Uuid(generated.into()))
     };
     pg_size_pretty(c, a) => Ok(Datum::text(pretty_size(i128::from(integer(&a[0])?))));
     pg_size_pretty_numeric(c, a) => {
@@ -174,13 +174,13 @@ fn unknown_setting(name: &str) -> SqlError {
 
 /// Sleeps in short naps, so that a cancel is seen soon.
 fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
-    const NAP_SECONDS: f64 = 0.01;
+    const POLL_SECONDS: f64 = 0.01;
     let start = context.clock_time();
     let mut left = seconds;
     while left > 0.0 {
         context.check_interrupts()?;
-        std::thread::sleep(std::time::Duration::from_secs_f64(left.min(NAP_SECONDS)));
-        left -= NAP_SECONDS;
+        std::thread::sleep(std::time::Duration::from_secs_f64(left.min(POLL_SECONDS)));
+        left -= POLL_SECONDS;
         // A clock that moves decides; one that stands still (no session) leaves it to the count of naps.
         let passed = context.clock_time().saturating_sub(start) as f64 / 1_000_000.0;
         if passed >= seconds {

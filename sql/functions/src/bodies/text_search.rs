@@ -72,7 +72,7 @@ configured_functions! {
         written(configuration.vector(text(arguments, 0)?));
     to_tsquery, to_tsquery_byid(context, configuration, arguments) => {
         let read = parse_query(text(arguments, 0)?, &mut |operand| {
-            Ok(morphed(configuration, &operand, Join::Phrase))
+            Ok(lexized_query(configuration, &operand, Join::Phrase))
         })?;
         finished(context, read, text(arguments, 0)?)
     };
@@ -124,11 +124,11 @@ fn plain(text: &str) -> Operand {
 
 /// The query that a text becomes; nothing at all is not the same as nothing but stop words.
 fn plain_query(configuration: &Configuration, text: &str, join: Join) -> Query {
-    if text.is_empty() { Query::Empty } else { morphed(configuration, &plain(text), join) }
+    if text.is_empty() { Query::Empty } else { lexized_query(configuration, &plain(text), join) }
 }
 
 /// The query that a word becomes by the dictionaries.
-fn morphed(configuration: &Configuration, operand: &Operand, join: Join) -> Query {
+fn lexized_query(configuration: &Configuration, operand: &Operand, join: Join) -> Query {
     let mut whole: Option<Query> = None;
     for (count, word) in configuration.words(&operand.word).enumerate() {
         limits::check_depth(count, Query::MAX_OPERATORS);
@@ -204,7 +204,7 @@ fn websearch(configuration: &Configuration, value: &str) -> Query {
                     .map_or(rest.len(), |end| end + first.len_utf8()),
             ),
         };
-        let part = morphed(configuration, &plain(word), Join::Phrase);
+        let part = lexized_query(configuration, &plain(word), Join::Phrase);
         // A long run of dashes must not nest deeper than a query may.
         let part = (0..std::mem::take(&mut negations) % 64)
             .fold(part, |part, _| Query::Not(Box::new(part)));
@@ -335,7 +335,7 @@ pub(crate) fn ts_match_qv(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
 
 pub(crate) fn ts_match_tt(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let configuration = Configuration::of_session(context)?;
-    let wanted = morphed(&configuration, &plain(text(arguments, 1)?), Join::And);
+    let wanted = lexized_query(&configuration, &plain(text(arguments, 1)?), Join::And);
     let document = configuration.vector(text(arguments, 0)?);
     Ok(Datum::Bool(matches(&document, &wanted.without_stop_words())))
 }
@@ -503,12 +503,16 @@ pub(crate) fn ts_debug(
     let (configuration, arguments) = configured(context, arguments, arguments.len() > 1)?;
     for (kind, token) in tokens::tokens(text(arguments, 0)?) {
         let (alias, description) = TOKEN_TYPES[kind as usize];
-        let asked = configuration.dictionaries(kind).map(|found| Datum::Oid(found.0)).collect();
+        let dictionaries_tried =
+            configuration.dictionaries(kind).map(|found| Datum::Oid(found.0)).collect();
         let answer = configuration.dictionaries(kind).find_map(|(oid, dictionary)| {
             Some([Datum::Oid(oid), lexeme_array(dictionary.lexize(token))?])
         });
         let mut row = [alias, description, token].map(Datum::text).to_vec();
-        row.push(Datum::Array(Arc::new(Array::from_elements(oid::REGDICTIONARY, asked))));
+        row.push(Datum::Array(Arc::new(Array::from_elements(
+            oid::REGDICTIONARY,
+            dictionaries_tried,
+        ))));
         row.extend(answer.unwrap_or_default());
         if !emit(row)? {
             break;

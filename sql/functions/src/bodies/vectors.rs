@@ -31,7 +31,7 @@ fn two(arguments: &[Datum]) -> SqlResult<(&[f32], &[f32])> {
     Ok((left, right))
 }
 
-fn made(values: Vec<f32>) -> SqlResult<Datum> {
+fn vector_datum(values: Vec<f32>) -> SqlResult<Datum> {
     Ok(Datum::Vector(checked(values)?.into()))
 }
 
@@ -125,16 +125,16 @@ pub(crate) fn vector_sub(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
 
 pub(crate) fn vector_mul(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = two(arguments)?;
-    let vanishes =
+    let underflows =
         |(left, right): (&f32, &f32)| left * right == 0.0 && *left != 0.0 && *right != 0.0;
-    if left.iter().zip(right).any(vanishes) {
+    if left.iter().zip(right).any(underflows) {
         return Err(out_of_range("underflow"));
     }
     combined(arguments, |left, right| left * right)
 }
 
 pub(crate) fn vector_concat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    made([vector(arguments, 0)?, vector(arguments, 1)?].concat())
+    vector_datum([vector(arguments, 0)?, vector(arguments, 1)?].concat())
 }
 
 pub(crate) fn vector_dims(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -251,7 +251,7 @@ impl Accumulator for Total {
             return Ok(Datum::Null);
         }
         let divisor = if self.average { self.count as f64 } else { 1.0 };
-        made(self.sums.iter().map(|sum| (sum / divisor) as f32).collect())
+        vector_datum(self.sums.iter().map(|sum| (sum / divisor) as f32).collect())
     }
 
     fn size_bytes(&self) -> usize {

@@ -142,7 +142,7 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
     // `$ == 1` always has a result, true or not.
     match &path.root {
         Node::Path(..) | Node::Root => {
-            Ok(reader.walk(&path.root, &root)?.map_or(EntryQuery::All, |(_, asked)| asked))
+            Ok(reader.walk(&path.root, &root)?.map_or(EntryQuery::All, |(_, required)| required))
         }
         _ => Ok(EntryQuery::All),
     }
@@ -175,7 +175,7 @@ impl PathReader {
             Node::Root => Place { keys: Vec::new(), path: Some(HASH_START) },
             _ => return Ok(None),
         };
-        let mut asked = Vec::new();
+        let mut required = Vec::new();
         for accessor in accessors {
             match accessor {
                 Accessor::Key(key) => {
@@ -183,7 +183,7 @@ impl PathReader {
                     place.path = place.path.map(|path| path_step(path, key));
                 }
                 Accessor::AnyElement | Accessor::Elements(_) => {}
-                Accessor::Filter(predicate) => asked.push(self.predicate(predicate, &place)?),
+                Accessor::Filter(predicate) => required.push(self.predicate(predicate, &place)?),
                 Accessor::AnyKey | Accessor::Levels(..) => place.path = None,
                 // What comes behind a method is no part of the document.
                 Accessor::Method(_) | Accessor::Datetime(_) => {
@@ -194,9 +194,9 @@ impl PathReader {
         }
         if !self.hashed {
             let keys = place.keys.iter();
-            asked.extend(keys.map(|key| EntryQuery::entry(tagged(KEY, key.as_bytes()))));
+            required.extend(keys.map(|key| EntryQuery::entry(tagged(KEY, key.as_bytes()))));
         }
-        Ok(Some((place, EntryQuery::and(asked))))
+        Ok(Some((place, EntryQuery::and(required))))
     }
 
     /// What must be in a document for the predicate to be true.
@@ -211,10 +211,12 @@ impl PathReader {
                 self.predicate(left, current)?,
                 self.predicate(right, current)?,
             ])),
-            Node::Exists(path) => Ok(self.asked(path, current)?),
+            Node::Exists(path) => Ok(self.required(path, current)?),
             Node::Compare(Comparison::Equal, left, right) => {
-                let both =
-                    EntryQuery::and([self.asked(left, current)?, self.asked(right, current)?]);
+                let both = EntryQuery::and([
+                    self.required(left, current)?,
+                    self.required(right, current)?,
+                ]);
                 let value = match (self.walk(left, current)?, self.walk(right, current)?) {
                     (Some((place, _)), None) => self.value(left, &place, right)?,
                     (None, Some((place, _))) => self.value(right, &place, left)?,
@@ -223,17 +225,17 @@ impl PathReader {
                 Ok(EntryQuery::and([both, value]))
             }
             Node::Compare(_, left, right) => {
-                Ok(EntryQuery::and([self.asked(left, current)?, self.asked(right, current)?]))
+                Ok(EntryQuery::and([self.required(left, current)?, self.required(right, current)?]))
             }
             Node::StartsWith(subject, _) | Node::LikeRegex { subject, .. } => {
-                self.asked(subject, current)
+                self.required(subject, current)
             }
             _ => Ok(EntryQuery::All),
         }
     }
 
-    fn asked(&self, node: &Node, current: &Place) -> SqlResult<EntryQuery> {
-        Ok(self.walk(node, current)?.map_or(EntryQuery::All, |(_, asked)| asked))
+    fn required(&self, node: &Node, current: &Place) -> SqlResult<EntryQuery> {
+        Ok(self.walk(node, current)?.map_or(EntryQuery::All, |(_, required)| required))
     }
 
     /// The entry of a scalar that must be where the path leads.

@@ -8,7 +8,7 @@ use crate::definition::FunctionBody;
 use crate::input_output::{input, output};
 
 /// The answer, rows separated by `|`; the SQLSTATE and message of an error.
-fn ask(oid: u32, arguments: &[&str]) -> String {
+fn evaluate(oid: u32, arguments: &[&str]) -> String {
     let context = NoSession::default();
     let row = function(oid).expect("the function exists");
     let run = || -> SqlResult<String> {
@@ -46,7 +46,7 @@ fn ask(oid: u32, arguments: &[&str]) -> String {
                     .collect();
                 Ok(lines?.join("|"))
             }
-            _ => panic!("function {oid} is not one to ask here"),
+            _ => panic!("function {oid} is neither scalar nor set-returning"),
         }
     };
     run().unwrap_or_else(|error| format!("{} {}", error.sqlstate(), error.message()))
@@ -54,7 +54,7 @@ fn ask(oid: u32, arguments: &[&str]) -> String {
 
 fn check(cases: &[(u32, &[&str], &str)]) {
     for (oid, arguments, expected) in cases {
-        assert_eq!(ask(*oid, arguments), *expected, "{oid}{arguments:?}");
+        assert_eq!(evaluate(*oid, arguments), *expected, "{oid}{arguments:?}");
     }
 }
 

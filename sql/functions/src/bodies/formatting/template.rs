@@ -102,7 +102,7 @@ enum Word {
     Shift,
 }
 
-fn refuse(message: &str) -> SqlError {
+fn syntax_error(message: &str) -> SqlError {
     SqlError::new(sqlstate::SYNTAX_ERROR, message)
 }
 
@@ -162,43 +162,23 @@ impl NumberTemplate {
 
     fn word(&mut self, word: Word, lower: bool) -> SqlResult<()> {
         if self.scientific && !matches!(word, Word::Scientific) {
-            return Err(refuse("\"EEEE\" must be the last pattern used"));
+            return Err(syntax_error("\"EEEE\" must be the last pattern used"));
         }
         let signed = self.plus || self.minus;
         let node = match word {
             Word::Plain(node) => node,
-            Word::Nine => {
-                if self.brackets {
-                    return Err(refuse("\"9\" must be ahead of \"PR\""));
-                }
-                if self.multiplied {
-                    self.shift += 1;
-                } else {
-                    *(if self.point { &mut self.after } else { &mut self.before }) += 1;
-                }
-                Node::Nine
-            }
-            Word::Zero => {
-                if self.brackets {
-                    return Err(refuse("\"0\" must be ahead of \"PR\""));
-                }
-                if self.zero_start.is_none() && !self.point {
-                    self.zero_start = Some(self.before);
-                }
-                *(if self.point { &mut self.after } else { &mut self.before }) += 1;
-                self.zero_end = self.before + self.after;
-                Node::Zero
-            }
+            Word::Nine => self.add_nine()?,
+            Word::Zero => self.add_zero()?,
             Word::Blank => {
                 self.blank |= self.before == 0 && self.after == 0 && self.zero_start.is_none();
                 Node::Silent
             }
             Word::Point => {
                 if self.point {
-                    return Err(refuse("multiple decimal points"));
+                    return Err(syntax_error("multiple decimal points"));
                 }
                 if self.multiplied {
-                    return Err(refuse("cannot use \"V\" and decimal point together"));
+                    return Err(syntax_error("cannot use \"V\" and decimal point together"));
                 }
                 self.point = true;
                 Node::Point
@@ -209,10 +189,10 @@ impl NumberTemplate {
             }
             Word::Anchor => {
                 if self.anchor.is_some() {
-                    return Err(refuse("cannot use \"S\" twice"));
+                    return Err(syntax_error("cannot use \"S\" twice"));
                 }
                 if signed || self.brackets {
-                    return Err(refuse(
+                    return Err(syntax_error(
                         "cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together",
                     ));
                 }
@@ -227,7 +207,7 @@ impl NumberTemplate {
                     _ => ("SG", Node::Sign),
                 };
                 if self.anchor.is_some() {
-                    return Err(refuse(&format!("cannot use \"S\" and \"{name}\" together")));
+                    return Err(syntax_error(&format!("cannot use \"S\" and \"{name}\" together")));
                 }
                 self.minus |= !matches!(word, Word::Plus);
                 self.plus |= !matches!(word, Word::Minus);
@@ -235,7 +215,7 @@ impl NumberTemplate {
             }
             Word::Brackets => {
                 if signed || self.anchor.is_some() {
-                    return Err(refuse(
+                    return Err(syntax_error(
                         "cannot use \"PR\" and \"S\"/\"PL\"/\"MI\"/\"SG\" together",
                     ));
                 }
@@ -249,26 +229,52 @@ impl NumberTemplate {
             Word::Ordinal => Node::Ordinal { lower },
             Word::Shift => {
                 if self.point {
-                    return Err(refuse("cannot use \"V\" and decimal point together"));
+                    return Err(syntax_error("cannot use \"V\" and decimal point together"));
                 }
                 self.multiplied = true;
                 Node::Silent
             }
-            Word::Scientific => {
-                if self.scientific {
-                    return Err(refuse("cannot use \"EEEE\" twice"));
-                }
-                let others = self.blank || self.unfilled || self.anchor.is_some() || signed;
-                if others || self.brackets || self.roman || self.multiplied {
-                    return Err(refuse("\"EEEE\" is incompatible with other formats").detail(
-                        "\"EEEE\" may only be used together with digit and decimal point patterns.",
-                    ));
-                }
-                self.scientific = true;
-                Node::Silent
-            }
+            Word::Scientific => self.set_scientific()?,
         };
         self.nodes.push(node);
         Ok(())
+    }
+
+    fn add_nine(&mut self) -> SqlResult<Node> {
+        if self.brackets {
+            return Err(syntax_error("\"9\" must be ahead of \"PR\""));
+        }
+        if self.multiplied {
+            self.shift += 1;
+        } else {
+            *(if self.point { &mut self.after } else { &mut self.before }) += 1;
+        }
+        Ok(Node::Nine)
+    }
+
+    fn add_zero(&mut self) -> SqlResult<Node> {
+        if self.brackets {
+            return Err(syntax_error("\"0\" must be ahead of \"PR\""));
+        }
+        if self.zero_start.is_none() && !self.point {
+            self.zero_start = Some(self.before);
+        }
+        *(if self.point { &mut self.after } else { &mut self.before }) += 1;
+        self.zero_end = self.before + self.after;
+        Ok(Node::Zero)
+    }
+
+    fn set_scientific(&mut self) -> SqlResult<Node> {
+        if self.scientific {
+            return Err(syntax_error("cannot use \"EEEE\" twice"));
+        }
+        let signed = self.plus || self.minus || self.anchor.is_some() || self.brackets;
+        if signed || self.blank || self.unfilled || self.roman || self.multiplied {
+            return Err(syntax_error("\"EEEE\" is incompatible with other formats").detail(
+                "\"EEEE\" may only be used together with digit and decimal point patterns.",
+            ));
+        }
+        self.scientific = true;
+        Ok(Node::Silent)
     }
 }

@@ -14,7 +14,7 @@ use types::jsonpath::{
 use types::numeric::Numeric;
 use types::{SqlError, SqlResult, sqlstate};
 
-use super::moments::Moment;
+use super::datetime_item::DatetimeItem;
 use super::object_ids::ObjectIds;
 use crate::bodies::regular_expressions::{Flags, Pattern, Syntax, compile};
 use crate::context::EvalContext;
@@ -22,25 +22,25 @@ use crate::context::EvalContext;
 /// What a path finds.
 #[derive(Clone, Debug)]
 pub(super) enum Item<'a> {
-    Inside(&'a Json),
-    Made(Json),
-    Moment(Moment),
+    Borrowed(&'a Json),
+    Owned(Json),
+    Datetime(DatetimeItem),
 }
 
 impl Item<'_> {
     pub(super) fn into_json(self) -> Json {
         match self {
-            Item::Inside(value) => value.clone(),
-            Item::Made(value) => value,
-            Item::Moment(moment) => Json::String(moment.to_string()),
+            Item::Borrowed(value) => value.clone(),
+            Item::Owned(value) => value,
+            Item::Datetime(datetime) => Json::String(datetime.to_string()),
         }
     }
 
     fn json(&self) -> Option<&Json> {
         match self {
-            Item::Inside(value) => Some(value),
-            Item::Made(value) => Some(value),
-            Item::Moment(_) => None,
+            Item::Borrowed(value) => Some(value),
+            Item::Owned(value) => Some(value),
+            Item::Datetime(_) => None,
         }
     }
 
@@ -53,7 +53,7 @@ impl Item<'_> {
 
     fn type_name(&self) -> &'static str {
         match self {
-            Item::Moment(moment) => moment.type_name(),
+            Item::Datetime(datetime) => datetime.type_name(),
             other => other.json().map_or("null", Json::type_name),
         }
     }
@@ -84,7 +84,7 @@ pub(super) struct Evaluation<'a> {
 struct Scope<'a> {
     current: Item<'a>,
     last: i64,
-    forgiving: bool,
+    lenient: bool,
 }
 
 fn error(state: &'static str, message: impl Into<String>) -> SqlError {
@@ -119,7 +119,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn root_scope(&self) -> Scope<'a> {
-        Scope { current: Item::Inside(self.document), last: -1, forgiving: self.path.lax }
+        Scope { current: Item::Borrowed(self.document), last: -1, lenient: self.path.lax }
     }
 
     /// In strict mode an error after the first item still counts. In lax mode a sign skips what is not a number.
@@ -145,21 +145,21 @@ impl<'a> Evaluation<'a> {
     fn items(&self, node: &'a Node, scope: &Scope<'a>, emit: Emit<'_, 'a>) -> SqlResult<bool> {
         limits::check();
         self.context.check_interrupts()?;
-        let made = |value: Json| Item::Made(value);
+        let owned = |value: Json| Item::Owned(value);
         match node {
-            Node::Null => emit(made(Json::Null)),
-            Node::Bool(value) => emit(made(Json::Bool(*value))),
-            Node::Number(value) => emit(made(Json::Number(value.clone()))),
-            Node::String(value) => emit(made(Json::String(value.clone()))),
-            Node::Variable(name) => emit(Item::Inside(self.variable(name)?)),
-            Node::Root => emit(Item::Inside(self.document)),
+            Node::Null => emit(owned(Json::Null)),
+            Node::Bool(value) => emit(owned(Json::Bool(*value))),
+            Node::Number(value) => emit(owned(Json::Number(value.clone()))),
+            Node::String(value) => emit(owned(Json::String(value.clone()))),
+            Node::Variable(name) => emit(Item::Borrowed(self.variable(name)?)),
+            Node::Root => emit(Item::Borrowed(self.document)),
             Node::Current => emit(scope.current.clone()),
-            Node::Last => emit(made(Json::Number(Numeric::from(scope.last)))),
+            Node::Last => emit(owned(Json::Number(Numeric::from(scope.last)))),
             Node::Path(start, accessors) => {
                 self.items(start, scope, &mut |item| self.apply(item, accessors, scope, true, emit))
             }
             Node::Arithmetic(operator, left, right) => {
-                emit(made(Json::Number(self.arithmetic(*operator, left, right, scope)?)))
+                emit(owned(Json::Number(self.arithmetic(*operator, left, right, scope)?)))
             }
             Node::Plus(inner) | Node::Minus(inner) => {
                 let negate = matches!(node, Node::Minus(_));
@@ -174,7 +174,7 @@ impl<'a> Evaluation<'a> {
                         ));
                     };
                     let number = if negate { number.neg() } else { number.clone() };
-                    if !emit(made(Json::Number(number)))? {
+                    if !emit(owned(Json::Number(number)))? {
                         return Ok(false);
                     }
                 }
@@ -182,7 +182,7 @@ impl<'a> Evaluation<'a> {
             }
             predicate => {
                 let truth = self.truth(predicate, scope)?;
-                emit(made(truth.map_or(Json::Null, Json::Bool)))
+                emit(owned(truth.map_or(Json::Null, Json::Bool)))
             }
         }
     }
@@ -295,23 +295,23 @@ impl<'a> Evaluation<'a> {
             },
             Accessor::Elements(subscripts) => self.subscripts(item, subscripts, rest, scope, emit),
             Accessor::Levels(first, last) => {
-                let forgiving = Scope { forgiving: true, ..scope.clone() };
-                if *first == 0 && !self.apply(item.clone(), rest, &forgiving, true, emit)? {
+                let lenient = Scope { lenient: true, ..scope.clone() };
+                if *first == 0 && !self.apply(item.clone(), rest, &lenient, true, emit)? {
                     return Ok(false);
                 }
-                self.levels(&item, 1, (*first, *last), rest, &forgiving, emit)
+                self.levels(&item, 1, (*first, *last), rest, &lenient, emit)
             }
             Accessor::Filter(condition) => {
                 let inner = Scope { current: item.clone(), ..scope.clone() };
-                if self.truth_quietly(condition, &inner)? == Some(true) {
+                if self.truth_or_unknown(condition, &inner)? == Some(true) {
                     self.apply(item, rest, scope, true, emit)
                 } else {
                     Ok(true)
                 }
             }
             Accessor::Method(method) => {
-                for made in self.method(*method, &item, scope)? {
-                    if !self.apply(made, rest, scope, true, emit)? {
+                for owned in self.method(*method, &item, scope)? {
+                    if !self.apply(owned, rest, scope, true, emit)? {
                         return Ok(false);
                     }
                 }
@@ -324,8 +324,8 @@ impl<'a> Evaluation<'a> {
                         "jsonpath item method .datetime() can only be applied to a string",
                     ));
                 };
-                let moment = Moment::read(text, template.as_deref())?;
-                self.apply(Item::Moment(moment), rest, scope, true, emit)
+                let datetime = DatetimeItem::read(text, template.as_deref())?;
+                self.apply(Item::Datetime(datetime), rest, scope, true, emit)
             }
         }
     }
@@ -352,7 +352,7 @@ impl<'a> Evaluation<'a> {
         state: &'static str,
         message: impl FnOnce() -> String,
     ) -> SqlResult<bool> {
-        if scope.forgiving { Ok(true) } else { Err(error(state, message())) }
+        if scope.lenient { Ok(true) } else { Err(error(state, message())) }
     }
 
     fn key(
@@ -364,8 +364,8 @@ impl<'a> Evaluation<'a> {
         emit: Emit<'_, 'a>,
     ) -> SqlResult<bool> {
         let found = match item {
-            Item::Inside(value @ Json::Object(_)) => value.get(key).map(Item::Inside),
-            Item::Made(value @ Json::Object(_)) => value.get(key).cloned().map(Item::Made),
+            Item::Borrowed(value @ Json::Object(_)) => value.get(key).map(Item::Borrowed),
+            Item::Owned(value @ Json::Object(_)) => value.get(key).cloned().map(Item::Owned),
             _ => {
                 return self.structural(scope, sqlstate::SQL_JSON_MEMBER_NOT_FOUND, || {
                     "jsonpath member accessor can only be applied to an object".to_owned()
@@ -429,7 +429,7 @@ impl<'a> Evaluation<'a> {
                 Some(to) => self.subscript(to, &inner)?,
                 None => from,
             };
-            if !scope.forgiving && (from < 0 || from > to || to >= size) {
+            if !scope.lenient && (from < 0 || from > to || to >= size) {
                 return Err(error(
                     sqlstate::INVALID_SQL_JSON_SUBSCRIPT,
                     "jsonpath array subscript is out of bounds",
@@ -485,13 +485,13 @@ impl<'a> Evaluation<'a> {
         item: &Item<'a>,
         scope: &Scope<'a>,
     ) -> SqlResult<Vec<Item<'a>>> {
-        let number = |value: Numeric| Ok(vec![Item::Made(Json::Number(value))]);
+        let number = |value: Numeric| Ok(vec![Item::Owned(Json::Number(value))]);
         match method {
-            Method::Type => Ok(vec![Item::Made(Json::String(item.type_name().to_owned()))]),
+            Method::Type => Ok(vec![Item::Owned(Json::String(item.type_name().to_owned()))]),
             Method::Size => match item.json() {
                 Some(Json::Array(list)) => number(Numeric::from(list.len() as i64)),
                 _ if self.lax() => number(Numeric::from(1_i64)),
-                _ if scope.forgiving => Ok(Vec::new()),
+                _ if scope.lenient => Ok(Vec::new()),
                 _ => Err(error(
                     sqlstate::SQL_JSON_ARRAY_NOT_FOUND,
                     "jsonpath item method .size() can only be applied to an array",
@@ -525,7 +525,7 @@ impl<'a> Evaluation<'a> {
                 Ok(pairs
                     .iter()
                     .map(|(key, value)| {
-                        Item::Made(Json::object(vec![
+                        Item::Owned(Json::object(vec![
                             ("id".to_owned(), Json::Number(Numeric::from(id))),
                             ("key".to_owned(), Json::String(key.clone())),
                             ("value".to_owned(), value.clone()),
@@ -537,7 +537,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// A predicate whose own errors mean unknown.
-    fn truth_quietly(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Truth> {
+    fn truth_or_unknown(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Truth> {
         match self.truth(node, scope) {
             Err(error) if is_suppressed(&error) => Ok(None),
             other => other,
@@ -610,15 +610,15 @@ impl<'a> Evaluation<'a> {
         scope: &Scope<'a>,
         test: &dyn Fn(&Item<'a>, &Item<'a>) -> SqlResult<Truth>,
     ) -> SqlResult<Truth> {
-        let quietly = |result: SqlResult<Vec<Item<'a>>>| match result {
+        let suppress_errors = |result: SqlResult<Vec<Item<'a>>>| match result {
             Err(error) if is_suppressed(&error) => Ok(None),
             Err(error) => Err(error),
             Ok(items) => Ok(Some(items)),
         };
-        let Some(left) = quietly(self.unwrapped(left, scope))? else { return Ok(None) };
+        let Some(left) = suppress_errors(self.unwrapped(left, scope))? else { return Ok(None) };
         let right = match right {
-            None => vec![Item::Made(Json::Null)],
-            Some((node, true)) => match quietly(self.unwrapped(node, scope))? {
+            None => vec![Item::Owned(Json::Null)],
+            Some((node, true)) => match suppress_errors(self.unwrapped(node, scope))? {
                 Some(items) => items,
                 None => return Ok(None),
             },
@@ -655,7 +655,7 @@ impl<'a> Evaluation<'a> {
 
     fn compare(&self, operator: Comparison, left: &Item<'a>, right: &Item<'a>) -> SqlResult<Truth> {
         let order = match (left, right) {
-            (Item::Moment(left), Item::Moment(right)) => {
+            (Item::Datetime(left), Item::Datetime(right)) => {
                 match left.compare(right, self.context, self.zones)? {
                     Some(order) => order,
                     None => return Ok(None),
@@ -687,19 +687,19 @@ impl<'a> Evaluation<'a> {
 
 fn elements<'a>(item: &Item<'a>) -> Option<Vec<Item<'a>>> {
     match item {
-        Item::Inside(Json::Array(list)) => Some(list.iter().map(Item::Inside).collect()),
-        Item::Made(Json::Array(list)) => Some(list.iter().cloned().map(Item::Made).collect()),
+        Item::Borrowed(Json::Array(list)) => Some(list.iter().map(Item::Borrowed).collect()),
+        Item::Owned(Json::Array(list)) => Some(list.iter().cloned().map(Item::Owned).collect()),
         _ => None,
     }
 }
 
 fn members<'a>(item: &Item<'a>) -> Option<Vec<Item<'a>>> {
     match item {
-        Item::Inside(Json::Object(pairs)) => {
-            Some(pairs.iter().map(|(_, value)| Item::Inside(value)).collect())
+        Item::Borrowed(Json::Object(pairs)) => {
+            Some(pairs.iter().map(|(_, value)| Item::Borrowed(value)).collect())
         }
-        Item::Made(Json::Object(pairs)) => {
-            Some(pairs.iter().map(|(_, value)| Item::Made(value.clone())).collect())
+        Item::Owned(Json::Object(pairs)) => {
+            Some(pairs.iter().map(|(_, value)| Item::Owned(value.clone())).collect())
         }
         _ => None,
     }

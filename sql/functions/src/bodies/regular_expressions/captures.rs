@@ -129,7 +129,7 @@ impl Captures<'_> {
             let max = if quantifier.max == UNBOUNDED { UNBOUNDED } else { quantifier.max - 1 };
             let fewer = Quantifier { min: quantifier.min - 1, max, ..quantifier };
             Node::new(Kind::Repeat(Rc::clone(body), fewer))
-                .expect("it is no larger than the whole repetition")
+                .expect("the prefix is no larger than the whole repetition")
         };
         let prefix = Rc::clone(self.prefixes.borrow_mut().entry(node).or_insert_with(build));
         self.boundaries(&prefix, body, &span)

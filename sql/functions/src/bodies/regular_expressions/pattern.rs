@@ -21,12 +21,12 @@ pub(crate) struct Pattern {
 }
 
 /// A match. Group 0 is all of it.
-pub(crate) struct Found<'t> {
+pub(crate) struct Match<'t> {
     text: &'t str,
     groups: Vec<Option<Span>>,
 }
 
-impl<'t> Found<'t> {
+impl<'t> Match<'t> {
     pub fn len(&self) -> usize {
         self.groups.len()
     }
@@ -82,7 +82,7 @@ impl Pattern {
     }
 
     /// The leftmost match at or after byte `from`. Constraints see the whole text.
-    pub fn find_at<'t>(&self, text: &'t str, from: usize) -> Option<Found<'t>> {
+    pub fn find_at<'t>(&self, text: &'t str, from: usize) -> Option<Match<'t>> {
         let mut start = self.earliest_start(text, from)?;
         let (input, root) = (self.input(text), &*self.root);
         let mut captures = Captures {
@@ -106,7 +106,7 @@ impl Pattern {
             }
             if let Some(end) = chosen {
                 captures.groups[0] = Some(start..end);
-                return Some(Found { text, groups: captures.groups });
+                return Some(Match { text, groups: captures.groups });
             }
             start = after(text, start);
         }
@@ -114,7 +114,7 @@ impl Pattern {
     }
 
     /// Successive matches. An empty match may directly follow a nonempty one.
-    pub fn matches<'t>(&self, text: &'t str, mut from: usize) -> impl Iterator<Item = Found<'t>> {
+    pub fn matches<'t>(&self, text: &'t str, mut from: usize) -> impl Iterator<Item = Match<'t>> {
         std::iter::from_fn(move || {
             let found = self.find_at(text, from)?;
             let span = found.range(0)?;

@@ -141,7 +141,7 @@ pub(super) fn headline(
     if options.fragments > 0 && !covers.is_empty() {
         return Ok(fragments(&words, &covers, &options));
     }
-    Ok(written(&words, stretch(&words, &covers, &options), &options))
+    Ok(written(&words, best_excerpt(&words, &covers, &options), &options))
 }
 
 /// Such a token is shown through the parts that follow it.
@@ -263,7 +263,7 @@ fn fitted(
 }
 
 /// The best cover: complete if possible, then with the most words of the query, then with a good end.
-fn stretch(
+fn best_excerpt(
     words: &[Word<'_>],
     covers: &[(usize, usize)],
     options: &Options,

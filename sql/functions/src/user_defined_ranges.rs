@@ -50,17 +50,20 @@ pub fn of_range(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
 
 /// `name()`, `name(range)` and `name(range, …)`.
 pub fn of_multirange(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
-    let made = |arguments, body| FunctionDef {
+    let strict_constructor = |arguments, body| FunctionDef {
         strict: true,
         body,
         ..constructor(name, arguments, ty.multirange)
     };
     vec![
-        made(Vec::new(), FunctionBody::TypedScalar(ranges::multirange_constructor0)),
-        made(vec![ty.range], FunctionBody::Scalar(ranges::multirange_constructor1)),
+        strict_constructor(Vec::new(), FunctionBody::TypedScalar(ranges::multirange_constructor0)),
+        strict_constructor(vec![ty.range], FunctionBody::Scalar(ranges::multirange_constructor1)),
         FunctionDef {
             variadic: ty.range,
-            ..made(vec![ty.array], FunctionBody::TypedScalar(ranges::multirange_constructor2))
+            ..strict_constructor(
+                vec![ty.array],
+                FunctionBody::TypedScalar(ranges::multirange_constructor2),
+            )
         },
     ]
 }

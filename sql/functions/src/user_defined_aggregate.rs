@@ -14,29 +14,29 @@ use crate::input_output;
 use crate::invoke::invoke;
 
 /// The running state of one group.
-pub(crate) struct Running {
-    made: Arc<MadeAggregate>,
+pub(crate) struct UserDefinedAccumulator {
+    aggregate: Arc<MadeAggregate>,
     /// Of the state, then of the arguments.
     types: Vec<Oid>,
     result: Oid,
     /// `None` until the first row, or the result of no rows, is asked for.
     state: Option<Datum>,
     /// The state is NULL because no row was there to become it.
-    is_open: bool,
+    awaits_first_row: bool,
     direct: Vec<Datum>,
 }
 
-impl Running {
+impl UserDefinedAccumulator {
     /// The types are those of the arguments, of the state and of the result.
-    pub fn new(made: Arc<MadeAggregate>, types: &[Oid]) -> Running {
-        let (arguments, behind) = types.split_at(types.len().saturating_sub(2));
-        let state = behind.first().copied().unwrap_or(made.state);
-        Running {
-            made,
+    pub fn new(aggregate: Arc<MadeAggregate>, types: &[Oid]) -> UserDefinedAccumulator {
+        let (arguments, appended) = types.split_at(types.len().saturating_sub(2));
+        let state = appended.first().copied().unwrap_or(aggregate.state);
+        UserDefinedAccumulator {
+            aggregate,
             types: [&[state], arguments].concat(),
-            result: behind.last().copied().unwrap_or(state),
+            result: appended.last().copied().unwrap_or(state),
             state: None,
-            is_open: false,
+            awaits_first_row: false,
             direct: Vec::new(),
         }
     }
@@ -45,27 +45,27 @@ impl Running {
         if self.state.is_some() {
             return Ok(());
         }
-        let state = match &self.made.initial {
+        let state = match &self.aggregate.initial {
             Some(text) => input_output::input(context, self.types[0], text, -1)?,
             None => Datum::Null,
         };
-        self.is_open = state.is_null();
+        self.awaits_first_row = state.is_null();
         self.state = Some(state);
         Ok(())
     }
 }
 
-impl Accumulator for Running {
+impl Accumulator for UserDefinedAccumulator {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         self.begin(context)?;
         context.check_interrupts()?;
-        let (direct, arguments) = arguments.split_at(self.made.direct.min(arguments.len()));
+        let (direct, arguments) = arguments.split_at(self.aggregate.direct.min(arguments.len()));
         if self.direct.is_empty() {
             self.direct = direct.to_vec();
         }
-        let transition = &self.made.transition;
+        let transition = &self.aggregate.transition;
         if transition.strict
-            && std::mem::take(&mut self.is_open)
+            && std::mem::take(&mut self.awaits_first_row)
             && let Some(first) = arguments.first()
         {
             self.state = Some(first.clone());
@@ -75,7 +75,7 @@ impl Accumulator for Running {
         given.push(self.state.take().unwrap_or_default());
         given.extend_from_slice(arguments);
         let state = self.types[0];
-        let types = match self.made.direct {
+        let types = match self.aggregate.direct {
             0 => &self.types,
             direct => &[&[state], &self.types[direct + 1..]].concat(),
         };
@@ -86,11 +86,11 @@ impl Accumulator for Running {
     fn result(&mut self, context: &dyn EvalContext) -> SqlResult<Datum> {
         self.begin(context)?;
         let state = self.state.clone().unwrap_or_default();
-        let Some(finish) = &self.made.finish else { return Ok(state) };
+        let Some(finish) = &self.aggregate.finish else { return Ok(state) };
         let mut given = vec![state];
         given.extend_from_slice(&self.direct);
-        given.resize(self.made.direct + 1, Datum::Null);
-        if self.made.finish_extra {
+        given.resize(self.aggregate.direct + 1, Datum::Null);
+        if self.aggregate.finish_extra {
             given.resize(self.types.len(), Datum::Null);
         }
         invoke(finish, &given, &self.types[..given.len()], self.result, context)

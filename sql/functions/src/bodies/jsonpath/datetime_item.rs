@@ -12,7 +12,7 @@ use crate::bodies::formatting;
 use crate::context::EvalContext;
 
 #[derive(Clone, Debug)]
-pub(super) enum Moment {
+pub(super) enum DatetimeItem {
     Date(i32),
     Time(i64),
     /// Seconds west of UTC, as in [`Datum::TimeTz`].
@@ -30,11 +30,11 @@ fn not_recognized(text: &str) -> SqlError {
     .hint("Use a datetime template argument to specify the input data format.")
 }
 
-impl Moment {
+impl DatetimeItem {
     /// Without a template, any ISO 8601 form is accepted.
-    pub(super) fn read(text: &str, template: Option<&str>) -> SqlResult<Moment> {
+    pub(super) fn read(text: &str, template: Option<&str>) -> SqlResult<DatetimeItem> {
         if let Some(template) = template {
-            return Moment::by_template(text, template);
+            return DatetimeItem::by_template(text, template);
         }
         let mut iso = String::from("YYYY-MM-DD");
         if let Some((head, clock)) = text.split_once(':') {
@@ -48,28 +48,28 @@ impl Moment {
                 iso.push_str(if zone.contains(':') { "TZH:TZM" } else { "TZH" });
             }
         }
-        Moment::by_template(text, &iso).map_err(|_| not_recognized(text))
+        DatetimeItem::by_template(text, &iso).map_err(|_| not_recognized(text))
     }
 
     /// The fields of the template decide the type.
-    fn by_template(text: &str, template: &str) -> SqlResult<Moment> {
+    fn by_template(text: &str, template: &str) -> SqlResult<DatetimeItem> {
         let local =
             |date, time: i64| datetime::date_to_timestamp(date).map(|midnight| midnight + time);
         let invalid = |what| {
             SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, format!("datetime format is {what}"))
         };
         Ok(match formatting::read_standard(text, template)? {
-            (Some(date), Some(time), Some(east)) => Moment::TimestampTz(
+            (Some(date), Some(time), Some(east)) => DatetimeItem::TimestampTz(
                 datetime::timestamp_to_timestamptz(
                     local(date, time)?,
                     &datetime::Zone::fixed(east),
                 )?,
                 -east,
             ),
-            (Some(date), Some(time), None) => Moment::Timestamp(local(date, time)?),
-            (Some(date), None, None) => Moment::Date(date),
-            (None, Some(time), Some(east)) => Moment::TimeTz(time, -east),
-            (None, Some(time), None) => Moment::Time(time),
+            (Some(date), Some(time), None) => DatetimeItem::Timestamp(local(date, time)?),
+            (Some(date), None, None) => DatetimeItem::Date(date),
+            (None, Some(time), Some(east)) => DatetimeItem::TimeTz(time, -east),
+            (None, Some(time), None) => DatetimeItem::Time(time),
             (Some(_), None, Some(_)) => return Err(invalid("zoned but not timed")),
             (None, None, _) => return Err(invalid("not dated and not timed")),
         })
@@ -77,43 +77,43 @@ impl Moment {
 
     pub(super) fn type_name(&self) -> &'static str {
         match self {
-            Moment::Date(_) => "date",
-            Moment::Time(_) => "time without time zone",
-            Moment::TimeTz(..) => "time with time zone",
-            Moment::Timestamp(_) => "timestamp without time zone",
-            Moment::TimestampTz(..) => "timestamp with time zone",
+            DatetimeItem::Date(_) => "date",
+            DatetimeItem::Time(_) => "time without time zone",
+            DatetimeItem::TimeTz(..) => "time with time zone",
+            DatetimeItem::Timestamp(_) => "timestamp without time zone",
+            DatetimeItem::TimestampTz(..) => "timestamp with time zone",
         }
     }
 
     /// The order; `None` if a date is compared with a time. Crossing between zones and none needs `zones`.
     pub(super) fn compare(
         &self,
-        other: &Moment,
+        other: &DatetimeItem,
         context: &dyn EvalContext,
         zones: bool,
     ) -> SqlResult<Option<Ordering>> {
-        use Moment::{Date, Time, TimeTz, Timestamp, TimestampTz};
-        let with_zone = |moment: &Moment, target: &'static str| {
+        use DatetimeItem::{Date, Time, TimeTz, Timestamp, TimestampTz};
+        let with_zone = |item: &DatetimeItem, target: &'static str| {
             if !zones {
                 return Err(SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
                     format!(
                         "cannot convert value from {} to {target} without time zone usage",
-                        moment.short_name()
+                        item.short_name()
                     ),
                 )
                 .hint("Use *_tz() function for time zone support."));
             }
             Ok(datetime::Zone::of(context.formats()))
         };
-        let instant = |moment: &Moment| -> SqlResult<i64> {
-            match moment {
+        let instant = |item: &DatetimeItem| -> SqlResult<i64> {
+            match item {
                 Date(date) => {
-                    let zone = with_zone(moment, "timestamptz")?;
+                    let zone = with_zone(item, "timestamptz")?;
                     datetime::date_to_timestamptz(*date, &zone)
                 }
                 Timestamp(local) => {
-                    let zone = with_zone(moment, "timestamptz")?;
+                    let zone = with_zone(item, "timestamptz")?;
                     datetime::timestamp_to_timestamptz(*local, &zone)
                 }
                 TimestampTz(instant, _) => Ok(*instant),
@@ -128,10 +128,10 @@ impl Moment {
             (TimestampTz(..), Date(_) | Timestamp(_) | TimestampTz(..))
             | (Date(_) | Timestamp(_), TimestampTz(..)) => instant(self)?.cmp(&instant(other)?),
             (TimeTz(..) | Time(_), TimeTz(..) | Time(_)) => {
-                let zoned = |moment: &Moment| -> SqlResult<Datum> {
-                    Ok(match moment {
+                let zoned = |item: &DatetimeItem| -> SqlResult<Datum> {
+                    Ok(match item {
                         Time(time) => {
-                            let zone = with_zone(moment, "timetz")?;
+                            let zone = with_zone(item, "timetz")?;
                             let today = context.transaction_time();
                             let local = datetime::timestamptz_to_timestamp(today, &zone)?;
                             Datum::TimeTz(*time, ((today - local) / 1_000_000) as i32)
@@ -149,31 +149,31 @@ impl Moment {
 
     fn short_name(&self) -> &'static str {
         match self {
-            Moment::Date(_) => "date",
-            Moment::Time(_) => "time",
-            Moment::TimeTz(..) => "timetz",
-            Moment::Timestamp(_) => "timestamp",
-            Moment::TimestampTz(..) => "timestamptz",
+            DatetimeItem::Date(_) => "date",
+            DatetimeItem::Time(_) => "time",
+            DatetimeItem::TimeTz(..) => "timetz",
+            DatetimeItem::Timestamp(_) => "timestamp",
+            DatetimeItem::TimestampTz(..) => "timestamptz",
         }
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for DatetimeItem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let formats = Formats::default();
         let mut out = String::new();
         match self {
-            Moment::Date(date) => datetime::format_date(*date, &formats, &mut out),
-            Moment::Time(time) => datetime::format_time(*time, &mut out),
-            Moment::TimeTz(time, west) => {
+            DatetimeItem::Date(date) => datetime::format_date(*date, &formats, &mut out),
+            DatetimeItem::Time(time) => datetime::format_time(*time, &mut out),
+            DatetimeItem::TimeTz(time, west) => {
                 datetime::format_time(*time, &mut out);
                 write_offset(*west, &mut out);
             }
-            Moment::Timestamp(local) => {
+            DatetimeItem::Timestamp(local) => {
                 datetime::format_timestamp(*local, &formats, &mut out);
                 out = out.replacen(' ', "T", 1);
             }
-            Moment::TimestampTz(instant, west) => {
+            DatetimeItem::TimestampTz(instant, west) => {
                 let local = instant.saturating_sub(i64::from(*west) * 1_000_000);
                 datetime::format_timestamp(local, &formats, &mut out);
                 out = out.replacen(' ', "T", 1);
