@@ -36,6 +36,6 @@ mod table;
 pub use client::{Client, Handle};
 pub use message::{Acquire, Entry, Grant, Owner, Request, Response, Status, Wait, Waiting};
 pub use mode::{Mode, ModeSet};
-pub use router::{Departing, Network, NodeRouter, Routed, Router, Target};
+pub use router::{CopiedLocks, Departing, Network, NodeRouter, Routed, Router, Target};
 pub use server::{POLL, Server, TICK};
 pub use table::{LEASE_TICKS, LockTable, RowLocks};

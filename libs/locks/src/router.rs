@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use tokio::sync::watch;
 
-pub use self::handover::Departing;
+pub use self::handover::{CopiedLocks, Departing};
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
 

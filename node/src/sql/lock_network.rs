@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use journal::{LeaderState, TransferGuard};
-use locks::{Network, NodeRouter, Request, Response, Router, Server};
+use locks::{CopiedLocks, Network, NodeRouter, Request, Response, Router, Server};
+use membership::disk::DiskHealth;
 use membership::heartbeat::Heartbeats;
 use membership::record::NodeState;
 use membership::view::Membership;
@@ -16,9 +17,13 @@ use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
 use protocol::{ClusterVersion, JournalId, ServiceId, ShardId};
+use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after a transfer a stalled disk may recover before this node's sessions lose their
+/// locks.
+const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// Every node has a lock table, because any voter may lead a journal.
 pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc<dyn Router> {
@@ -31,8 +36,12 @@ pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc
         failed: Arc::default(),
     };
     let router = Arc::new(NodeRouter::new(server, Box::new(cluster)));
-    let membership = member.membership().clone();
-    let service = Arc::new(LockService { router: router.clone(), membership });
+    let service = Arc::new(LockService {
+        router: router.clone(),
+        membership: member.membership().clone(),
+        heartbeats: member.heartbeats().clone(),
+        clock: member.clock().clone(),
+    });
     member.journals().add_leader_state(Arc::<LockService>::downgrade(&service));
     rpc.register(ServiceId::Lock, service);
     router
@@ -112,6 +121,24 @@ impl Network for Cluster {
 struct LockService {
     router: Arc<NodeRouter>,
     membership: Arc<Membership>,
+    heartbeats: Arc<Heartbeats>,
+    clock: Arc<dyn Clock>,
+}
+
+impl LockService {
+    fn is_disk_stalled(&self) -> bool {
+        self.heartbeats.disk_health(self.membership.node_id()) == Some(DiskHealth::Stalled)
+    }
+
+    /// A session on a stalled node cannot finish its transaction: storage applies no commits, or
+    /// Raft cannot store the new term and so hides the new leader. Its locks would block the other
+    /// nodes' sessions for a whole lease, or longer.
+    async fn release_if_still_stalled(self: Arc<Self>, own_locks: CopiedLocks) {
+        tokio::time::sleep(STALL_GRACE).await;
+        if self.is_disk_stalled() {
+            own_locks.release(self.clock.now().latest).await;
+        }
+    }
 }
 
 impl LeaderState for LockService {
@@ -126,6 +153,12 @@ impl LeaderState for LockService {
                 Some(to) => Some(self.router.clone().hand_over(ShardId(journal.0), to).await),
                 None => None,
             };
+            if let Some(departing) = &departing
+                && self.is_disk_stalled()
+            {
+                let own_locks = departing.locks_of(session::process_ids(self.membership.node_id()));
+                tokio::spawn(self.clone().release_if_still_stalled(own_locks));
+            }
             Box::new(departing) as TransferGuard
         })
     }

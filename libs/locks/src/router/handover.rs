@@ -2,6 +2,7 @@
 //!
 //! A lost message loses locks or leaves them to their lease, as a crash does. COMMIT still validates every key.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -20,6 +21,37 @@ pub struct Departing {
     router: Arc<NodeRouter>,
     shard: ShardId,
     to: u32,
+    /// The owners in the copy, each with its highest sequence number.
+    owners: BTreeMap<Owner, u64>,
+}
+
+impl Departing {
+    /// The part of the copy that belongs to the sessions with these process ids.
+    pub fn locks_of(&self, process_ids: Range<i32>) -> CopiedLocks {
+        let mut owners = self.owners.clone();
+        owners.retain(|owner, _| process_ids.contains(&owner.process_id));
+        CopiedLocks { router: Arc::clone(&self.router), to: self.to, owners }
+    }
+}
+
+/// Some sessions' locks and queued requests that a transfer copied to the successor.
+pub struct CopiedLocks {
+    router: Arc<NodeRouter>,
+    to: u32,
+    owners: BTreeMap<Owner, u64>,
+}
+
+impl CopiedLocks {
+    /// Releases the locks at the successor, as if their leases expired at `now`. Later requests of
+    /// the same sessions are not affected.
+    pub async fn release(self, now: Timestamp) {
+        let mut calls = Vec::new();
+        for (owner, last) in self.owners {
+            let request = Request::Release { owner, sequences: 0..last + 1, horizon: now };
+            calls.push(self.router.network.send(self.to, request));
+        }
+        join_all(calls).await;
+    }
 }
 
 impl Drop for Departing {
@@ -44,7 +76,7 @@ impl NodeRouter {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);
         let rows = self.server.begin_departure(self.network.shards(), shard, to);
-        let departing = Departing { router: Arc::clone(&self), shard, to };
+        let departing = Departing { router: Arc::clone(&self), shard, to, owners: rows.owners() };
         if self.network.send(to, Request::Import { shard, rows }).await.is_none() {
             metrics::counter!("quorate_lock_handovers_failed_total").increment(1);
         }

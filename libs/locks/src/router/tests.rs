@@ -154,6 +154,27 @@ async fn failed_transfer_keeps_locks_and_reelection_reopens_the_shard() {
     assert_eq!(ask(&other, "b", Wait::No).await.status, Status::Granted);
 }
 
+#[tokio::test]
+async fn releasing_copied_locks_affects_only_the_chosen_sessions() {
+    let cluster = Cluster::start();
+    let [holder, waiter, other, next] = [1, 2, 3, 4].map(|id| cluster.session(id));
+    ask(&holder, "a", Wait::No).await;
+    ask(&waiter, "a", Wait::Queue).await;
+    ask(&other, "b", Wait::No).await;
+    let departing = cluster.begin_transfer(1).await;
+    let copied = departing.locks_of(1..3);
+    *cluster.network.leader.lock() = 1;
+    drop(departing);
+    let later = Acquire { sequence: 1, ..request(owner(1), "c", Wait::No) };
+    assert_eq!(holder.acquire(later).await.status, Status::Granted);
+    copied.release(Timestamp(7)).await;
+    let granted = Grant { granted: 1, horizon: Timestamp(7), status: Status::Granted };
+    assert_eq!(ask(&next, "a", Wait::No).await, granted);
+    for key in ["b", "c"] {
+        assert_eq!(ask(&next, key, Wait::No).await.status, Status::Busy);
+    }
+}
+
 #[test]
 fn oversized_export_omits_the_largest_holders() {
     let (mut old, mut new) = (LockTable::new(1 << 20), LockTable::new(1 << 20));

@@ -1,6 +1,7 @@
 //! A leader whose disk hangs, is slow or is full steps down, and leads again once it is well.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tests::connect::{connect, rows};
@@ -51,9 +52,13 @@ fn order(server: &Server, arguments: &[&str]) {
 
 /// Three nodes, of which the first is the preferred leader of both journals, and a client of the second.
 async fn cluster(first: Options) -> (Vec<Server>, Client) {
+    cluster_with(first, Options::default()).await
+}
+
+async fn cluster_with(first: Options, others: Options) -> (Vec<Server>, Client) {
     let first = Options { adjudicators: Some(2), ..first };
     let first = first.with(&["--locality", "region=preferred,zone=a"]);
-    let servers = forming::nodes_of(vec![first, Options::default(), Options::default()], None);
+    let servers = forming::nodes_of(vec![first, others.clone(), others], None);
     order(&servers[0], &["cluster", "set", "--leader-region", "preferred"]);
     let client = connect(&servers[1]).await;
     retry(&client, "create table if not exists t (id int primary key)").await;
@@ -67,7 +72,7 @@ async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64
     let write = || async {
         retry(client, insert).await;
         // Limits the load.
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
         let leaders = forming::leaders(&servers[1]);
         (leaders.len() == 2 && leaders.into_iter().all(&is_wanted)).then_some(())
     };
@@ -105,6 +110,27 @@ async fn a_leader_whose_storage_hangs_steps_down_and_returns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_wal_is_slow_steps_down_and_returns() {
     steps_down_and_returns("journal", 1_500).await;
+}
+
+/// Prints the pause. The lease is long, so that its expiry cannot be what frees the row.
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
+    let syncs = DelayedSyncs::new();
+    let flags = ["--concurrency=locking", "--lock-lease=1min"];
+    let (first, others) = (syncs.options().with(&flags), Options::default().with(&flags));
+    let (servers, client) = cluster_with(first, others).await;
+    retry(&client, "insert into t values (1) on conflict do nothing").await;
+    let holder = connect(&servers[0]).await;
+    holder.batch_execute("begin; delete from t where id = 1").await.expect("locked");
+    syncs.set("journal", FOR_EVER_MS);
+    let stalled_at = Instant::now();
+    // The stall is detected only while a WAL write is pending.
+    retry(&client, "insert into t values (2) on conflict do nothing").await;
+    retry(&client, "delete from t where id = 1").await;
+    let pause = stalled_at.elapsed();
+    syncs.set("journal", 0);
+    println!("writes to the locked row paused for {pause:.1?}");
+    assert!(pause < Duration::from_secs(30), "{pause:?}\n{}", servers[0].log());
 }
 
 mod needs_setup {
