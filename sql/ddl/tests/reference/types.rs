@@ -21,7 +21,7 @@ const CATEGORIES: &[(char, &str)] = &[
     ('V', "Bit strings"),
     ('I', "Network addresses"),
     ('R', "Ranges"),
-    ('G', "Geometry"),
+    ('G', "Geometric types (not supported)"),
     ('X', "Unknown"),
     ('Z', "Internal types"),
 ];
