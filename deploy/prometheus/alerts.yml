@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A write to the data disk does not return.
-          runbook_url: docs/operating/troubleshooting.md#failing-disk
+          runbook_url: docs/operating/troubleshooting.md#disk-health
 
       - alert: QuorateDiskSlow
         expr: sum without (condition) (quorate_disk_condition{condition="slow"}) > 0
@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than 90% of the allowed connections are in use.
-          runbook_url: docs/operating/node.md#service-managers
+          runbook_url: docs/operating/troubleshooting.md#too-many-connections
 
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_remaining_seconds < 30 * 86400
@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The standby is more than 30 seconds behind its primary.
-          runbook_url: docs/operating/standby.md#monitoring
+          runbook_url: docs/operating/monitoring.md#standby-alerts
 
       - alert: QuorateStandbyDisconnected
         expr: quorate_replication_standby_connected == 0

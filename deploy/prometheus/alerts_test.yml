@@ -100,7 +100,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: A write to the data disk does not return.
-              runbook_url: docs/operating/troubleshooting.md#failing-disk
+              runbook_url: docs/operating/troubleshooting.md#disk-health
 
   - interval: 1m
     input_series:
@@ -216,7 +216,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: More than 90% of the allowed connections are in use.
-              runbook_url: docs/operating/node.md#service-managers
+              runbook_url: docs/operating/troubleshooting.md#too-many-connections
 
   - interval: 1m
     input_series:
@@ -257,7 +257,7 @@ tests:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
               summary: The standby is more than 30 seconds behind its primary.
-              runbook_url: docs/operating/standby.md#monitoring
+              runbook_url: docs/operating/monitoring.md#standby-alerts
 
   - interval: 1m
     input_series:
