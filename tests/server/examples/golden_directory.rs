@@ -1,4 +1,5 @@
-//! Has the release that `QUORATE_BIN` names write golden data, and records its answers. See `golden/README.md`.
+//! Writes golden data with the release that `QUORATE_BIN` names, and records its query results. See
+//! `golden/README.md`.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tests::{Server, forming, global};
 
 const USAGE: &str =
     "usage: golden_directory RELEASE node|cluster|roles|standby|backup|encrypted|answers";
-/// What the scripts ask for.
+/// Options that the golden scripts depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
 const OBJECTS: [&str; 7] =
@@ -52,7 +53,8 @@ async fn cluster(mut deployment: Deployment, archive: &str) {
         let locality = ["--locality", &format!("region={place}"), "--tags", name];
         deployment.prepare(name, false, &[&LIMITS[..], &HOMES, &locality].concat())
     });
-    // The others then begin with a copy of storage, which they write as SSTables.
+    // Nodes that join after these writes start from a storage snapshot, which they write as
+    // SSTables.
     one.restart();
     write(&one, &OBJECTS).await;
     start_with(&mut two, "--join", &one);
@@ -153,7 +155,7 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &[("source", &source), ("clone", &forks[0]), ("restore", &forks[1])]);
 }
 
-/// Writes the answers that are missing. The tests compare the others, when they are run on the release.
+/// Records the missing `.out` files. Existing ones are checked by running the tests on the release.
 async fn record_answers(release: &str) {
     let deployment = Deployment::unpack(&format!("{release}-node"), &[]);
     let [node] = deployment.open(["node"]);
@@ -182,13 +184,15 @@ async fn crash<const N: usize>(servers: [&mut Server; N], sessions: Vec<Sessions
     }
 }
 
-/// The option is for the first start only, and is not packed.
+/// Starts the node with `option` set to the peer's address. The option applies to the first start
+/// only and is not packed.
 fn start_with(server: &mut Server, option: &str, peer: &Server) {
     server.options_mut().more.extend([option.to_owned(), peer.node_address().to_string()]);
     server.restart();
 }
 
-/// Table `steps` tells the instants of a deployment apart. Returns a time after the step.
+/// Inserts a marker row into `steps`, which identifies a restore point. Returns a time after the
+/// insert.
 async fn step(server: &Server, number: u32) -> String {
     let client = connect(server).await;
     rows(&client, "create table if not exists steps (step int primary key)").await;

@@ -1,5 +1,5 @@
-//! Changes of a table's definition while clients write it: what they are told, how long they wait, and whether the table is
-//! what they made of it. Each change also meets `kill -9` of the node in its middle.
+//! Measures online schema changes under concurrent writers: their errors, their latency and the
+//! final table contents. Each change is also interrupted once by `kill -9` of the node.
 //!
 //! ```sh
 //! cargo build --release --package node
@@ -7,7 +7,8 @@
 //!     --rows 1000000 --clients 16 --json
 //! ```
 //!
-//! Ends with 1 if a client is told anything but 40001, waits for more than a second, or a row is not what it must be.
+//! Exits with 1 if a client gets an error other than 40001 or stalls for over a second, or if a row
+//! is wrong.
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 
@@ -24,7 +25,7 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 struct Arguments {
     rows: i64,
     clients: i64,
-    /// One of the changes, by its place in the list; otherwise all.
+    /// The 1-based index of the only change to run; `None` runs all.
     only: Option<i64>,
     json: bool,
 }

@@ -82,7 +82,7 @@ impl Cluster {
             ..Options::adjudicators(4)
         };
         let servers = forming::nodes(3, &options);
-        bank::create(&servers[0]).await.expect("the bank is made");
+        bank::create(&servers[0]).await.expect("the bank tables are created");
         pgbench::create_tables(&servers[0]);
         execute(&servers[0], pgbench::ROWS).await;
         execute(&servers[0], "create table migrated (id serial primary key)").await;
@@ -104,7 +104,7 @@ impl Cluster {
         cluster
     }
 
-    /// Restarts a node with the old binary, or with the one under test.
+    /// Restarts a node with the `old` binary, or with the one under test if that is `None`.
     async fn restart(&mut self, index: usize, old: Option<&Path>) {
         // These clients have only seen restarts of other nodes.
         let unharmed = self.replace_load(index).await;
@@ -146,7 +146,8 @@ impl Cluster {
     async fn finalize(&mut self) {
         let is_final = |server: &Server| version(server, "active") == version(server, "supported");
         poll(TIMEOUT, || self.try_finalize().then_some(())).expect("the version is finalized");
-        poll(TIMEOUT, || self.servers.iter().all(is_final).then_some(())).expect("all learn of it");
+        poll(TIMEOUT, || self.servers.iter().all(is_final).then_some(()))
+            .expect("all nodes see the new version");
         println!("cluster version finalized");
         self.exercise().await;
     }

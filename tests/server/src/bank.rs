@@ -1,12 +1,13 @@
-//! Transfers between accounts with a ledger of all of them, and what must hold of both at any time.
+//! A bank workload: transfers between accounts, a ledger of all transfers, and their invariants.
 //!
-//! Each transfer is one transaction: two balances change and one ledger row is written. The client notes a transfer as
-//! acknowledged only after COMMIT was answered. Then at any time, whatever was killed before:
+//! Each transfer is one transaction that changes two balances and inserts one ledger row. A client
+//! counts a transfer as acknowledged only after COMMIT succeeds. The invariants hold at all times,
+//! also after any crash:
 //!
-//! - every acknowledged transfer has its ledger row (nothing acknowledged is lost);
-//! - every balance is what the ledger says (no half of a transfer);
+//! - every acknowledged transfer has its ledger row (durability);
+//! - every balance matches the ledger (atomicity);
 //! - the sum of balances never changes;
-//! - the ledger's index finds as many rows as its table (no half of a row).
+//! - the ledger's index has as many entries as the ledger has rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,20 +22,19 @@ use crate::server::Server;
 
 pub const ACCOUNTS: i64 = 64;
 const WRITERS_PER_NODE: u64 = 2;
-/// Transfers between two events.
-const PHASE: u64 = 30;
-const PHASE_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+/// How many more acknowledged transfers [`Load::progress`] waits for.
+const PROGRESS_TRANSFERS: u64 = 30;
+const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 const START_BALANCE: i64 = 1_000;
 
-/// What the writing clients saw.
+/// The outcomes that one or more writers observed.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// Numbers of the transfers whose COMMIT was answered.
+    /// Ids of the transfers whose COMMIT succeeded.
     pub acknowledged: Vec<i64>,
     pub conflicts: u64,
-    /// Errors that no client should see, as SQLSTATEs.
+    /// Errors other than conflicts and disconnects. Each starts with its SQLSTATE.
     pub strange: Vec<String>,
-    /// The connection was lost.
     pub was_cut: bool,
 }
 
@@ -96,13 +96,13 @@ pub async fn write_paced(
             Err(error) => {
                 match error.code().map(|code| code.code()) {
                     Some("40001") => tally.conflicts += 1,
-                    // The node is being ended.
+                    // The node is shutting down.
                     Some("57P01") => {
                         tally.was_cut = true;
                         break;
                     }
                     Some(code) => tally.strange.push(format!("{code}: {error:?}")),
-                    // The connection breaks while the answer is awaited.
+                    // The connection broke before the response arrived.
                     None => {
                         tally.was_cut = true;
                         break;
@@ -118,7 +118,7 @@ pub async fn write_paced(
     tally
 }
 
-/// Writers on all nodes that run.
+/// Background writers, `WRITERS_PER_NODE` on each given node.
 pub struct Load {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,
@@ -141,10 +141,11 @@ impl Load {
         Load { stop, answered, writers }
     }
 
-    /// Waits for so many more answered transfers.
+    /// Waits until `PROGRESS_TRANSFERS` more transfers are acknowledged. On timeout, panics with the logs of
+    /// `servers`.
     pub async fn progress(&self, what: &str, servers: &[&Server]) {
-        let wanted = self.answered.load(Ordering::Relaxed) + PHASE;
-        let done = crate::wait::poll_async(PHASE_LIMIT, || async {
+        let wanted = self.answered.load(Ordering::Relaxed) + PROGRESS_TRANSFERS;
+        let done = crate::wait::poll_async(PROGRESS_TIMEOUT, || async {
             (self.answered.load(Ordering::Relaxed) >= wanted).then_some(())
         });
         if done.await.is_none() {
@@ -153,7 +154,8 @@ impl Load {
         }
     }
 
-    /// Stops; adds what was acknowledged. Besides conflicts clients may only hear that an outcome is unknown.
+    /// Stops the writers and appends their acknowledged transfers. The only errors allowed are
+    /// conflicts, disconnects and unknown outcomes (08007).
     pub async fn end(self, acknowledged: &mut Vec<i64>) {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
@@ -165,7 +167,8 @@ impl Load {
         }
     }
 
-    /// Stops; answers with what was acknowledged. No connection may be lost, and clients may hear of conflicts only.
+    /// Stops the writers and returns their acknowledged transfers. Panics on a disconnect or any
+    /// error but a conflict.
     pub async fn end_without_errors(self) -> Vec<i64> {
         self.stop.store(true, Ordering::Relaxed);
         let mut acknowledged = Vec::new();
@@ -196,14 +199,14 @@ async fn transfer(
     client.batch_execute("commit").await
 }
 
-/// Connects, until the node takes connections again.
+/// Retries until the node accepts a connection.
 pub async fn connect_soon(server: &Server) -> Client {
     let limit = std::time::Duration::from_secs(30);
     let client = crate::wait::poll_async(limit, || async { try_connect(server).await.ok() }).await;
     client.expect("the node takes connections")
 }
 
-/// What does not hold, a line each.
+/// Checks the invariants and returns one message per violation.
 pub async fn violations(server: &Server, acknowledged: &[i64]) -> Vec<String> {
     let client = connect_soon(server).await;
     let mut found = Vec::new();

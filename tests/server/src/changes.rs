@@ -1,5 +1,5 @@
-//! Changes of a table's definition that clients write meanwhile: five kinds, each run to its end, or through `kill -9` of the
-//! node in its middle.
+//! Five kinds of online schema change under concurrent writers, each run to completion or
+//! interrupted by `kill -9`.
 
 use std::time::{Duration, Instant};
 
@@ -10,20 +10,20 @@ use crate::server::Server;
 use crate::wait::poll_async;
 use crate::writers::{Course, Model, Writers};
 
-/// A change may be refused for another one.
+/// Attempts per change, which can fail with 40001 because of other DDL.
 const TRIES: usize = 5;
 const JOB_LIMIT: Duration = Duration::from_secs(900);
-/// Commits of the clients before a change begins.
+/// Commits that the writers must make before a change, and again after it.
 const WARM_COMMITS: u64 = 100;
 
-/// One kind of change, of the table that [`crate::writers::fill`] makes.
+/// A schema change of the table that [`crate::writers::fill`] creates.
 pub struct Change {
     pub name: &'static str,
     pub sql: &'static str,
     undo: &'static str,
-    /// Whether it is in force.
+    /// A query that returns true once the change is in effect.
     holds: &'static str,
-    /// What is refused then, and how.
+    /// A statement that must fail after the change, and its SQLSTATE.
     refused: Option<(&'static str, &'static str)>,
 }
 
@@ -66,19 +66,19 @@ pub const CHANGES: [Change; 5] = [
     },
 ];
 
-/// How a change went for those who wrote meanwhile, and what of the table is wrong afterwards.
+/// The result of one change: its duration, the writers' statistics and any violations.
 pub struct Outcome {
     pub took: Duration,
     pub course: Course,
-    /// How often the change itself was refused.
+    /// How often the DDL itself failed with 40001.
     pub refusals: usize,
     pub wrong: Vec<String>,
 }
 
-/// What became of a change whose node was killed.
+/// The state of a change after its node was killed and restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterKill {
-    /// It was acknowledged before.
+    /// The change was acknowledged before the kill.
     WasDone,
     Resumed,
     RolledBack,
@@ -133,8 +133,8 @@ impl Change {
         (model, Outcome { took, course, refusals, wrong })
     }
 
-    /// Kills the node in the middle of the change and starts it again. Whatever became of the change, the table is without
-    /// it afterwards.
+    /// Kills the node in the middle of the change and restarts it. A change that took effect is
+    /// undone before this returns.
     pub async fn survive(
         &self,
         server: &mut Server,
@@ -149,14 +149,14 @@ impl Change {
             let query = "select 1 from sys.jobs where state = 'running' and progress > 0.4";
             (statement.is_finished() || !rows(&watcher, query).await.is_empty()).then_some(())
         });
-        middle.await.expect("the change gets on");
+        middle.await.expect("the change makes progress");
         server.kill();
         let was_done = statement.await.expect("does not panic");
         let (mut model, _) = writers.stop().await;
         server.restart();
         let client = connect(server).await;
         model.settle(&client).await;
-        // Clients write again while the job goes on.
+        // Clients write again while the job resumes.
         let writers = Writers::start(server, model, clients).await;
         let ended = poll_async(JOB_LIMIT, || async {
             let query = "select 1 from sys.jobs where state in ('pending', 'running')";
@@ -177,7 +177,7 @@ impl Change {
             (false, false) => AfterKill::RolledBack,
         };
         if was_done && !is_there {
-            wrong.push("it was acknowledged and is gone".to_owned());
+            wrong.push("the acknowledged change is lost".to_owned());
         }
         (model, outcome, wrong)
     }

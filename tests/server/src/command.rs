@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::server::{Server, program};
 
-/// How a subcommand ended.
+/// The exit code and output of a subcommand.
 #[derive(Debug)]
 pub struct Finished {
     pub code: Option<i32>,
@@ -20,7 +20,7 @@ pub fn run(directory: &Path, arguments: &[&str]) -> Finished {
     run_with(directory, arguments, &[])
 }
 
-/// The same with these environment variables.
+/// Like [`run`], with these environment variables.
 pub fn run_with(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Finished {
     let mut command = Command::new(program());
     command.args(arguments).arg("--data-dir").arg(directory).env_clear().stdin(Stdio::null());

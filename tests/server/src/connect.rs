@@ -37,12 +37,12 @@ pub fn config(server: &Server) -> Config {
     config
 }
 
-/// Connects as role `admin`, with TLS if the node wants it.
+/// Connects as role `admin`, with TLS if the node is secure.
 pub async fn try_connect(server: &Server) -> Result<Client, Error> {
     connect_as(server, &config(server)).await
 }
 
-/// Connects with other settings than the usual ones.
+/// Connects with the given settings, with TLS if the node is secure.
 pub async fn connect_as(server: &Server, config: &Config) -> Result<Client, Error> {
     if !server.is_secure() || server.is_foreign() {
         let (client, connection) = config.connect(NoTls).await?;
@@ -53,7 +53,7 @@ pub async fn connect_as(server: &Server, config: &Config) -> Result<Client, Erro
     connect_through(Tls::trusting(server), config).await
 }
 
-/// Connects with a TLS of one's own.
+/// Connects with the given TLS configuration.
 pub async fn connect_through(tls: Tls, config: &Config) -> Result<Client, Error> {
     let (client, connection) = config.connect(tls).await?;
     tokio::spawn(async move { drop(connection.await) });
@@ -72,7 +72,7 @@ pub fn sqlstate(error: &Error) -> String {
     error.code().map_or_else(|| format!("no SQLSTATE: {error:?}"), |code| code.code().to_owned())
 }
 
-/// Runs what must fail and returns its SQLSTATE.
+/// Runs a statement that is expected to fail, and returns its SQLSTATE.
 pub async fn failure(client: &Client, sql: &str) -> String {
     match client.batch_execute(sql).await {
         Ok(()) => format!("no error from {sql}"),
@@ -97,7 +97,7 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
     .collect()
 }
 
-/// TLS that trusts the authority of the node's certificate, and no other.
+/// A TLS client configuration that trusts only the node's CA.
 #[derive(Clone)]
 pub struct Tls(Arc<rustls::ClientConfig>);
 
@@ -106,13 +106,13 @@ impl Tls {
         Tls(Arc::new(Tls::verifying(server).with_no_client_auth()))
     }
 
-    /// The same, with the client's certificate of that folder.
+    /// Like [`Tls::trusting`], and presents the client certificate in `folder`.
     pub fn presenting(server: &Server, folder: &Path) -> Tls {
         let certificate = CertificateDer::from_pem_file(folder.join("client.crt"));
         let key = PrivateKeyDer::from_pem_file(folder.join("client.key"));
         let chain = vec![certificate.expect("a certificate")];
         let config = Tls::verifying(server).with_client_auth_cert(chain, key.expect("a key"));
-        Tls(Arc::new(config.expect("a fitting key")))
+        Tls(Arc::new(config.expect("the key matches the certificate")))
     }
 
     fn verifying(server: &Server) -> ConfigBuilder<ClientConfig, WantsClientCert> {
@@ -125,11 +125,11 @@ impl Tls {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("ring has them")
+            .expect("ring supports the default TLS versions")
             .with_root_certificates(roots)
     }
 
-    /// As direct TLS wants it: the application protocol is named in the handshake.
+    /// Adds the ALPN protocol `postgresql`, which direct TLS requires.
     pub fn with_application_protocol(self) -> Tls {
         let mut config = (*self.0).clone();
         config.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -155,7 +155,7 @@ impl MakeTlsConnect<tokio_postgres::Socket> for Tls {
     }
 }
 
-/// One handshake to come.
+/// The connector for one TLS handshake.
 pub struct Handshake {
     config: Arc<rustls::ClientConfig>,
     name: ServerName<'static>,
@@ -172,7 +172,7 @@ impl TlsConnect<tokio_postgres::Socket> for Handshake {
     }
 }
 
-/// An encrypted connection that binds the password exchange to the server's certificate.
+/// A TLS stream that provides SCRAM channel binding (`tls-server-end-point`).
 pub struct Encrypted(RustlsStream<tokio_postgres::Socket>);
 
 impl TlsStream for Encrypted {

@@ -1,4 +1,4 @@
-//! Small file systems of their own, which can be filled. Mounting one needs root, at least in a name space of one's own.
+//! Small tmpfs mounts that a test can fill. Mounting needs root, at least in a user namespace.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-/// A node that writes meanwhile takes some of what was found free.
+/// An allocation can fail because a running node takes some of the free space first.
 const FILL_TRIES: usize = 100;
 const LAST_STEP_BYTES: u64 = 1 << 20;
 
@@ -37,25 +37,25 @@ impl Disk {
         self.folder.path()
     }
 
-    /// Nothing can be written any more.
     pub fn make_read_only(&self) {
         let status = Command::new("mount").args(["-o", "remount,ro"]).arg(self.path()).status();
         assert!(status.is_ok_and(|status| status.success()), "remounted");
     }
 
     fn free(&self) -> u64 {
-        let statistics = rustix::fs::statvfs(self.path()).expect("the disk answers");
+        let statistics = rustix::fs::statvfs(self.path()).expect("statvfs succeeds");
         statistics.f_bavail * statistics.f_frsize
     }
 
-    /// Takes space until so much is left.
+    /// Allocates a filler file until only `left` bytes are free, and returns its path.
     pub fn fill(&self, left: u64) -> PathBuf {
         let path = self.path().join("filler");
         let file = File::options().create(true).append(true).open(&path).expect("a file");
         let is_filled = (0..FILL_TRIES).any(|_| {
             let taken = file.metadata().expect("its length").len();
             let wanted = self.free().saturating_sub(left);
-            // By halves, since a try that fails gives back all that it took.
+            // Allocates half at a time, because a failed `fallocate` releases all that it
+            // allocated.
             let step = if wanted > LAST_STEP_BYTES {
                 (wanted / 2).next_multiple_of(LAST_STEP_BYTES)
             } else {
@@ -65,7 +65,7 @@ impl Disk {
             wanted == 0
                 || (rustix::fs::fallocate(&file, flags, taken, step).is_ok() && step == wanted)
         });
-        assert!(is_filled, "space can be taken");
+        assert!(is_filled, "could not fill the disk");
         path
     }
 }

@@ -13,7 +13,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns once it listens.
+    /// Starts the endpoint and waits until it listens.
     pub fn start(seed: &Server) -> Endpoint {
         let (writer, mut command) = (free_address(), Command::new(program()));
         command.args(["endpoint", "--json", "--seeds", &seed.http_address().to_string()]);

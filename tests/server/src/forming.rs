@@ -1,4 +1,4 @@
-//! Nodes of our own that form one cluster.
+//! Starts test nodes that form one cluster, and reads the cluster's status.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,19 +17,20 @@ pub fn stall_tolerant(options: Options) -> Options {
     ])
 }
 
-/// Starts so many nodes, the first of which the others join, and waits until all journals are led and voted on by three
-/// (or by all, if there are fewer).
+/// Starts `count` nodes that join the first. Waits until every journal has a leader and three
+/// voters, or `count` voters if that is fewer.
 pub fn nodes(count: usize, options: &Options) -> Vec<Server> {
     nodes_of(vec![options.clone(); count], None)
 }
 
-/// The same, each with its own options; the first founds the cluster and is found at the given address, or at its own.
+/// Like [`nodes`], with options for each node. The others join the first at `founder_address`, by
+/// default its own.
 pub fn nodes_of(each: Vec<Options>, founder_address: Option<SocketAddr>) -> Vec<Server> {
     let count = each.len();
     let mut servers: Vec<Server> = Vec::new();
     for (index, mut options) in each.into_iter().enumerate() {
         if let Some(founder) = servers.first() {
-            // How many shards there are is the founder's say.
+            // Only the founding node sets the number of shards.
             options.adjudicators = None;
             let address = founder_address.unwrap_or(founder.node_address()).to_string();
             options = options.with(&["--join", &address]);
@@ -63,21 +64,21 @@ pub fn status(server: &Server) -> serde_json::Value {
     serde_json::from_str(&body).unwrap_or_default()
 }
 
-/// Who votes in the first journal.
+/// The node ids of the first journal's voters.
 pub fn voters(server: &Server) -> Vec<u64> {
     let status = status(server);
     let voters = status["journals"][0]["voters"].as_array().cloned().unwrap_or_default();
     voters.iter().filter_map(serde_json::Value::as_u64).collect()
 }
 
-/// Who leads each journal; 0: nobody.
+/// The node id of each journal's leader, or 0 if it has none.
 pub fn leaders(server: &Server) -> Vec<u64> {
     let status = status(server);
     let journals = status["journals"].as_array().cloned().unwrap_or_default();
     journals.iter().map(|journal| journal["leader"].as_u64().unwrap_or(0)).collect()
 }
 
-/// Waits until all journals are led and voted on by so many nodes.
+/// Waits until every journal has a leader, this many voters and no membership change in progress.
 pub fn wait_formed(server: &Server, voters: usize) {
     let formed = poll(FORMED_LIMIT, || {
         let status = status(server);

@@ -1,4 +1,4 @@
-//! A global database of our own: standby clusters, the commands that change their roles, and waiting for the effects.
+//! Starts standby clusters, runs switchover and failover, and waits for their effects.
 
 use std::time::Duration;
 
@@ -82,7 +82,8 @@ pub async fn try_rows(server: &Server, sql: &str) -> Option<Vec<String>> {
     Some(rows.collect())
 }
 
-/// Waits until a query gives on the standby what it gives on the primary now, and returns that.
+/// Waits until the query's result on the standby equals its current result on the primary, and
+/// returns the rows.
 pub async fn converge(primary: &Server, standby: &Server, sql: &str) -> Vec<String> {
     let expected = try_rows(primary, sql).await.expect("the query runs on the primary");
     let is_same = || async { try_rows(standby, sql).await.filter(|rows| *rows == expected) };

@@ -17,7 +17,7 @@ pub fn path(file: &str) -> PathBuf {
 /// Starts a node on a copy of an archive that holds just one data directory.
 pub fn open(archive: &str, options: Options) -> Server {
     let mut server = Server::prepare(options);
-    std::fs::create_dir(server.data_directory()).expect("the folder is ours");
+    std::fs::create_dir(server.data_directory()).expect("the folder is writable");
     extract(archive, &server.data_directory(), &[]);
     server.restart();
     server

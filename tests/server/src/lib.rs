@@ -1,30 +1,34 @@
-//! Black-box tests of the quorate program: what they start it with, and how they talk to it.
+//! The harness for black-box tests of the `quorate` binary: process control, clients and workloads.
 //!
-//! Nothing here knows the program's insides. A test starts a node on free ports and a directory of its own, talks to it
-//! as any client would, and judges what it sees against PostgreSQL's behaviour.
+//! Nothing here depends on server internals. A test starts a node on free ports and a temporary
+//! directory, connects as an ordinary client, and compares the results with PostgreSQL's behaviour.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! | --- | --- |
 //! | [`server`] | a node: start, kill, restart, stop, its log, its memory |
 //! | [`forming`] | several nodes that form one cluster |
 //! | [`global`] | standby clusters, switchover and failover |
 //! | [`connect`] | connections of tokio-postgres, plain and with TLS |
-//! | [`wire`] | the protocol by hand, for messages that no driver would send |
+//! | [`wire`] | raw protocol messages, including those that no driver sends |
 //! | [`script`] | interleaved steps of several sessions as a table |
-//! | [`bank`] | transfers with a ledger, and the checks of what must hold after a crash |
+//! | [`bank`] | a transfer workload and its invariants |
 //! | [`disk`] | file systems that can be filled |
-//! | [`namespace`] | networks of their own, whose packets a test carries |
-//! | [`writers`] | clients that write a table while its definition changes, and know what must be in it |
-//! | [`changes`] | such changes, made under these clients, also through a kill |
+//! | [`namespace`] | network namespaces whose packets a test forwards |
+//! | [`writers`] | clients that write a table during DDL, and a model of its contents |
+//! | [`changes`] | online schema changes under those clients, with and without a crash |
 //! | [`golden`] | data directories of earlier releases, and the scripts that write and read them |
 //! | [`command`] | other subcommands of the program, run against a node |
 //! | [`endpoint`] | a `quorate endpoint` process |
-//! | [`pgbench`] | pgbench through restarts, and that all it counted is stored |
-//! | [`upgrades`] | other binaries, nodes that the program starts, and a load that reconnects |
+//! | [`pgbench`] | pgbench through restarts, and a check that its commits are stored |
+//! | [`upgrades`] | other binaries, detached nodes, and a load that reconnects |
+//! | [`rollback`] | disk snapshots of a running node, and rollbacks to them |
+//! | [`setup`] | external programs and root privileges |
 //! | [`wait`] | polling with a deadline |
+//! | [`waits`] | scripts whose steps wait for locks |
 //!
-//! `QUORATE_BIN` names the program; without it, cargo builds it. `QUORATE_TEST_URL=HOST:PORT` lets those tests that only
-//! talk run against another server, such as a real PostgreSQL that trusts role `admin`.
+//! `QUORATE_BIN` names the binary; without it, cargo builds one. `QUORATE_TEST_URL=HOST:PORT` runs
+//! the tests that need only a connection against another server, such as a PostgreSQL that trusts
+//! role `admin`.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 

@@ -1,7 +1,7 @@
-//! Network namespaces without a name, and TUN devices in them. Making one needs root.
+//! Anonymous network namespaces with a TUN device each. Creating one needs root.
 //!
-//! Nothing has to be cleaned up, however a test ends: the kernel removes a namespace with the last thread and handle that it
-//! has, and a device with its handle. The machine's own network is never changed.
+//! No cleanup is needed, however a test ends: the kernel removes a namespace with its last thread
+//! and handle, and a device with its handle. The host's network is never changed.
 //!
 //! Two system calls here have no safe form in rustix, and Miri can run neither; the tests of the packet switch in
 //! `tests/consistency` make both.
@@ -20,7 +20,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space,
 const DEVICE: &str = "wire";
 /// Linux's TUNSETIFF.
 const ATTACH: Opcode = opcode::write::<i32>(b'T', 202);
-/// IFF_TUN and IFF_NO_PI: IP packets with nothing before them.
+/// IFF_TUN and IFF_NO_PI: IP packets without a packet information header.
 const BARE_PACKETS: u16 = 0x1001;
 
 /// Linux's `struct ifreq`.
@@ -32,16 +32,17 @@ struct DeviceRequest {
     rest: [u8; 22],
 }
 
-/// A network of its own, with loopback and one device.
+/// A network namespace with loopback and one TUN device.
 #[derive(Clone, Debug)]
 pub struct Namespace(Arc<File>);
 
 impl Namespace {
-    /// A new one, and the far end of its device, which has that address in a /24: each read is a packet that was sent there,
-    /// each write one that arrives. Neither blocks.
+    /// Creates a namespace whose device has `address` in a /24, and returns it with the device's
+    /// non-blocking file. A read returns a packet sent from the namespace; a write delivers a
+    /// packet into it.
     pub fn create(address: Ipv4Addr) -> io::Result<(Namespace, File)> {
         on_another_thread(|| {
-            leave_network()?;
+            unshare_network()?;
             let device = open_device()?;
             ip(&["link", "set", "lo", "up"])?;
             ip(&["address", "add", &format!("{address}/24"), "dev", DEVICE])?;
@@ -50,13 +51,14 @@ impl Namespace {
         })
     }
 
-    /// Moves this thread there for good, with all threads and processes that it starts from now on.
+    /// Moves this thread into the namespace permanently. Threads and processes that it starts later
+    /// inherit the namespace.
     pub fn enter(&self) {
         move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))
-            .expect("who made a namespace may enter it");
+            .expect("the creator of a namespace may enter it");
     }
 
-    /// Sockets and processes that the work makes are in the namespace, and stay there.
+    /// Runs `work` in the namespace. The sockets and processes that it creates stay there.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         on_another_thread(|| {
             self.enter();
@@ -71,7 +73,7 @@ fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 #[expect(unsafe_code, reason = "rustix has no safe unshare")]
-fn leave_network() -> io::Result<()> {
+fn unshare_network() -> io::Result<()> {
     // SAFETY: only unsharing the table of file descriptors can harm other threads, and that stays shared.
     Ok(unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?)
 }

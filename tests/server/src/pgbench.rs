@@ -38,7 +38,7 @@ END;
 pub struct Run {
     id: u64,
     pub acknowledged: u64,
-    /// Then each client may have committed one transaction more than it knows.
+    /// If set, each client may have committed one transaction that was not acknowledged.
     was_aborted: bool,
 }
 

@@ -31,7 +31,8 @@ pub fn roll_back(server: &mut Server, snapshot: &Path) {
     std::fs::rename(snapshot, server.data_directory()).expect("renamed");
 }
 
-/// Makes the journals grow without a commit: a read that comes after the ceiling has passed raises it.
+/// Grows the journals without a commit: a read after the adjudicator's ceiling has passed appends a
+/// new ceiling.
 pub async fn raise_ceilings(server: &Server, times: usize) {
     let client = connect(server).await;
     for _ in 0..times {

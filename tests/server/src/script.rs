@@ -1,6 +1,6 @@
 //! Interleaved steps of several sessions, written as a table and run over real connections.
 //!
-//! One step a line: the session's number, the statement, and after `=>` what must come of it:
+//! Each line is a step: the session's number, the statement, and after `=>` the expected result:
 //!
 //! ```text
 //! 1 update test set value = 11 where id = 1   => 1 row
@@ -39,14 +39,14 @@ pub struct Script {
     pub steps: &'static str,
 }
 
-/// What a step gave.
+/// The result of one step.
 pub(crate) enum Outcome {
     Done { rows: Vec<String>, changed: u64 },
     Failed(String),
     Blocked,
 }
 
-/// Runs all scripts in one protocol and returns what was not as it must be, a line each.
+/// Runs all scripts in one protocol and returns a message for each step with an unexpected result.
 pub async fn deviations(server: &Server, scripts: &[Script], protocol: Protocol) -> Vec<String> {
     let mut found = Vec::new();
     for script in scripts {
@@ -81,7 +81,7 @@ async fn run(server: &Server, script: &Script, protocol: Protocol) -> Vec<String
             found.push(format!("`{}` {deviation}", step.trim()));
         }
         if matches!(outcome, Outcome::Blocked) {
-            // What follows would only wait too.
+            // Later steps would block too.
             break;
         }
     }
@@ -157,7 +157,7 @@ async fn extended(client: &Client, sql: &str) -> Result<(Vec<String>, u64), Erro
 }
 
 #[cfg(test)]
-mod judging {
+mod tests {
     use super::{Outcome, judge};
 
     fn done(rows: &[&str], changed: u64) -> Outcome {
@@ -165,7 +165,7 @@ mod judging {
     }
 
     #[test]
-    fn what_is_not_as_expected_is_told() {
+    fn judge_reports_unexpected_outcomes() {
         let failed = Outcome::Failed("40001".to_owned());
         for (outcome, expected, holds) in [
             (&failed, "40001", true),

@@ -1,4 +1,5 @@
-//! A node of its own for a test: free ports, a temporary directory, and an end by kill, by signal or by drop.
+//! A node process for one test, with free ports and a temporary directory. It is killed when
+//! dropped.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -16,28 +17,28 @@ use crate::namespace::Namespace;
 pub use crate::ports::free_address;
 use crate::wait::poll;
 
-/// A first start makes keys and a catalog, and the machine may be busy with other tests.
+/// A first start generates keys and a catalog, and the machine may be busy with other tests.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Ports are found free and then used; another process may be quicker.
+/// Another process can take a port between the check that it is free and the node's bind.
 const START_TRIES: usize = 5;
 const EXIT_PORT_IN_USE: i32 = 5;
 
-/// What the node is started with.
+/// The node's start options.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub adjudicators: Option<u32>,
     /// TLS and passwords; otherwise `--insecure`.
     pub secure: bool,
-    /// Where the data directory is made; otherwise among the system's temporary files.
+    /// The parent of the node's temporary directory; by default the system's.
     pub folder: Option<PathBuf>,
-    /// Where other nodes reach it; otherwise a free port.
+    /// The node-to-node address; by default a free loopback port.
     pub node: Option<SocketAddr>,
-    /// Its network, in which it listens at the host of `node`; otherwise ours.
+    /// The network namespace to run in, where the node listens on the host of `node`.
     pub namespace: Option<Namespace>,
-    /// Another program than the one under test.
+    /// A binary to run instead of the one under test.
     pub program: Option<PathBuf>,
-    /// Variables of its environment, besides ours.
+    /// Additional environment variables.
     pub environment: Vec<(OsString, OsString)>,
     pub more: Vec<String>,
 }
@@ -56,7 +57,7 @@ impl Options {
         self
     }
 
-    /// For SQL, HTTP and other nodes.
+    /// The SQL, HTTP and node-to-node addresses.
     fn addresses(&self) -> [SocketAddr; 3] {
         let node = self.node.unwrap_or_else(free_address);
         let beside = || SocketAddr::new(node.ip(), free_address().port());
@@ -64,7 +65,7 @@ impl Options {
     }
 }
 
-/// A running node, or another server that the environment names.
+/// A node, or the external server that `QUORATE_TEST_URL` names.
 pub struct Server {
     process: Option<Child>,
     directory: TempDir,
@@ -96,17 +97,17 @@ impl Server {
         server
     }
 
-    /// Whether the tests talk to a server that they did not start.
+    /// Whether this has no child process, as for the server that `QUORATE_TEST_URL` names.
     pub fn is_foreign(&self) -> bool {
         self.process.is_none()
     }
 
-    /// What the next start is given.
+    /// The options for the next start.
     pub fn options_mut(&mut self) -> &mut Options {
         &mut self.options
     }
 
-    /// Starts a node that has ended, and does not wait for it: it may be meant to refuse.
+    /// Starts the process without waiting for readiness, so a test can expect the start to fail.
     pub fn spawn(&mut self) {
         let mut command = self.command();
         let child = match &self.options.namespace {
@@ -147,7 +148,7 @@ impl Server {
             .args(["--http-addr", &self.http.to_string()])
             .args(["--node-addr", &self.node.to_string()])
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file handle can be doubled"))
+            .stdout(log.try_clone().expect("the log handle is cloned"))
             .stderr(log);
         if !self.options.secure {
             command.arg("--insecure");
@@ -156,7 +157,7 @@ impl Server {
             command.args(["--adjudicators", &number.to_string()]);
         }
         command.args(&self.options.more);
-        // Everything again with another way to run it, by hand.
+        // Lets a developer rerun the whole suite with extra node options.
         if let Ok(more) = std::env::var("TESTS_NODE_OPTIONS") {
             command.args(more.split_whitespace());
         }
@@ -199,7 +200,7 @@ impl Server {
         self.directory.path().join("log")
     }
 
-    /// What the node printed, all starts together.
+    /// The node's stdout and stderr, across all restarts.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
@@ -214,7 +215,7 @@ impl Server {
         std::fs::read_to_string(path).expect("a secure node keeps a password").trim().to_owned()
     }
 
-    /// The certificate of the authority that a client trusts.
+    /// The path of the CA certificate that clients trust.
     pub fn authority_file(&self) -> PathBuf {
         let mut arguments = self.options.more.iter().skip_while(|one| *one != "--certs-dir");
         match arguments.nth(1) {
@@ -233,22 +234,22 @@ impl Server {
         kill_process(id, signal).expect("our own child can be signalled");
     }
 
-    /// Ends the node as a power cut would end it, and waits until it is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // Fails only if it has ended already, which is what is wanted.
+            // Fails only if the process has already exited.
             let _ = process.kill();
             process.wait().expect("our own child can be waited for");
         }
     }
 
-    /// Ends the node by SIGTERM and returns how it ended.
+    /// Sends SIGTERM and returns the exit status.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait_exit()
     }
 
-    /// Waits until the node has ended by itself.
+    /// Waits until the process exits.
     pub fn wait_exit(&mut self) -> ExitStatus {
         let process = self.process.as_mut().expect("the node runs");
         let status = poll(STOP_LIMIT, || process.try_wait().expect("our own child"));
@@ -267,7 +268,7 @@ impl Server {
         self.launch();
     }
 
-    /// Ends the node by SIGTERM and starts the program under test in its place.
+    /// Stops the node with SIGTERM and restarts it with the binary under test.
     pub fn upgrade(&mut self) {
         let status = self.stop();
         assert!(status.success(), "{status}; its log:\n{}", self.log());
@@ -282,7 +283,7 @@ impl Server {
         }
     }
 
-    /// Resident memory: now, and the most that it ever was.
+    /// The current and the peak resident memory.
     pub fn memory_bytes(&self) -> (u64, u64) {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process_id()))
             .expect("the node runs");
@@ -312,7 +313,7 @@ impl Drop for Server {
             let log = self.log();
             let shown = log.len().saturating_sub(4_000);
             let shown = (shown..log.len()).find(|at| log.is_char_boundary(*at)).unwrap_or(0);
-            // Into the captured output of the failing test.
+            // The test harness captures this and shows it with the failure.
             println!("the node's log ends with:\n{}", &log[shown..]);
         }
     }
@@ -326,7 +327,7 @@ pub fn start_command(data_directory: &Path) -> Command {
 fn start_command_of(program: &Path, data_directory: &Path) -> Command {
     let mut command = Command::new(program);
     command.arg("start").arg("--data-dir").arg(data_directory);
-    // What the developer's shell says is not what the test says.
+    // Variables from the developer's shell must not configure the node.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("QUORATE_") && text != "QUORATE_LOG" {
@@ -404,7 +405,7 @@ pub fn wait_for_increase(server: &Server, name: &str, count: u32) {
     assert!(risen.is_some(), "{name} stays at {}, below {wanted}", value());
 }
 
-/// The sum over all its labels.
+/// The value of a metric, summed over its labels.
 pub fn metric(server: &Server, name: &str) -> Option<f64> {
     let (_, text) = http_get(server.http_address(), "/metrics").ok()?;
     let lines = text.lines().filter(|line| line.starts_with(name));

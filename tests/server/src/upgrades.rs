@@ -1,5 +1,5 @@
-//! What tests of rollouts and blue/green deployments share: other binaries, nodes that the program starts, and a load that
-//! reconnects.
+//! Shared by the rollout and blue/green tests: alternative binaries, nodes that `quorate` itself
+//! starts, and a load that reconnects.
 //!
 //! `TESTS_OLD_BIN` names an earlier build to upgrade from; by default that is the program under test.
 
@@ -36,13 +36,14 @@ pub fn new_binary(folder: &Path) -> PathBuf {
     path
 }
 
-/// A shell script.
+/// Writes an executable shell script and returns its path.
 pub fn script(path: PathBuf, text: &str) -> PathBuf {
     write_executable(&path, "printf '#!/bin/sh\\n%s\\n' \"$2\" > \"$1\"", text);
     path
 }
 
-/// A child writes the file: a descriptor of ours could leak into another test's fork, and make it busy for `exec`.
+/// Writes the file from a child process. A write descriptor in this process could leak into another
+/// test's fork, and make `exec` fail with ETXTBSY.
 fn write_executable(path: &Path, command: &str, source: impl AsRef<std::ffi::OsStr>) {
     let status = Command::new("sh").args(["-c", command, "sh"]).arg(path).arg(source).status();
     assert!(status.expect("sh runs").success());

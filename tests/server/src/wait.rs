@@ -1,10 +1,10 @@
-//! Polling with a deadline: tests wait for what they need and never for a while.
+//! Polling with a deadline, so that tests wait for a condition instead of a fixed time.
 
 use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Asks until there is an answer, or gives up at the deadline.
+/// Calls `ask` until it returns `Some`. Returns `None` once `limit` has passed.
 pub fn poll<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
     let begun = Instant::now();
     loop {
@@ -18,7 +18,7 @@ pub fn poll<T>(limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T>
     }
 }
 
-/// As [`poll`], for answers that have to be awaited.
+/// The async version of [`poll`].
 pub async fn poll_async<T, F>(limit: Duration, mut ask: impl FnMut() -> F) -> Option<T>
 where
     F: Future<Output = Option<T>>,

@@ -1,7 +1,8 @@
-//! Clients that write one table while its definition changes, and know what must be in it afterwards.
+//! Clients that write one table during DDL, and a model of the table's expected contents.
 //!
-//! Each client has the rows whose number leaves its own remainder, so that it knows what they hold; row 0 is added to by
-//! all. Whatever a client was told is in the [`Model`]; what it was not told, because the node died, is looked up later.
+//! Each client owns the rows whose id modulo the client count is its number, so it knows their
+//! values. All clients increment row 0. The [`Model`] records acknowledged writes; writes left in
+//! doubt by a crash are looked up afterwards.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,36 +19,36 @@ use tokio_postgres::{Client, Error};
 use crate::connect::{connect, rows, sqlstate};
 use crate::server::Server;
 
-/// Parents that the rows refer to.
+/// The number of rows in `parents`.
 pub const PARENTS: i64 = 1_000;
 /// Rows written by one statement when the table is filled.
-const FILLED: i64 = 50_000;
+const FILL_BATCH_ROWS: i64 = 50_000;
 
-/// What the table holds.
+/// The expected contents of the table.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
-    /// It began with rows 0 to this.
+    /// The table started with the ids `0..=rows`.
     rows: i64,
-    /// Rows that were written since: `n`, or none if deleted.
+    /// The value of `n` for each row written since, or `None` if it was deleted.
     changed: HashMap<i64, Option<i64>>,
-    /// Rows of which the last change has an unknown outcome.
-    open: BTreeSet<i64>,
-    /// What was added to row 0, and how much more may have been.
+    /// Rows whose last write has an unknown outcome.
+    in_doubt: BTreeSet<i64>,
+    /// The acknowledged increments of row 0, and those with an unknown outcome.
     added: (i64, i64),
 }
 
-/// How it went for the clients.
+/// Commit counts, errors and latencies of all writers.
 #[derive(Clone, Debug)]
 pub struct Course {
     pub commits: u64,
-    /// 40001.
+    /// Statements that failed with 40001.
     pub conflicts: u64,
-    /// Everything else that a client was told.
+    /// All other errors.
     pub errors: Vec<String>,
-    /// The longest time in which no client was told of a commit.
+    /// The longest interval without an acknowledged commit.
     pub longest_gap: Duration,
     pub longest_statement: Duration,
-    /// That statement.
+    /// The text of the longest statement.
     pub slowest: String,
     last: Instant,
 }
@@ -82,7 +83,7 @@ impl Course {
     }
 }
 
-/// Clients at work.
+/// The running writer tasks.
 pub struct Writers {
     stop: Arc<AtomicBool>,
     course: Arc<Mutex<Course>>,
@@ -94,7 +95,8 @@ fn first_n(id: i64) -> i64 {
     id % 1_000
 }
 
-/// Makes the table: `t (id, n, u, p, note)`, where `id` and `u` are unique and `p` has a parent, without saying so.
+/// Creates and fills `t (id, n, u, p, note)`. `id` and `u` are unique and `p` refers to `parents`,
+/// but no constraint enforces that.
 pub async fn fill(client: &Client, count: i64) -> Model {
     let run = async |sql: &str| {
         client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
@@ -106,7 +108,7 @@ pub async fn fill(client: &Client, count: i64) -> Model {
     run("create index t_by_id on t (id)").await;
     let mut first = 0;
     while first <= count {
-        let last = (first + FILLED - 1).min(count);
+        let last = (first + FILL_BATCH_ROWS - 1).min(count);
         run(&format!(
             "insert into t select i, i % 1000, i * 2, i % {PARENTS}, 'row ' || i \
              from generate_series({first}, {last}) i"
@@ -124,7 +126,7 @@ impl Writers {
         let course = Arc::new(Mutex::new(Course::begun()));
         let mut tasks = Vec::new();
         for number in 0..clients {
-            // Each client takes along what is known of its own rows.
+            // Each client gets the part of the model that covers its own rows.
             let of_client = |id: &i64| *id != 0 && id % clients == number;
             let changed = model.changed.iter().filter(|(id, _)| of_client(id));
             let own = Model {
@@ -139,7 +141,7 @@ impl Writers {
         Writers { stop, course, tasks, model }
     }
 
-    /// Forgets how it went until now.
+    /// Resets the statistics.
     pub async fn reset(&self) {
         *self.course.lock().await = Course::begun();
     }
@@ -150,7 +152,7 @@ impl Writers {
         course
     }
 
-    /// Ends them; what the table must hold, and how it went.
+    /// Stops the writers, and returns the updated model and the statistics.
     pub async fn stop(self) -> (Model, Course) {
         let course = self.course().await;
         self.stop.store(true, Ordering::Relaxed);
@@ -158,7 +160,7 @@ impl Writers {
         for task in self.tasks {
             let own = task.await.expect("a writer does not panic");
             model.changed.extend(own.changed);
-            model.open.extend(own.open);
+            model.in_doubt.extend(own.in_doubt);
             model.added.0 += own.added.0;
             model.added.1 += own.added.1;
         }
@@ -173,7 +175,7 @@ async fn write(
     stop: Arc<AtomicBool>,
     course: Arc<Mutex<Course>>,
 ) -> Model {
-    // What is written does not depend on the seed's choice: every run is judged by its own model.
+    // Any seed works, because each run is checked against its own model.
     let mut random = StdRng::seed_from_u64(number.cast_unsigned());
     let known = model.changed.keys().max().copied().unwrap_or(0).max(model.rows);
     let mut next = (known / clients + 1) * clients + number;
@@ -200,16 +202,16 @@ async fn write(
         let began = Instant::now();
         let result = client.batch_execute(&statement).await;
         course.lock().await.note(&statement, began, &result);
-        let is_open =
+        let is_in_doubt =
             result.as_ref().is_err_and(|error| error.code().is_none() || client.is_closed());
         match (after, &result) {
             (None, Ok(())) => model.added.0 += 1,
-            (None, Err(_)) if is_open => model.added.1 += 1,
+            (None, Err(_)) if is_in_doubt => model.added.1 += 1,
             (Some(after), Ok(())) => drop(model.changed.insert(id, after)),
-            (Some(_), Err(_)) if is_open => drop(model.open.insert(id)),
+            (Some(_), Err(_)) if is_in_doubt => drop(model.in_doubt.insert(id)),
             _ => {}
         }
-        if is_open {
+        if is_in_doubt {
             break;
         }
     }
@@ -224,9 +226,9 @@ impl Model {
         }
     }
 
-    /// Looks up what the clients were not told.
+    /// Resolves writes with an unknown outcome by reading the table.
     pub async fn settle(&mut self, client: &Client) {
-        for id in std::mem::take(&mut self.open) {
+        for id in std::mem::take(&mut self.in_doubt) {
             let found = rows(client, &format!("select n from t where id = {id}")).await;
             let n = found.first().map(|n| n.parse().expect("a number"));
             self.changed.insert(id, n);
@@ -238,7 +240,7 @@ impl Model {
         self.added = (n, 0);
     }
 
-    /// Compares every row, and what each index finds with what the table has.
+    /// Compares every row with the model, and every index with the table. Returns the mismatches.
     pub async fn check(&self, client: &Client) -> Vec<String> {
         let mut wrong = Vec::new();
         let mut expected = i64::try_from(self.changed.values().flatten().count()).expect("few");

@@ -30,7 +30,7 @@ pub struct Deployment {
     folder: TempDir,
     /// Runs the program under test in the folder.
     launcher: PathBuf,
-    /// `nodes` has the address and options of each node by name, and `times` instants that can be restored.
+    /// `nodes` maps each node's name to its address and options; `times` holds named restore times.
     manifest: Value,
 }
 
@@ -43,7 +43,7 @@ impl Deployment {
         Deployment { folder, launcher, manifest: json!({}) }
     }
 
-    /// A copy of these members of a golden archive, or of all.
+    /// Extracts these members of a golden archive, or all if the list is empty.
     pub fn unpack(archive: &str, members: &[&str]) -> Deployment {
         let mut deployment = Deployment::empty();
         let manifest = (!members.is_empty()).then_some(MANIFEST);
@@ -65,7 +65,7 @@ impl Deployment {
         self.manifest["times"][name] = time.into();
     }
 
-    /// For a node that runs in this deployment.
+    /// The options for a node that runs in this deployment.
     pub fn options(&self) -> Options {
         let (folder, program) = (self.folder.path().to_owned(), self.launcher.clone());
         Options { folder: Some(folder), program: Some(program), ..Options::default() }
@@ -79,7 +79,7 @@ impl Deployment {
         serde_json::from_str(&output.stdout).unwrap_or_default()
     }
 
-    /// The same for a subcommand that may fail.
+    /// Like [`Deployment::run`], for a subcommand that may fail.
     pub fn command(&self, server: &Server, arguments: &[&str]) -> command::Finished {
         let mut command = Command::new(&self.launcher);
         command.args(arguments).arg("--data-dir").arg(server.data_directory()).env_clear();
@@ -104,7 +104,7 @@ impl Deployment {
         servers
     }
 
-    /// The same without waiting.
+    /// Like [`Deployment::open`], without waiting.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
         let nodes = self.manifest["nodes"].as_object().expect("there are nodes");
         // Nothing listens at the new address of a node that is not opened.
@@ -129,7 +129,8 @@ impl Deployment {
         servers
     }
 
-    /// For nodes that were spawned together, because none has a quorum alone.
+    /// Waits until all nodes are ready. They must be spawned first, because none has a quorum
+    /// alone.
     pub fn wait_ready(servers: &mut [Server]) {
         for server in servers {
             let is_ready = poll(READY_LIMIT, || match http_get(server.http_address(), "/readyz") {
@@ -152,13 +153,13 @@ impl Deployment {
             name.to_owned()
         };
         let manifest = format!("{:#}\n", self.manifest);
-        std::fs::write(self.path(MANIFEST), manifest).expect("the folder is ours");
+        std::fs::write(self.path(MANIFEST), manifest).expect("the folder is writable");
         let files = [MANIFEST, "archive", "archive.key"].into_iter();
         let files = files.filter(|name| self.path(name).exists());
         let mut members: Vec<_> = files.map(|name| copy(&self.path(name), name)).collect();
         members.extend(servers.iter().map(|(name, server)| copy(&server.data_directory(), name)));
         let mut tar = Command::new("tar");
-        // With the record of its last start, an unpacked directory would be taken for a copy.
+        // With the record of its last start, the node would treat an unpacked directory as a copy.
         tar.args(["--exclude=running.json", "--exclude=last-start.json"]);
         tar.args(["--sparse", "-I", "gzip -9", "-cf"]).arg(file);
         succeed(tar.arg("-C").arg(staging.path()).args(members));

@@ -1,4 +1,5 @@
-//! Advisory locks of a cluster: one session has it, whichever node it is on, until it gives it up or dies.
+//! Advisory locks exclude sessions on all nodes, until the holder unlocks, disconnects or loses its
+//! node.
 
 use std::time::{Duration, Instant};
 
@@ -6,11 +7,12 @@ use tests::connect::{connect, failure, rows, sqlstate};
 use tests::{Options, forming};
 use tokio_postgres::Client;
 
-/// The dead node's lease, the time to find out, and a busy machine. The survivors' own leases are longer.
-const FREE_AGAIN: Duration = Duration::from_secs(50);
+/// Covers the killed node's lease, failure detection and a busy machine. The survivors' leases are
+/// longer.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_dies() {
+async fn advisory_lock_excludes_all_nodes_until_release_or_node_loss() {
     let stable = forming::stall_tolerant(Options::default());
     let short_lease =
         Options::default().with(&["--min-election-timeout", "1min", "--advisory-lock-lease", "5s"]);
@@ -18,7 +20,7 @@ async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_
     let one = connect(&servers[0]).await;
     let two = connect(&servers[1]).await;
     let three = connect(&servers[2]).await;
-    one.batch_execute("create table t (a int)").await.expect("made");
+    one.batch_execute("create table t (a int)").await.expect("created");
     assert_eq!(rows(&one, "select pg_try_advisory_lock(7)").await, ["t"]);
     assert_eq!(rows(&two, "select pg_try_advisory_lock(7)").await, ["f"]);
     assert_eq!(rows(&two, "select pg_try_advisory_lock(8)").await, ["t"]);
@@ -27,12 +29,14 @@ async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_
     assert_eq!(failure(&two, "select pg_advisory_lock(7)").await, "55P03");
     two.batch_execute("reset lock_timeout").await.expect("set");
 
-    // Who waits for a transaction's lock sees what that transaction has written.
+    // A waiter for a transaction-level lock sees the holder's committed writes.
     one.batch_execute("begin; select pg_advisory_xact_lock(9); insert into t values (1)")
         .await
         .expect("free");
     let waits = tokio::spawn(async move {
-        two.batch_execute("begin; select pg_advisory_xact_lock(9)").await.expect("given up");
+        two.batch_execute("begin; select pg_advisory_xact_lock(9)")
+            .await
+            .expect("the lock is released");
         let seen = rows(&two, "select a from t").await;
         two.batch_execute("commit").await.expect("nothing was written");
         (two, seen)
@@ -45,7 +49,7 @@ async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_
     let (two, seen) = waits.await.expect("no panic");
     assert_eq!(seen, ["1"]);
 
-    // A circle over two nodes: one of the two gives up.
+    // A deadlock across two nodes aborts exactly one of the transactions.
     one.batch_execute("begin; select pg_advisory_xact_lock(17)").await.expect("free");
     two.batch_execute("begin; select pg_advisory_xact_lock(18)").await.expect("free");
     let close = async |client: &Client, number: i32| {
@@ -54,15 +58,15 @@ async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_
         client.batch_execute("rollback").await.expect("ended");
         taken.err().map(|error| sqlstate(&error))
     };
-    let circle = tokio::join!(close(&one, 18), close(&two, 17));
+    let deadlock = tokio::join!(close(&one, 18), close(&two, 17));
     assert!(
-        matches!(&circle, (Some(only), None) | (None, Some(only)) if only == "40P01"),
-        "{circle:?}"
+        matches!(&deadlock, (Some(only), None) | (None, Some(only)) if only == "40P01"),
+        "{deadlock:?}"
     );
-    one.batch_execute("select pg_advisory_unlock_all()").await.expect("given up");
-    two.batch_execute("select pg_advisory_unlock_all()").await.expect("given up");
+    one.batch_execute("select pg_advisory_unlock_all()").await.expect("the lock is released");
+    two.batch_execute("select pg_advisory_unlock_all()").await.expect("the lock is released");
 
-    // The death of a session, and of a node.
+    // A disconnect releases a session's locks, and so does the loss of its node.
     assert_eq!(rows(&three, "select pg_try_advisory_lock(1)").await, ["t"]);
     assert_eq!(rows(&two, "select pg_try_advisory_lock(2)").await, ["t"]);
     drop(two);
@@ -70,12 +74,12 @@ async fn a_lock_excludes_sessions_of_all_nodes_until_it_is_given_up_or_its_node_
     servers[2].kill();
     let killed = Instant::now();
     one.batch_execute("select pg_advisory_lock(1)").await.expect("its node is dead");
-    assert!(killed.elapsed() < FREE_AGAIN, "after {:?}", killed.elapsed());
+    assert!(killed.elapsed() < RELEASE_TIMEOUT, "after {:?}", killed.elapsed());
     drop(three);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_is_older_than_the_cluster_is_known_to_those_who_join() {
+async fn advisory_lock_taken_before_a_join_excludes_the_new_nodes() {
     let alone = forming::nodes(1, &Options::default()).remove(0);
     let holder = connect(&alone).await;
     assert_eq!(rows(&holder, "select pg_try_advisory_lock(7)").await, ["t"]);

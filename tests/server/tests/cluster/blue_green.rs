@@ -51,7 +51,7 @@ impl Deployment {
         report
     }
 
-    /// On a busy machine the guardrails for lag and health refuse now and then.
+    /// Retries while a guardrail refuses, as those for lag and health can on a busy machine.
     fn past_guardrails(&self, arguments: &[&str]) -> (Option<i32>, Value) {
         let passed = poll(LIMIT, || {
             Some(self.run(arguments)).filter(|(_, report)| report["outcome"] != "refused")
@@ -88,7 +88,7 @@ async fn write_through(endpoint: &Endpoint, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
+async fn blue_green_rollback_under_load_keeps_writes_made_on_green() {
     let count =
         std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));
     let deployment =
@@ -137,7 +137,7 @@ async fn a_rollback_under_load_keeps_the_writes_that_were_made_on_green() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothing() {
+async fn blue_green_with_tls_keeps_blue_primary_after_a_failed_switch() {
     let deployment = Deployment::start(1, Options::secure());
     let (blue, program) = (&deployment.blue[0], tests::server::program());
     let client = connect(blue).await;
@@ -155,16 +155,16 @@ async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothin
     deployment.expect(&["status"], 0, "green is unhealthy");
     client.batch_execute("insert into t values (2)").await.expect("blue is still the primary");
 
-    let stranger = Server::start(Options::adjudicators(1));
+    let unrelated = Server::start(Options::adjudicators(1));
     let arguments = ["blue-green", "switch", "--green-dir", text(&deployment.green[0].0)];
     deployment.expect(&create, 0, "has caught up");
-    let refused = command::run(&stranger.data_directory(), &arguments);
+    let refused = command::run(&unrelated.data_directory(), &arguments);
     assert!(
         refused.code == Some(1) && refused.stderr.contains("does not replicate"),
         "{refused:?}"
     );
     let refused = command::run(
-        &stranger.data_directory(),
+        &unrelated.data_directory(),
         &[&["blue-green"], &create[..], &arguments[2..]].concat(),
     );
     assert!(refused.code == Some(1) && refused.stderr.contains("is not empty"), "{refused:?}");
@@ -179,7 +179,7 @@ async fn a_secure_green_gets_certificates_and_a_switch_that_fails_changes_nothin
 }
 
 #[test]
-fn green_gets_the_options_of_blue_and_a_difference_refuses_the_switch() {
+fn blue_green_copies_options_and_refuses_to_switch_if_they_differ() {
     let folder = TempDir::new().expect("a directory");
     let (of_blue, of_green) = (folder.path().join("blue.toml"), folder.path().join("green.toml"));
     std::fs::write(&of_blue, "concurrency = \"locking\"\ncache = \"32MiB\"").expect("writable");

@@ -1,11 +1,11 @@
-//! Counters (`WITH (merge = delta)`) under load while nodes are killed: no acknowledged addition is lost, none is applied
-//! twice, and none of a transaction that is not there.
+//! Counters (`WITH (merge = delta)`) under load while nodes are killed: no acknowledged delta is
+//! lost, none is applied twice, and none of an aborted transaction is applied.
 //!
-//! There are two rows. To the first everybody adds with a single statement: it holds every acknowledged addition, and of
-//! those whose outcome is unknown any number. To the second everybody adds in a transaction that also writes a row into a
-//! ledger: whatever was acknowledged or not, it holds exactly the sum of the ledger.
+//! The first row is incremented by single statements: it must include every acknowledged delta, and
+//! may include any of those with an unknown outcome. The second row is incremented by transactions
+//! that also insert a ledger row: it must equal the ledger's sum exactly.
 //!
-//! Checks: D1, I1 for additions.
+//! Checks: D1, I1 for deltas.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, Error};
 
-/// More than the additions of one fsync, so that several are in flight when a node dies.
+/// More writers than one fsync commits, so that several deltas are in flight when a node is killed.
 const WRITERS_PER_NODE: usize = 8;
-/// Answered transactions between two events.
-const PHASE: i64 = 200;
-const PHASE_LIMIT: Duration = Duration::from_secs(30);
+/// How many more commits [`Load::progress`] waits for.
+const PROGRESS_COMMITS: i64 = 200;
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the writers were told.
+/// The outcomes that the writers observed.
 #[derive(Default)]
 struct Tally {
-    /// Additions to the first row.
+    /// Acknowledged increments of the first row.
     added: i64,
     unknown: i64,
-    /// Numbers of the ledger.
-    noted: Vec<i64>,
+    /// Ids of the acknowledged ledger rows.
+    ledger_ids: Vec<i64>,
     strange: Vec<String>,
 }
 
@@ -57,8 +57,8 @@ async fn add(client: &Client) -> Result<(), Error> {
     client.batch_execute(update).await
 }
 
-/// Adds twice in one transaction.
-async fn add_and_note(client: &Client, id: i64) -> Result<(), Error> {
+/// Updates the second row twice and inserts its ledger row, in one transaction.
+async fn add_with_ledger_row(client: &Client, id: i64) -> Result<(), Error> {
     let amount = id % 7 + 1;
     client.batch_execute("begin").await?;
     let update = format!("update counter set n = n + {amount}, m = m + 1 where id = 2");
@@ -73,24 +73,28 @@ async fn write(client: Client, shared: Arc<Shared>) -> Tally {
     let mut tally = Tally::default();
     while !shared.stop.load(Ordering::Relaxed) {
         let id = shared.next.fetch_add(1, Ordering::Relaxed);
-        let is_noted = id % 2 == 0;
-        let outcome = if is_noted { add_and_note(&client, id).await } else { add(&client).await };
+        let has_ledger_row = id % 2 == 0;
+        let outcome = if has_ledger_row {
+            add_with_ledger_row(&client, id).await
+        } else {
+            add(&client).await
+        };
         match outcome {
             Ok(()) => {
                 shared.answered.fetch_add(1, Ordering::Relaxed);
-                if is_noted {
-                    tally.noted.push(id);
+                if has_ledger_row {
+                    tally.ledger_ids.push(id);
                 } else {
                     tally.added += 1;
                 }
             }
             Err(error) => {
                 let code = error.code().map(|code| code.code());
-                let is_open = code == Some("08007") || code.is_none();
-                tally.unknown += i64::from(is_open && !is_noted);
-                // Without a leader a statement is refused before it does anything, and the next leader refuses what
-                // began before it led. Both are certain to have had no effect.
-                if !is_open && !["57P03", "40001"].contains(&code.unwrap_or_default()) {
+                let is_in_doubt = code == Some("08007") || code.is_none();
+                tally.unknown += i64::from(is_in_doubt && !has_ledger_row);
+                // 57P03: the shard had no leader. 40001: the transaction began before the new
+                // leader's election. In both cases the transaction had no effect.
+                if !is_in_doubt && !["57P03", "40001"].contains(&code.unwrap_or_default()) {
                     tally.strange.push(format!("{}: {error:?}", sqlstate(&error)));
                 }
                 if client.batch_execute("rollback").await.is_err() {
@@ -102,7 +106,7 @@ async fn write(client: Client, shared: Arc<Shared>) -> Tally {
     tally
 }
 
-/// Writers on all nodes that are given.
+/// Background writers on the given nodes.
 struct Load {
     shared: Arc<Shared>,
     writers: Vec<tokio::task::JoinHandle<Tally>>,
@@ -121,16 +125,16 @@ impl Load {
         Load { shared, writers }
     }
 
-    /// Waits for so many more answers.
+    /// Waits for `PROGRESS_COMMITS` more commits.
     async fn progress(&self, what: &str) {
-        let wanted = self.shared.answered.load(Ordering::Relaxed) + PHASE;
-        let done = poll_async(PHASE_LIMIT, || async {
+        let wanted = self.shared.answered.load(Ordering::Relaxed) + PROGRESS_COMMITS;
+        let done = poll_async(PROGRESS_TIMEOUT, || async {
             (self.shared.answered.load(Ordering::Relaxed) >= wanted).then_some(())
         });
         assert!(done.await.is_some(), "no additions {what}");
     }
 
-    /// Waits until all have ended, which they do by themselves if their node is dead. Returns the next number.
+    /// Stops the writers, adds their outcomes to `total`, and returns the next unused ledger id.
     async fn end(self, total: &mut Tally) -> i64 {
         self.shared.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
@@ -138,7 +142,7 @@ impl Load {
             assert!(tally.strange.is_empty(), "{:?}", tally.strange);
             total.added += tally.added;
             total.unknown += tally.unknown;
-            total.noted.extend(tally.noted);
+            total.ledger_ids.extend(tally.ledger_ids);
         }
         self.shared.next.load(Ordering::Relaxed)
     }
@@ -162,12 +166,12 @@ async fn check(server: &Server, total: &Tally, when: &str) {
     let sum: i64 = ledger.iter().map(|row| row[1]).sum();
     assert_eq!(second, [sum, 0], "{when}: the second row and its ledger");
     let present: HashSet<i64> = ledger.iter().map(|row| row[0]).collect();
-    let lost: Vec<&i64> = total.noted.iter().filter(|id| !present.contains(id)).collect();
+    let lost: Vec<&i64> = total.ledger_ids.iter().filter(|id| !present.contains(id)).collect();
     assert!(lost.is_empty(), "{when}: acknowledged and lost: {lost:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_counter_is_exact_after_each_of_several_kills() {
+async fn counter_is_exact_after_repeated_crashes() {
     for adjudicators in [1, 4] {
         let mut server = Server::start(Options::adjudicators(adjudicators));
         create(&server).await;
@@ -184,7 +188,7 @@ async fn a_counter_is_exact_after_each_of_several_kills() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_counter_is_exact_on_every_node_when_its_leader_dies() {
+async fn counter_is_exact_on_all_nodes_after_a_leader_crash() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     create(&servers[0]).await;
     let mut total = Tally::default();
@@ -192,10 +196,10 @@ async fn a_counter_is_exact_on_every_node_when_its_leader_dies() {
     let load = Load::start(&servers.iter().collect::<Vec<_>>(), 1).await;
     load.progress("on three nodes").await;
     servers[0].kill();
-    load.progress("after the death of the leader").await;
+    load.progress("after the leader was killed").await;
     load.end(&mut total).await;
     for server in &servers[1..] {
-        check(server, &total, "after the death of the leader").await;
+        check(server, &total, "after the leader was killed").await;
     }
     servers[0].restart();
     for server in &servers {

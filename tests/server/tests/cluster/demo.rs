@@ -1,4 +1,4 @@
-//! `quorate demo`: three regions that serve, fail, and are gone at the end.
+//! `quorate demo`: its cluster, its fault commands, its shell and its cleanup.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Output, Stdio};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tests::server::program;
 
-/// The longest that one answer may take, with a failover in it.
+/// The timeout for one line of output, which allows for a failover.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 struct Demo {
@@ -35,7 +35,7 @@ impl Demo {
         Demo { process, input, lines }
     }
 
-    /// The lines up to the first that contains this.
+    /// Reads output up to and including the first line that contains `wanted`.
     fn until(&self, wanted: &str) -> Vec<String> {
         let mut read = Vec::new();
         loop {
@@ -52,27 +52,27 @@ impl Demo {
         }
     }
 
-    fn say(&mut self, line: &str) {
+    fn send_line(&mut self, line: &str) {
         writeln!(self.input, "{line}").expect("the demo reads");
     }
 
-    /// Says a line and waits for the answer.
+    /// Sends a line of input, and reads output until a line contains `wanted`.
     fn ask(&mut self, line: &str, wanted: &str) -> Vec<String> {
-        self.say(line);
+        self.send_line(line);
         self.until(wanted)
     }
 }
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        // After the end there is nothing to kill.
+        // These fail only if the demo has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
 /// The line of node 1 in the table of nodes.
-fn first(lines: &[String]) -> &str {
+fn first_node_line(lines: &[String]) -> &str {
     lines.iter().map(String::as_str).find(|line| line.contains("   1  eu-west")).unwrap_or("")
 }
 
@@ -88,14 +88,14 @@ fn urls(lines: &[String]) -> Vec<String> {
     lines.iter().filter(|line| line.contains("psql 'postgresql://")).filter_map(url).collect()
 }
 
-/// The processes that the table of nodes shows.
+/// The process ids in the output of `\demo ls`.
 fn processes(lines: &[String]) -> Vec<String> {
     let nodes = lines.iter().filter(|line| line.contains(" ms") || line.contains("cut"));
     nodes.filter_map(|line| line.split_whitespace().nth(2).map(str::to_owned)).collect()
 }
 
 #[test]
-fn three_regions_serve_and_survive_and_end_with_the_demo() {
+fn demo_survives_a_kill_and_a_partition_and_cleans_up() {
     let mut demo = Demo::start(&["--latency", "4ms"]);
     let begun = demo.until("logs and data in");
     assert!(begun[0].starts_with("3 nodes ready in "), "{begun:#?}");
@@ -120,8 +120,8 @@ fn three_regions_serve_and_survive_and_end_with_the_demo() {
     let list = demo.ask("\\demo ls", "ap-south");
     let before = processes(&list);
     assert_eq!(before.len(), 3, "{list:#?}");
-    assert!(first(&list).contains("2: 4 ms"), "{list:#?}");
-    // One that dies is not missed; it comes back with all rows.
+    assert!(first_node_line(&list).contains("2: 4 ms"), "{list:#?}");
+    // The cluster commits without node 3, which catches up after its restart.
     demo.ask("\\demo kill 3", "node 3 killed");
     assert!(!sql(&urls[2], "select 1").status.success());
     demo.ask(
@@ -135,7 +135,7 @@ fn three_regions_serve_and_survive_and_end_with_the_demo() {
     demo.ask("\\demo partition ap-south eu-west", "partitioned");
     demo.ask("\\demo partition 3 2", "partitioned");
     let cut = demo.ask("\\demo ls", "ap-south");
-    assert!(first(&cut).contains("2: 4 ms, 3: cut"), "{cut:#?}");
+    assert!(first_node_line(&cut).contains("2: 4 ms, 3: cut"), "{cut:#?}");
     demo.ask(
         "insert into transfers (source, target, amount) values (5, 9, 1) returning 'alone' as w;",
         "alone",
@@ -145,9 +145,9 @@ fn three_regions_serve_and_survive_and_end_with_the_demo() {
     assert!(is_back.is_some(), "node 3 does not catch up");
     demo.ask("\\demo latency eu-west us-east 10ms", "10 ms between");
     let after = demo.ask("\\demo ls", "ap-south");
-    assert!(first(&after).contains("2: 10 ms, 3: 4 ms"), "{after:#?}");
+    assert!(first_node_line(&after).contains("2: 10 ms, 3: 4 ms"), "{after:#?}");
     let now = processes(&after);
-    demo.say("\\q");
+    demo.send_line("\\q");
     let code = demo.process.wait().expect("it ends");
     assert!(code.success(), "{code}");
     for process in now {
@@ -158,25 +158,25 @@ fn three_regions_serve_and_survive_and_end_with_the_demo() {
 }
 
 #[test]
-fn nodes_end_with_a_demo_that_is_killed() {
+fn demo_nodes_exit_when_the_demo_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("demo");
     let arguments = ["--regions", "1", "--empty", "--data-dir", data.to_str().expect("a name")];
     let mut demo = Demo::start(&arguments);
     demo.until("logs and data in");
     let list = demo.ask("\\demo ls", "eu-west");
-    let row = first(&list);
+    let row = first_node_line(&list);
     let process = row.split_whitespace().nth(2).expect("a process").to_owned();
     demo.process.kill().expect("it runs");
     let ended = tests::wait::poll(ANSWER_LIMIT, || {
         (!std::path::Path::new(&format!("/proc/{process}")).exists()).then_some(())
     });
     assert!(ended.is_some(), "node {process} runs on without its demo");
-    assert!(data.join("node-1").is_dir(), "what was asked for is kept");
+    assert!(data.join("node-1").is_dir(), "an explicit --data-dir is kept");
 }
 
 #[test]
-fn commands_run_and_mistakes_are_told() {
+fn demo_runs_commands_and_reports_usage_errors() {
     let demo = |arguments: &[&str]| {
         let mut command = Command::new(program());
         command.arg("demo").args(arguments).stdin(Stdio::null());
@@ -184,24 +184,28 @@ fn commands_run_and_mistakes_are_told() {
     };
     let one =
         demo(&["--regions", "1", "--empty", "-e", "select 6 * 7 as answer", "-e", "\\demo kill 5"]);
-    let (told, failed) =
+    let (printed, failed) =
         (String::from_utf8_lossy(&one.stdout), String::from_utf8_lossy(&one.stderr));
-    assert!(told.contains("1 nodes ready in") || told.contains("1 node ready in"), "{told}");
-    assert!(told.contains("42"), "{told}");
+    assert!(
+        printed.contains("1 nodes ready in") || printed.contains("1 node ready in"),
+        "{printed}"
+    );
+    assert!(printed.contains("42"), "{printed}");
     assert!(failed.contains("there is no node 5"), "{failed}");
     assert_eq!(one.status.code(), Some(1));
     let two = demo(&["--regions", "2"]);
     assert_eq!(two.status.code(), Some(2));
-    let told = String::from_utf8_lossy(&two.stderr).into_owned();
-    assert!(told.contains("cannot run 2 nodes"), "{told}");
+    let printed = String::from_utf8_lossy(&two.stderr).into_owned();
+    assert!(printed.contains("cannot run 2 nodes"), "{printed}");
     let there = demo(&["--data-dir", "/tmp"]);
     assert_eq!(there.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&there.stderr).contains("already exists"));
 }
 
-/// The founder has tuned its heartbeats before there was anybody to be far from.
+/// The first node chose its heartbeat interval while it was alone, before it could measure any
+/// latency.
 #[test]
-fn a_cluster_commits_after_a_rest_although_answers_take_longer_than_its_heartbeats() {
+fn demo_commits_after_idling_when_latency_exceeds_the_heartbeat_interval() {
     let mut command = Command::new(program());
     command.args(["demo", "--empty", "--latency", "140ms", "-e", "select pg_sleep(1)"]);
     command.args(["-e", "create table t (id int primary key)"]).stdin(Stdio::null());
@@ -220,22 +224,25 @@ fn script(regions: &str, lines: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn the_shell_moves_off_a_killed_node() {
+fn demo_shell_reconnects_after_its_node_is_killed() {
     let place = "select 'place ' || node_id from sys.nodes where state = 'ready'";
-    let (code, told) = script("3", &["\\demo kill 1", place]);
-    assert!(told.contains("place 2") || told.contains("place 3"), "{told}");
-    assert_eq!(code, Some(0), "{told}");
+    let (code, printed) = script("3", &["\\demo kill 1", place]);
+    assert!(printed.contains("place 2") || printed.contains("place 3"), "{printed}");
+    assert_eq!(code, Some(0), "{printed}");
 }
 
 #[test]
-fn a_shell_that_moves_does_not_continue_its_transaction() {
-    let (code, told) = script("1", &["begin", "\\demo restart 1", "select 'out' || 'side'"]);
-    assert!(told.contains("The open transaction ended") && !told.contains("outside"), "{told}");
-    assert_eq!(code, Some(1), "{told}");
+fn demo_shell_does_not_continue_a_transaction_after_reconnecting() {
+    let (code, printed) = script("1", &["begin", "\\demo restart 1", "select 'out' || 'side'"]);
+    assert!(
+        printed.contains("The open transaction ended") && !printed.contains("outside"),
+        "{printed}"
+    );
+    assert_eq!(code, Some(1), "{printed}");
 }
 
 #[test]
-fn the_shell_follows_a_switchover_and_a_failover() {
+fn demo_shell_follows_switchover_and_failover() {
     let mut demo =
         Demo::start(&["--regions", "1", "--standbys", "1", "--latency", "4ms", "--empty"]);
     let urls = urls(&demo.until("logs and data in"));
@@ -251,6 +258,6 @@ fn the_shell_follows_a_switchover_and_a_failover() {
     demo.ask("\\demo kill 2", "node 2 killed");
     demo.ask("\\demo failover", "node 1 (eu-west) now accepts writes");
     demo.ask("insert into t select count(*) || ' rows' from t returning n;", "2 rows");
-    demo.say("\\q");
+    demo.send_line("\\q");
     assert!(demo.process.wait().expect("it ends").success());
 }

@@ -1,4 +1,4 @@
-//! `sys.events`: what is recorded, who sees it, and where it goes.
+//! `sys.events`: recording, visibility by role, and replication to other nodes and standbys.
 
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::global::{self, LIMIT, try_rows};
@@ -19,7 +19,7 @@ async fn wait_for_event(server: &Server, condition: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_ddl_is_recorded_without_secrets_and_survives_a_crash() {
+async fn ddl_events_omit_secrets_and_survive_a_crash() {
     let mut server = Server::start(Options::default());
     let (admin, other) = (connect(&server).await, connect(&server).await);
     for statement in [
@@ -71,7 +71,7 @@ async fn committed_ddl_is_recorded_without_secrets_and_survives_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_leader_is_recorded_once_and_all_nodes_show_the_same() {
+async fn leader_failure_events_are_identical_on_all_nodes() {
     let mut nodes = forming::nodes(3, &Options::adjudicators(1));
     wait_for_event(&nodes[0], "kind = 'join' and node_id = 3").await;
     let leader = poll_async(LIMIT, || async {
@@ -100,7 +100,7 @@ async fn a_dead_leader_is_recorded_once_and_all_nodes_show_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_has_the_ddl_of_its_primary_and_cluster_events_of_its_own() {
+async fn standby_replicates_ddl_events_and_records_its_own_cluster_events() {
     let primary = Server::start(Options::adjudicators(1));
     rows(&connect(&primary).await, "create table seeded (a int)").await;
     wait_for_event(&primary, "kind = 'join'").await;

@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Config, NoTls};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const CLIENTS: u64 = 3;
-/// Far enough apart to be in different shards.
+/// The ids are far enough apart to be in different shards.
 const SETUP: &str = "create table t (id int primary key, n int, log text default '');
     insert into t select i * 5000, 0 from generate_series(0, 7) i";
 
@@ -35,7 +35,7 @@ fn change(nodes: &[Server], index: usize, action: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_and_their_queues_outlast_a_drain_and_the_exit_of_the_old_leader() {
+async fn lock_queues_survive_a_drain_and_the_old_leaders_exit() {
     let mut nodes = cluster();
     let (holder, observer) = (connect(&nodes[1]).await, connect(&nodes[2]).await);
     run(&holder, SETUP).await;
@@ -65,9 +65,9 @@ async fn locks_and_their_queues_outlast_a_drain_and_the_exit_of_the_old_leader()
     assert_eq!(failure(&observer, "begin; lock locked nowait").await, "55P03");
     run(&observer, "rollback").await;
     run(&holder, "commit").await;
-    // Sooner than the lease would free the locks.
+    // The timeout is shorter than the lock lease, so only an explicit release can pass.
     let waited = tokio::time::timeout(LIMIT / 2, futures::future::try_join_all(waiters)).await;
-    waited.expect("the release follows the locks").expect("no waiter fails");
+    waited.expect("the release reaches the new leader").expect("no waiter fails");
     run(&optimistic, "commit").await;
     assert_eq!(rows(&observer, "select log from t where id = 0").await, ["habc"]);
     let adopted = |node: &Server| metric(node, "quorate_adjudicator_handovers_total");
@@ -76,7 +76,7 @@ async fn locks_and_their_queues_outlast_a_drain_and_the_exit_of_the_old_leader()
 
 /// A node connects to the leader's lock table when a session first needs it, and that connection must outlast the sessions.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_obtains_locks_after_it_was_drained() {
+async fn follower_acquires_locks_after_drain_and_undrain() {
     let nodes = cluster();
     run(&connect(&nodes[0]).await, SETUP).await;
     let update = "begin; update t set n = n + 1; commit";
@@ -106,7 +106,7 @@ async fn transact(config: Config, stop: Arc<AtomicBool>, committed: Arc<AtomicU6
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clients_of_an_endpoint_see_no_error_while_each_node_is_drained_and_restarted() {
+async fn endpoint_clients_see_no_errors_during_drains_and_a_restart() {
     let mut nodes = cluster();
     run(&connect(&nodes[0]).await, SETUP).await;
     let endpoint = Endpoint::start(&nodes[0]);
@@ -152,7 +152,7 @@ async fn assert_locks_outlast(holder: &Client, observer: &Client, transfer: impl
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_passes_over_a_frozen_voter() {
+async fn drain_skips_a_frozen_voter_and_keeps_locks() {
     let nodes = cluster();
     let (holder, observer) = (connect(&nodes[2]).await, connect(&nodes[2]).await);
     run(&holder, SETUP).await;
@@ -165,7 +165,7 @@ async fn a_drain_passes_over_a_frozen_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_outlast_the_stop_and_the_return_of_the_preferred_leader() {
+async fn locks_survive_a_restart_of_the_preferred_leader() {
     let options = Options::adjudicators(2).with(&["--concurrency", "locking"]);
     let options = forming::stall_tolerant(options);
     let preferred = options.clone().with(&["--locality", "region=preferred,zone=a"]);

@@ -7,7 +7,7 @@ mod counters;
 mod demo;
 mod events;
 mod handover;
-mod homes;
+mod home_regions;
 mod membership;
 mod readers;
 mod recovery;

@@ -1,4 +1,4 @@
-//! The place where clients connect that only read.
+//! The read-only listener (`--reader-addr`) and node tags.
 
 use tests::connect::{connect, failure, rows};
 use tests::server::wait_for_increase;
@@ -13,11 +13,14 @@ async fn open(config: &Config) -> Client {
 }
 
 #[tokio::test]
-async fn who_comes_in_for_reading_cannot_write_and_drivers_know() {
+async fn reader_address_rejects_writes_and_read_write_drivers_skip_it() {
     let options = Options::default().with(&["--reader-addr", "127.0.0.1:0", "--qp-max-age", "1s"]);
     let server = Server::start(options);
     let writer = connect(&server).await;
-    writer.batch_execute("create table t (a int); insert into t values (1)").await.expect("made");
+    writer
+        .batch_execute("create table t (a int); insert into t values (1)")
+        .await
+        .expect("created");
     let status = forming::status(&server);
     let address = status["reader_addr"].as_str().expect("it is in the status").to_owned();
     let (host, port) = address.rsplit_once(':').expect("an address");
@@ -38,7 +41,8 @@ async fn who_comes_in_for_reading_cannot_write_and_drivers_know() {
         ] {
             assert_eq!(failure(&reader, sql).await, code, "{sql}");
         }
-        // Of three moves of the two sessions, at least one is the reader's.
+        // The two sessions move between query processors three times, so the reader moves at least
+        // once.
         wait_for_increase(&server, "quorate_session_moves_total", 3);
     }
     assert_eq!(rows(&writer, "select a, pg_is_in_recovery() from t").await, ["1|f"]);
@@ -46,11 +50,14 @@ async fn who_comes_in_for_reading_cannot_write_and_drivers_know() {
     config.host(own.ip().to_string()).port(own.port());
     config.target_session_attrs(TargetSessionAttrs::ReadWrite);
     let found = open(&config).await;
-    found.batch_execute("insert into t values (2)").await.expect("the driver took the other place");
+    found
+        .batch_execute("insert into t values (2)")
+        .await
+        .expect("the driver chose the writer address");
 }
 
 #[tokio::test]
-async fn nodes_are_found_by_their_tags() {
+async fn url_command_selects_nodes_by_tag() {
     let server = Server::start(Options::default().with(&["--tags", "batch,night"]));
     let client = connect(&server).await;
     assert_eq!(rows(&client, "select tags from sys.nodes").await, ["{batch,night}"]);

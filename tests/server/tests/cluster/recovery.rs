@@ -18,7 +18,7 @@ fn recover(server: &Server, lost: &str, more: &[&str]) -> Finished {
     run(&server.data_directory(), &[&["cluster", "recover", "--lost", lost], more].concat())
 }
 
-/// Waits until the survivors have noticed the loss.
+/// Returns the plan of a dry run, once the survivors have detected the loss.
 fn plan(server: &Server, lost: &str) -> Value {
     let planned = || recover(server, lost, &["--dry-run", "--json"]);
     let plan = poll(LIMIT, || serde_json::from_str(&planned().stdout).ok());
@@ -33,7 +33,7 @@ async fn create_table(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn one_of_three_voters_continues_after_confirmation_and_the_others_cannot_return() {
+async fn recover_from_one_voter_needs_confirmation_and_excludes_lost_nodes() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     create_table(&servers[2]).await;
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
@@ -61,11 +61,11 @@ async fn one_of_three_voters_continues_after_confirmation_and_the_others_cannot_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn learners_continue_with_a_consistent_snapshot_after_the_voter_is_lost_under_load() {
+async fn recover_from_learners_yields_a_consistent_snapshot() {
     let mut first = Server::start(Options::adjudicators(2));
     let reader = Options::default().with(&["--role", "reader"]);
     let survivors = forming::join(&first, vec![Options::default(), reader]);
-    bank::create(&survivors[0]).await.expect("the bank is made");
+    bank::create(&survivors[0]).await.expect("the bank tables are created");
     let next = Arc::new(AtomicU64::new(1));
     let load = Load::start(&[&survivors[0]], &next).await;
     load.progress("before the loss", &[&first]).await;
@@ -86,7 +86,7 @@ async fn learners_continue_with_a_consistent_snapshot_after_the_voter_is_lost_un
 }
 
 #[test]
-fn a_lost_minority_is_decommissioned_without_confirmation() {
+fn recover_decommissions_a_lost_minority_without_confirmation() {
     let mut servers = forming::nodes(3, &Options::adjudicators(1));
     servers[2].kill();
     plan(&servers[0], "3");
@@ -98,7 +98,7 @@ fn a_lost_minority_is_decommissioned_without_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_restarts_in_place_after_its_binary_was_replaced() {
+async fn recover_restarts_a_survivor_whose_binary_was_removed() {
     // A hard link needs the same file system.
     let binary = program().canonicalize().expect("the program exists");
     let folder = tempfile::tempdir_in(binary.parent().expect("a folder")).expect("created");

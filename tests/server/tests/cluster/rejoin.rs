@@ -1,4 +1,5 @@
-//! Nodes with wiped or corrupt disks get back in without commands, unless the cluster depends on their files.
+//! Nodes with wiped or corrupt disks rejoin automatically, unless the cluster depends on their
+//! files.
 //!
 //! Checks: D1
 
@@ -48,7 +49,7 @@ fn corrupt_log(server: &Server) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_three_nodes_are_wiped_in_turn() {
+async fn all_three_nodes_rejoin_after_being_wiped_in_turn() {
     let mut servers = three_with_a_row().await;
     let list: Vec<String> = servers.iter().map(|one| one.node_address().to_string()).collect();
     for (server, ids) in servers.iter_mut().zip([[2, 3, 4], [3, 4, 5], [4, 5, 6]]) {
@@ -60,7 +61,7 @@ async fn all_three_nodes_are_wiped_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_node_without_join_returns_after_a_wipe_and_after_a_corrupt_log() {
+async fn first_node_rejoins_without_join_option_after_wipe_or_corruption() {
     let mut servers = three_with_a_row().await;
     let first = &mut servers[0];
     wipe(first);
@@ -75,7 +76,7 @@ async fn a_first_node_without_join_returns_after_a_wipe_and_after_a_corrupt_log(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_at_the_address_of_a_member_keeps_what_a_client_has_written() {
+async fn new_cluster_at_a_members_address_keeps_client_writes() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[1].signal(Signal::STOP);
@@ -91,11 +92,12 @@ async fn a_new_cluster_at_the_address_of_a_member_keeps_what_a_client_has_writte
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_serving_member_stays_when_its_join_address_turns_into_another_cluster() {
+async fn member_keeps_serving_when_its_join_address_has_another_cluster() {
     let mut servers = three_with_a_row().await;
     servers[..2].iter_mut().for_each(Server::kill);
     servers[1].restart();
-    // Only a directory that its first start has created can be claimed.
+    // A cluster can reclaim only a directory that `quorate start` created, not one from `quorate
+    // init`.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
     let initialized =
         run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);
@@ -107,7 +109,7 @@ async fn a_serving_member_stays_when_its_join_address_turns_into_another_cluster
 }
 
 #[test]
-fn the_only_voter_keeps_its_corrupt_log_and_exits_with_8() {
+fn sole_voter_keeps_its_corrupt_log_and_exits_with_8() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[0].kill();

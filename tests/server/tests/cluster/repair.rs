@@ -1,4 +1,4 @@
-//! A cluster repairs itself without commands: the votes of dead nodes move, and dead ephemeral nodes are removed.
+//! Automatic repair: dead voters are replaced, and dead ephemeral nodes are removed.
 //!
 //! Checks: D1, A1
 
@@ -48,11 +48,11 @@ async fn write(server: &Server, statement: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_nodes_survive_the_loss_of_three_one_by_one() {
+async fn repair_lets_five_nodes_survive_three_successive_losses() {
     let mut servers = forming::nodes(5, &Options { adjudicators: Some(2), ..options() });
     write(&servers[4], "create table if not exists t (id int primary key)").await;
     for lost in 0..3 {
-        // A frozen process refuses no connections.
+        // Unlike a killed process, a frozen one leaves connections hanging.
         match lost {
             1 => servers[lost].signal(Signal::STOP),
             _ => servers[lost].kill(),
@@ -62,7 +62,7 @@ async fn five_nodes_survive_the_loss_of_three_one_by_one() {
             wait_for_repair(&servers[4], &[1, 2][..=lost]);
         }
     }
-    assert_eq!(forming::voters(&servers[4]), [3, 4, 5], "no node is left to take the vote of 3");
+    assert_eq!(forming::voters(&servers[4]), [3, 4, 5], "no spare node can replace voter 3");
     wait_for_members(&servers[4], &[1, 2, 3, 4, 5]);
     servers[1].signal(Signal::CONT);
     wait_for_repair(&servers[4], &[1, 3]);
@@ -72,7 +72,7 @@ async fn five_nodes_survive_the_loss_of_three_one_by_one() {
 }
 
 #[test]
-fn a_dead_reader_is_removed_only_if_it_is_ephemeral_and_then_joins_as_a_new_node() {
+fn repair_removes_a_dead_reader_only_if_it_is_ephemeral() {
     let first = Server::start(Options { adjudicators: Some(1), ..options() });
     let reader = options().with(&["--role=reader", "--join", &first.node_address().to_string()]);
     let mut permanent = Server::start(reader.clone());

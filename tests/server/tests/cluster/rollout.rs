@@ -33,7 +33,7 @@ impl Cluster {
         }
     }
 
-    /// As a TOML array.
+    /// The nodes' data directories, as a value that prints as a TOML array.
     fn directories(&self) -> Value {
         json!(self.nodes.iter().map(Server::data_directory).collect::<Vec<_>>())
     }
@@ -78,7 +78,7 @@ impl Policy {
         report
     }
 
-    /// Kills the command once it has printed this progress.
+    /// Runs the rollout, and kills it once a line of its stderr contains `progress`.
     fn kill_at(&self, binary: &Path, progress: &str) {
         let mut child = self.command(binary).stderr(Stdio::piped()).spawn().expect("starts");
         let lines =
@@ -122,7 +122,7 @@ fn managed_nodes(cluster: &Cluster, folder: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_rings_are_upgraded_under_load_and_a_broken_binary_never_leaves_the_first() {
+async fn rollout_upgrades_three_rings_under_load_and_rolls_back_a_broken_binary() {
     let folder = TempDir::new().expect("a directory");
     let count =
         std::env::var("TESTS_ROLLOUT_NODES").map_or(1, |text| text.parse().expect("a number"));
@@ -183,7 +183,7 @@ async fn three_rings_are_upgraded_under_load_and_a_broken_binary_never_leaves_th
 }
 
 #[test]
-fn a_secure_node_is_held_until_the_policy_finalizes_it() {
+fn rollout_holds_the_cluster_version_until_the_policy_finalizes() {
     let folder = TempDir::new().expect("a directory");
     let mut node = Server::start(Options { adjudicators: Some(1), ..Options::secure() });
     node.kill();
@@ -223,7 +223,7 @@ fn a_secure_node_is_held_until_the_policy_finalizes_it() {
 }
 
 #[test]
-fn a_wrong_policy_cluster_or_binary_is_refused_before_anything_changes() {
+fn rollout_refuses_a_bad_policy_cluster_or_binary_before_any_change() {
     let folder = TempDir::new().expect("a directory");
     let start = |options| Server::start(Options::adjudicators(1).with(options));
     let cluster = Cluster::of(vec![start(&["--tags", "qa"]), start(&[])]);

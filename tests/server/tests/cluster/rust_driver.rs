@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_postgres::IsolationLevel;
 
-/// A node that the machine stalls must not count as silent.
+/// Raises the silence timeout, so that a stall of a busy machine does not count as a node failure.
 fn config(address: SocketAddr) -> Config {
     let mut config = default_config(address);
     config.silence_timeout = config.timeout;
@@ -47,7 +47,7 @@ async fn count(pool: &Pool) -> i64 {
     pool.read(|tx| async move { Ok(tx.query_one(query, &[]).await?.get(0)) }).await.expect("read")
 }
 
-/// What happens to the next COMMIT.
+/// The fault that the proxy injects into the next COMMIT.
 #[derive(Clone, Copy, PartialEq)]
 enum Cut {
     None,
@@ -63,13 +63,13 @@ async fn relay(target: SocketAddr) -> (SocketAddr, watch::Sender<Cut>) {
     let shared = cut.clone();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(carry(client, target, shared.clone()));
+            tokio::spawn(proxy_connection(client, target, shared.clone()));
         }
     });
     (address, cut)
 }
 
-async fn carry(
+async fn proxy_connection(
     mut client: TcpStream,
     target: SocketAddr,
     next: watch::Sender<Cut>,
@@ -103,7 +103,7 @@ async fn carry(
 }
 
 #[tokio::test]
-async fn a_lost_commit_is_applied_once_or_reported_as_unknown() {
+async fn lost_commit_is_applied_once_or_reported_as_unknown() {
     let server = server_with_table().await;
     let (address, cut) = relay(server.sql_address()).await;
     let mut config = config(address);
@@ -126,7 +126,7 @@ async fn a_lost_commit_is_applied_once_or_reported_as_unknown() {
 }
 
 #[tokio::test]
-async fn a_failed_or_dropped_body_commits_nothing() {
+async fn failed_or_dropped_transaction_body_commits_nothing() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
     (config.max_size, config.timeout) = (1, Duration::from_secs(3));
@@ -166,7 +166,7 @@ async fn a_failed_or_dropped_body_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_transaction_left_open_on_a_plain_connection_is_rolled_back() {
+async fn pool_rolls_back_a_transaction_left_open_on_a_connection() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
     (config.discovery, config.max_size) = (false, 1);
@@ -182,7 +182,7 @@ async fn a_transaction_left_open_on_a_plain_connection_is_rolled_back() {
 }
 
 #[tokio::test]
-async fn a_conflict_is_retried_at_the_chosen_isolation_level() {
+async fn conflict_is_retried_at_the_configured_isolation_level() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
     config.isolation = Some(IsolationLevel::Serializable);
@@ -199,7 +199,7 @@ async fn a_conflict_is_retried_at_the_chosen_isolation_level() {
 }
 
 #[tokio::test]
-async fn a_slow_statement_finishes_and_a_silent_node_is_left() {
+async fn silence_timeout_closes_a_frozen_node_but_not_a_slow_statement() {
     let server = server_with_table().await;
     let pool = Pool::connect(default_config(server.sql_address())).await.unwrap();
     let connection = pool.writer().await.unwrap();
@@ -217,7 +217,7 @@ async fn a_slow_statement_finishes_and_a_silent_node_is_left() {
 }
 
 #[tokio::test]
-async fn the_reader_address_is_discovered_over_tls() {
+async fn reader_address_is_discovered_over_tls() {
     let reader = free_address().to_string();
     let server = Server::start(Options::secure().with(&["--reader-addr", &reader]));
     let other = Server::start(Options::secure());

@@ -1,4 +1,5 @@
-//! Three nodes on loopback: forming, transactions through all of them, the death of leaders, restarts, catching up.
+//! Three nodes on loopback: cluster formation, transactions on every node, leader crashes, restarts
+//! and catch-up.
 //!
 //! Checks: D1, D2, L1, F1, A1
 
@@ -14,10 +15,10 @@ use tests::wait::{poll, poll_async};
 use tests::{Options, Server};
 
 /// How long a cluster may take to form.
-const FORMED: Duration = Duration::from_secs(30);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const PHASE_LIMIT: Duration = Duration::from_secs(30);
 
-fn three() -> Vec<Server> {
+fn three_nodes() -> Vec<Server> {
     forming::nodes(3, &Options::adjudicators(4))
 }
 
@@ -27,27 +28,27 @@ async fn check(server: &Server, acknowledged: &[i64], when: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn three_nodes_take_transfers_and_lose_none_when_leaders_are_killed() {
-    let mut servers = three();
-    bank::create(&servers[0]).await.expect("the bank is made");
+async fn acknowledged_transfers_survive_two_leader_crashes() {
+    let mut servers = three_nodes();
+    bank::create(&servers[0]).await.expect("the bank tables are created");
     let next = Arc::new(AtomicU64::new(1));
     let mut acknowledged = Vec::new();
 
-    // All journals are led by the founder; its death stops all of them.
+    // The first node leads all journals, so killing it interrupts all of them.
     let all: Vec<&Server> = servers.iter().collect();
     let load = Load::start(&all, &next).await;
     load.progress("on three nodes", &all).await;
     servers[0].kill();
     let rest: Vec<&Server> = servers[1..].iter().collect();
-    load.progress("after the death of the leader", &rest).await;
+    load.progress("after the leader was killed", &rest).await;
     load.end(&mut acknowledged).await;
     for server in &servers[1..] {
-        check(server, &acknowledged, "after the death of the leader").await;
+        check(server, &acknowledged, "after the leader was killed").await;
     }
 
-    // It comes back, catches up and serves; then the node that leads now is killed.
+    // The first node restarts and catches up; then the new leader is killed.
     servers[0].restart();
-    check(&servers[0], &acknowledged, "on the node that was away").await;
+    check(&servers[0], &acknowledged, "on the restarted node").await;
     let leader = status(&servers[0])["journals"][0]["leader"].as_u64().expect("led");
     let leader = usize::try_from(leader).expect("small") - 1;
     let all: Vec<&Server> = servers.iter().collect();
@@ -56,7 +57,7 @@ async fn three_nodes_take_transfers_and_lose_none_when_leaders_are_killed() {
     servers[leader].kill();
     let rest: Vec<&Server> =
         servers.iter().enumerate().filter(|(at, _)| *at != leader).map(|(_, one)| one).collect();
-    load.progress("after the death of the second leader", &rest).await;
+    load.progress("after the second leader was killed", &rest).await;
     load.end(&mut acknowledged).await;
     servers[leader].restart();
     for server in &servers {
@@ -65,8 +66,8 @@ async fn three_nodes_take_transfers_and_lose_none_when_leaders_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_one_node_has_acknowledged_every_node_sees_at_once() {
-    let servers = three();
+async fn acknowledged_commit_is_immediately_visible_on_all_nodes() {
+    let servers = three_nodes();
     let mut clients = Vec::new();
     for server in &servers {
         clients.push(connect(server).await);
@@ -101,13 +102,13 @@ async fn what_one_node_has_acknowledged_every_node_sees_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_minority_reads_the_past_but_neither_the_present_nor_commits_and_recovers() {
-    let mut servers = three();
+async fn minority_serves_only_stale_reads_until_quorum_returns() {
+    let mut servers = three_nodes();
     let client = connect(&servers[2]).await;
     let setup = "create table t (id int primary key); insert into t values (1)";
-    client.batch_execute(setup).await.expect("made");
+    client.batch_execute(setup).await.expect("created");
     let before = rows(&client, "select clock_timestamp()::text").await.remove(0);
-    // Whoever reads has the node know everything up to now.
+    // A read advances the node's watermark to the present.
     assert_eq!(rows(&client, "select id from t").await, ["1"]);
     servers[0].kill();
     servers[1].kill();
@@ -116,7 +117,7 @@ async fn a_minority_reads_the_past_but_neither_the_present_nor_commits_and_recov
     client.batch_execute("set quorate.max_staleness = '10min'").await.expect("set");
     assert_eq!(rows(&client, "select id from t").await, ["1"]);
     let refused = client.batch_execute("insert into t values (2)").await;
-    let error = refused.expect_err("nobody can decide");
+    let error = refused.expect_err("there is no quorum");
     let code = error.code().expect("the node answers").code().to_owned();
     assert!(["57P03", "08007"].contains(&code.as_str()), "{error:?}");
     servers[0].restart();
@@ -128,10 +129,10 @@ async fn a_minority_reads_the_past_but_neither_the_present_nor_commits_and_recov
     assert_eq!(seen, ["1", "3"]);
 }
 
-/// What they know of each other is committed, but in no node's storage yet.
+/// The membership records are committed to the journals, but not yet durable in any node's storage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nodes_that_lose_power_just_after_they_met_find_each_other() {
-    let mut servers = three();
+async fn cluster_reforms_when_all_nodes_crash_just_after_joining() {
+    let mut servers = three_nodes();
     let made = connect(&servers[1]).await.batch_execute("create table t (id int)").await;
     servers.iter_mut().for_each(Server::kill);
     std::thread::scope(|scope| {
@@ -142,7 +143,7 @@ async fn nodes_that_lose_power_just_after_they_met_find_each_other() {
 }
 
 #[test]
-fn a_node_that_waits_founds_the_cluster_when_it_is_told() {
+fn init_command_founds_a_cluster_on_a_node_waiting_to_join() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let data = directory.path().join("data");
     let free = || tests::server::free_address().to_string();
@@ -154,7 +155,7 @@ fn a_node_that_waits_founds_the_cluster_when_it_is_told() {
         .stderr(std::process::Stdio::null())
         .spawn()
         .expect("started");
-    let claimed = poll(FORMED, || data.join("lock").exists().then_some(()));
+    let claimed = poll(FORMATION_TIMEOUT, || data.join("lock").exists().then_some(()));
     assert!(claimed.is_some() && http_get(http, "/readyz").is_err(), "it waits");
     let init = || {
         let mut command = std::process::Command::new(tests::server::program());
@@ -162,7 +163,8 @@ fn a_node_that_waits_founds_the_cluster_when_it_is_told() {
         command.output().expect("run").status.success()
     };
     assert!(init());
-    let ready = poll(FORMED, || matches!(http_get(http, "/readyz"), Ok((200, _))).then_some(()));
+    let ready =
+        poll(FORMATION_TIMEOUT, || matches!(http_get(http, "/readyz"), Ok((200, _))).then_some(()));
     assert!(!init(), "it belongs to a cluster now");
     waiting.kill().expect("killed");
     waiting.wait().expect("ended");
@@ -178,7 +180,7 @@ fn cert(directory: &std::path::Path, arguments: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn nodes_with_certificates_form_a_cluster_and_take_new_ones_while_they_run() {
+async fn secure_cluster_forms_and_rotates_certificates_online() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let certs = home.path().join("certs");
     cert(&certs, &["create-ca"]);
@@ -198,7 +200,7 @@ async fn nodes_with_certificates_form_a_cluster_and_take_new_ones_while_they_run
     let client = connect(&founder).await;
     let setup = "create table t (id int primary key); insert into t values (1)";
     client.batch_execute(setup).await.expect("a majority has it");
-    // New keys and certificates for all; then a node comes back, and only they can connect it.
+    // Rotates all node certificates. The restarted node must reconnect with the new ones.
     cert(&certs, &["rotate"]);
     for server in [&founder, &third] {
         server.signal(rustix::process::Signal::HUP);

@@ -98,7 +98,7 @@ async fn node_of_0_2_0_continues_its_backup() {
     let continued = fork(&deployment, "restore", "continued");
     assert_eq!(steps(&continued).await, ["1", "2", "3"]);
     assert_keeps_new_rows(&continued).await;
-    // The old window may have expired by now, but not what is pinned.
+    // The old retention window may have expired by now, but a named snapshot is kept.
     assert_eq!(steps(&fork(&deployment, "restore", "named")).await, ["1"]);
     let [clone] = deployment.open(["clone"]);
     assert_eq!(steps(&clone).await, ["1", "10"]);

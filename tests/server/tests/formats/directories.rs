@@ -5,7 +5,7 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server, golden};
 
 #[tokio::test]
-async fn a_data_directory_of_format_3_is_read_and_written() {
+async fn format_3_directory_is_readable_and_writable() {
     let server = golden::open("format-3", Options::default());
     let client = connect(&server).await;
     let one = r#"1|ONE|1.50|2020-02-29 12:00:00+00|{"a": [1]}|{x,y}|high|3"#;
@@ -15,26 +15,26 @@ async fn a_data_directory_of_format_3_is_read_and_written() {
 }
 
 #[tokio::test]
-async fn every_object_and_type_of_format_3_works_before_the_version_is_finalized() {
+async fn format_3_objects_work_before_finalization() {
     let server = golden::open("format-3-objects", Options::default());
     works_as_in_the_release(server, &["filler", "objects"]).await;
 }
 
 #[tokio::test]
-async fn every_object_and_type_of_format_4_works_after_the_version_is_finalized() {
+async fn format_4_objects_work_after_finalization() {
     let server = golden::open("format-4-objects", Options::default());
     finalize(&server);
     works_as_in_the_release(server, &["homes", "filler", "objects"]).await;
 }
 
 #[tokio::test]
-async fn every_object_and_type_of_format_5_works() {
+async fn format_5_objects_work() {
     let server = golden::open("format-5-objects", Options::default());
     works_as_in_the_release(server, &["homes", "filler", "objects", "objects-5"]).await;
 }
 
 #[tokio::test]
-async fn createrole_alone_administers_only_roles_of_the_first_release() {
+async fn createrole_without_admin_option_manages_only_first_release_roles() {
     let server = golden::open("format-3-objects", Options::default());
     let client = connect(&server).await;
     rows(&client, "create role manager createrole; create role recent; set role manager").await;

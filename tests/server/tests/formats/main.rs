@@ -1,4 +1,5 @@
-//! What earlier releases wrote opens whole and stays usable. `golden/README.md` describes the data.
+//! Data written by earlier releases opens intact and stays usable. `golden/README.md` describes the
+//! data.
 //!
 //! Checks: D1
 

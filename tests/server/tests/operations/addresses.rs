@@ -9,7 +9,7 @@ use tests::{Options, Server};
 use crate::LIMIT;
 
 #[test]
-fn sighup_does_not_end_a_node_that_waits_to_join() {
+fn sighup_does_not_stop_a_node_waiting_to_join() {
     let first = Server::prepare(Options::adjudicators(1));
     let join = first.node_address().to_string();
     let mut waiting = Server::prepare(Options::default().with(&["--join", &join]));
@@ -22,7 +22,7 @@ fn sighup_does_not_end_a_node_that_waits_to_join() {
 }
 
 #[test]
-fn a_listen_name_that_does_not_resolve_is_not_a_usage_error() {
+fn unresolvable_listen_address_is_not_a_usage_error() {
     // A label of this length is refused without a query to any server.
     let name = format!("{}:7432", "a".repeat(70));
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -36,15 +36,16 @@ fn a_listen_name_that_does_not_resolve_is_not_a_usage_error() {
 }
 
 #[test]
-fn a_join_with_an_address_that_leads_elsewhere_is_refused_and_leaves_no_member() {
+fn join_with_a_wrong_advertised_address_is_rejected_and_adds_no_member() {
     let first = Server::start(Options::adjudicators(1));
     let join = first.node_address().to_string();
-    // It listens on 127.0.0.1 only.
-    let unheard = Options::default().with(&["--advertise-host", "127.0.0.9"]);
-    // Its port at 127.0.0.1 is the first node's.
+    // This node advertises 127.0.0.9, but listens only on 127.0.0.1.
+    let unreachable = Options::default().with(&["--advertise-host", "127.0.0.9"]);
+    // This node advertises 127.0.0.1, where its port number belongs to the first node.
     let node = Some(([127, 0, 0, 9], first.node_address().port()).into());
     let mistaken = Options { node, ..Options::default() }.with(&["--advertise-host", "127.0.0.1"]);
-    let cases = [(unheard, "nothing listens there"), (mistaken, "already belongs to a cluster")];
+    let cases =
+        [(unreachable, "nothing listens there"), (mistaken, "already belongs to a cluster")];
     let started = cases.map(|(options, cause)| {
         let mut server = Server::prepare(options.with(&["--join", &join]));
         server.spawn();

@@ -45,7 +45,7 @@ async fn until_login_is(expected: bool, server: &Server, user: &str, tls: &Tls) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_follows_revocations_and_the_replacement_of_its_ca_without_a_signal() {
+async fn revocations_and_ca_rotation_apply_without_a_signal() {
     let directory = authority("5");
     let ca = directory.path();
     let rules = ca.join("rules");
@@ -56,7 +56,7 @@ async fn a_node_follows_revocations_and_the_replacement_of_its_ca_without_a_sign
     assert!(messages(&server).contains("the CA"), "{}", messages(&server));
     assert!(metric(&server, REMAINING).is_some_and(|left| left <= 5.0 * 86_400.0));
     rows(&connect(&server).await, "create role ann login; create role bob login").await;
-    // Rules that cannot be followed must not hold up the certificates.
+    // An invalid HBA file must not block the reload of certificates.
     std::fs::write(&rules, "nonsense").expect("written");
     let client = |user: &str| Tls::presenting(&server, &ca.join(format!("client-{user}")));
     for user in ["ann", "bob"] {
@@ -86,7 +86,7 @@ async fn a_node_follows_revocations_and_the_replacement_of_its_ca_without_a_sign
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_and_new_nodes_are_accepted_after_the_first_certificate_has_expired() {
+async fn certificate_renewal_outlasts_the_first_certificates_expiry() {
     let directory = authority("100");
     let options = with_path(Options::secure(), "--ca-dir", directory.path());
     let first = Server::start(options.clone().with(&["--cert-lifetime", "8s"]));
@@ -103,7 +103,7 @@ async fn clients_and_new_nodes_are_accepted_after_the_first_certificate_has_expi
 }
 
 #[test]
-fn the_status_describes_the_served_certificate_while_the_files_are_unusable() {
+fn status_describes_the_served_certificate_when_reload_fails() {
     let directory = authority("100");
     let (ca, folder) = (directory.path(), directory.path().join("node-1"));
     cert(ca, &["create-node", "--node-id", "1", "--lifetime", "2h"]);
@@ -125,7 +125,7 @@ fn the_status_describes_the_served_certificate_while_the_files_are_unusable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_keeps_its_certificate_instead_of_a_wrong_one_and_still_follows_revocations() {
+async fn reload_rejects_a_wrong_certificate_but_applies_revocations() {
     let (directory, foreign) = (authority("100"), authority("100"));
     let (ca, folder) = (directory.path(), directory.path().join("node-1"));
     for (ca, node) in [(ca, "1"), (ca, "2"), (foreign.path(), "1")] {
@@ -158,7 +158,7 @@ async fn a_node_keeps_its_certificate_instead_of_a_wrong_one_and_still_follows_r
 }
 
 #[test]
-fn an_endless_rules_file_is_refused() {
+fn oversized_hba_file_is_rejected() {
     let mut server = Server::prepare(Options::secure().with(&["--hba-file", "/dev/zero"]));
     server.spawn();
     assert!(!server.wait_exit().success());

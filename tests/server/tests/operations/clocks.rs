@@ -1,4 +1,4 @@
-//! Default flags under the clocks that ordinary machines have.
+//! Nodes with default flags under clock offsets, clock jumps and common time daemons.
 //!
 //! Checks: L1
 
@@ -12,7 +12,7 @@ use crate::LIMIT;
 use crate::fake_kernel::{Daemon, FakeKernel};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Resolves to 127.0.0.1, but nodes take it for the name of another machine.
+/// Resolves to 127.0.0.1, but nodes treat it as the name of another machine.
 const REMOTE: [&str; 2] = ["--advertise-host", "127.1"];
 const PROCESS: [&str; 2] = ["--qp-isolation", "process"];
 
@@ -40,7 +40,8 @@ async fn assert_fresh(nodes: &[Server]) {
     tokio::time::timeout(LIMIT, check).await.expect("commits do not hang");
 }
 
-/// Checks freshness until, and once after, `now()` is `offset_ms` from true time on every node.
+/// Waits until `now()` on every node is `offset_ms` from true time, and checks for stale reads
+/// during and after the wait.
 async fn assert_follows(nodes: &[Server], offset_ms: i64) {
     let followed = poll_async(LIMIT, || async {
         assert_fresh(nodes).await;
@@ -103,7 +104,7 @@ async fn reads_are_fresh_and_nodes_stay_up_under_every_time_daemon() {
     assert_follows(&nodes, 0).await;
 }
 
-async fn laptop(count: usize, flags: &[&str]) {
+async fn survive_clock_jumps(count: usize, flags: &[&str]) {
     let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
     let mut nodes = forming::nodes(count, &kernel.options().with(flags));
     create(&nodes[0]).await;
@@ -118,17 +119,17 @@ async fn laptop(count: usize, flags: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_node_survives_sleep_and_a_clock_that_is_set_back() {
-    laptop(1, &[]).await;
+async fn single_node_survives_forward_and_backward_clock_jumps() {
+    survive_clock_jumps(1, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_nodes_on_a_laptop_survive_sleep_and_a_clock_that_is_set_back() {
-    laptop(3, &PROCESS).await;
+async fn three_nodes_on_one_host_survive_forward_and_backward_clock_jumps() {
+    survive_clock_jumps(3, &PROCESS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_onto_a_slower_clock_commits_and_can_be_restored_by_its_time_of_day() {
+async fn point_in_time_restore_works_after_moving_to_an_earlier_clock() {
     let (kernel, folder) =
         (FakeKernel::new(Daemon::Timesyncd, HOUR_MS), tempfile::tempdir().expect("a directory"));
     let archives = ["a", "b", "c"].map(|name| folder.path().join(name).display().to_string());
@@ -158,7 +159,7 @@ async fn a_restore_onto_a_slower_clock_commits_and_can_be_restored_by_its_time_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_declared_bound_is_used_and_ends_only_the_node_that_breaks_it() {
+async fn max_clock_offset_stops_only_the_node_that_exceeds_it() {
     let kernels = [5, -5, 0].map(|offset_ms| FakeKernel::new(Daemon::Container, offset_ms));
     let mut options: Vec<_> = kernels.iter().map(|kernel| kernel.options().with(&REMOTE)).collect();
     options[2] = options[2].clone().with(&["--max-clock-offset", "7ms"]);

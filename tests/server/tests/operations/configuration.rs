@@ -62,7 +62,7 @@ fn boolean_variables_take_the_usual_spellings_and_nothing_else() {
 }
 
 #[test]
-fn an_unknown_key_stops_the_node_before_it_creates_anything() {
+fn unknown_config_key_fails_before_anything_is_created() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = write(directory.path(), "quorate.toml", "data-dir = 'data'\nsql_adress = 'a'\n");
     let refused = quorate(&["start", "--config", &file], &[]);
@@ -73,7 +73,7 @@ fn an_unknown_key_stops_the_node_before_it_creates_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_and_its_commands_share_a_file_written_on_windows() {
+async fn config_file_with_bom_and_crlf_works_for_node_and_commands() {
     let directory = tempfile::tempdir().expect("a directory");
     write(directory.path(), "password", "\u{feff}correct horse\r\n");
     let mut server = Server::prepare(Options::secure());

@@ -1,7 +1,8 @@
 //! The node is killed at random instants under sixteen writing clients, again and again on the same directory.
 //!
-//! `CRASH_ROUNDS` is the number of kills (10 if it is not set), `CRASH_SEED` replays the random choices of a failed run
-//! as far as they are ours: accounts, amounts and instants. What a kill hits is up to the machine. Checks: D1, D2, S1.
+//! `CRASH_ROUNDS` is the number of kills (default 10). `CRASH_SEED` replays a failed run's
+//! accounts, amounts and delays; what a kill interrupts still depends on scheduling. Checks: D1,
+//! D2, S1.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -16,8 +17,8 @@ use tests::wait::poll_async;
 use tests::{Options, Server};
 
 const CLIENTS: u64 = 16;
-/// Each round has to have something to lose.
-const LEAST_ANSWERED: u64 = 10;
+/// Commits required before each kill, so that every round tests durability.
+const MIN_COMMITS: u64 = 10;
 
 fn number(name: &str, otherwise: u64) -> u64 {
     let value = std::env::var(name).ok();
@@ -25,7 +26,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn killed_at_random_instants_a_node_loses_nothing_it_acknowledged() {
+async fn random_kills_lose_no_acknowledged_commit() {
     let rounds = number("CRASH_ROUNDS", 10);
     let seed = number("CRASH_SEED", rand::random::<u32>().into());
     println!(
@@ -33,7 +34,7 @@ async fn killed_at_random_instants_a_node_loses_nothing_it_acknowledged() {
     );
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start(Options::adjudicators(4));
-    bank::create(&server).await.expect("the bank is made");
+    bank::create(&server).await.expect("the bank tables are created");
     let next = Arc::new(AtomicU64::new(1));
     let mut acknowledged = Vec::new();
     let mut conflicts = 0;
@@ -48,10 +49,10 @@ async fn killed_at_random_instants_a_node_loses_nothing_it_acknowledged() {
             writers.push(tokio::spawn(bank::write(client, seed, stop, next, answered)));
         }
         let warm = poll_async(Duration::from_secs(60), || async {
-            (answered.load(Ordering::Relaxed) >= LEAST_ANSWERED).then_some(())
+            (answered.load(Ordering::Relaxed) >= MIN_COMMITS).then_some(())
         });
         assert!(warm.await.is_some(), "round {round}: no transfers; log:\n{}", server.log());
-        // The instant of the kill is what this test varies; nothing waits for the end of this pause.
+        // This sleep only randomizes the instant of the kill.
         tokio::time::sleep(Duration::from_micros(random.random_range(0..700_000))).await;
         server.kill();
         for writer in writers {
@@ -68,16 +69,16 @@ async fn killed_at_random_instants_a_node_loses_nothing_it_acknowledged() {
         "{rounds} kills, {} acknowledged transfers, {conflicts} conflicts",
         acknowledged.len()
     );
-    assert!(server.stop().success(), "SIGTERM ends it well");
+    assert!(server.stop().success(), "SIGTERM stops the node cleanly");
     server.restart();
     let found = bank::violations(&server, &acknowledged).await;
     assert!(found.is_empty(), "after a clean stop, seed {seed}:\n{}", found.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_drained_node_answers_what_it_has_begun() {
+async fn sigterm_under_load_loses_no_acknowledged_commit() {
     let mut server = Server::start(Options::adjudicators(4));
-    bank::create(&server).await.expect("the bank is made");
+    bank::create(&server).await.expect("the bank tables are created");
     let next = Arc::new(AtomicU64::new(1));
     let stop = Arc::new(AtomicBool::new(false));
     let answered = Arc::new(AtomicU64::new(0));
@@ -88,11 +89,11 @@ async fn a_drained_node_answers_what_it_has_begun() {
         writers.push(tokio::spawn(bank::write(client, seed, stop, next, answered)));
     }
     let warm = poll_async(Duration::from_secs(60), || async {
-        (answered.load(Ordering::Relaxed) >= LEAST_ANSWERED).then_some(())
+        (answered.load(Ordering::Relaxed) >= MIN_COMMITS).then_some(())
     });
     assert!(warm.await.is_some(), "no transfers; log:\n{}", server.log());
     let status = server.stop();
-    assert!(status.success(), "SIGTERM ends it well: {status}\n{}", server.log());
+    assert!(status.success(), "SIGTERM stops the node cleanly: {status}\n{}", server.log());
     let mut acknowledged = Vec::new();
     for writer in writers {
         let tally = writer.await.expect("a writer does not panic");

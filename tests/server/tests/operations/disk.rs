@@ -1,4 +1,4 @@
-//! Disks that are full or cannot be written, as file systems of their own.
+//! Full and read-only disks, simulated with small tmpfs mounts.
 //!
 //! Checks: D1 on a full disk, A1 (a refused commit did not happen).
 
@@ -24,7 +24,7 @@ async fn fill_and_free_the_disk() {
         .batch_execute("create table t (a int primary key, b text); insert into t values (0, 'x')")
         .await
         .expect("there is room");
-    // Below the reserve, then not one byte: commits are refused, all else goes on.
+    // First below the reserve, then completely full: commits fail, while reads and logins work.
     let mut kept = 1;
     for left in [100 << 20, 0] {
         let filler = disk.fill(left);
@@ -60,7 +60,10 @@ async fn fill_and_free_the_disk() {
     server.restart();
     let client = connect(&server).await;
     assert_eq!(rows(&client, "select count(*) from t").await, [kept.to_string()]);
-    client.batch_execute("insert into t values (-1, 'after')").await.expect("and on");
+    client
+        .batch_execute("insert into t values (-1, 'after')")
+        .await
+        .expect("writes work after the restart");
 }
 
 fn start_on_a_read_only_disk() {
@@ -71,22 +74,25 @@ fn start_on_a_read_only_disk() {
         .stdin(Stdio::null())
         .output()
         .expect("the program runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(6), "{said}");
-    assert_eq!(said.trim().lines().count(), 1, "one line: {said}");
-    assert!(said.contains("data") && said.to_lowercase().contains("read-only"), "{said}");
+    let stderr_text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(6), "{stderr_text}");
+    assert_eq!(stderr_text.trim().lines().count(), 1, "one line: {stderr_text}");
+    assert!(
+        stderr_text.contains("data") && stderr_text.to_lowercase().contains("read-only"),
+        "{stderr_text}"
+    );
 }
 
 mod needs_setup {
     use super::*;
 
     #[test]
-    fn a_full_disk_stops_writes_keeps_reads_and_recovers() {
+    fn full_disk_rejects_writes_serves_reads_and_recovers() {
         as_root(fill_and_free_the_disk);
     }
 
     #[test]
-    fn a_disk_that_cannot_be_written_is_named() {
+    fn startup_reports_a_read_only_disk() {
         as_root(start_on_a_read_only_disk);
     }
 }

@@ -7,16 +7,16 @@ use std::process::Command;
 use tempfile::TempDir;
 use tests::Options;
 
-/// What `adjtimex` answers, in the order of `fake_kernel.c`.
+/// The time daemon whose `adjtimex` results are imitated. The order matches `fake_kernel.c`.
 #[derive(Clone, Copy, Debug)]
 pub enum Daemon {
-    /// No error, however far off the clock is.
+    /// Reports an error bound of zero, whatever the real offset is.
     Timesyncd,
-    /// Not synchronized.
+    /// Reports an unsynchronized clock.
     ChronyWithoutRtcsync,
-    /// The call is forbidden.
+    /// The `adjtimex` call is not permitted.
     Container,
-    /// The error has grown for an hour.
+    /// Reports an error bound that has grown for an hour.
     Outage,
 }
 

@@ -1,4 +1,4 @@
-//! What `/readyz`, the status and the metrics tell of disks and redundancy.
+//! Disk space and redundancy, as reported by `/readyz`, the status and the metrics.
 
 use tests::disk::Disk;
 use tests::server::{http_get, metric};
@@ -16,7 +16,7 @@ fn wait_for_readiness(server: &Server, code: u16, is_expected: impl Fn(&str) -> 
 }
 
 #[test]
-fn a_dead_voter_is_a_warning_until_it_returns() {
+fn dead_voter_raises_a_redundancy_warning_until_it_returns() {
     let mut nodes = forming::nodes(3, &Options::adjudicators(1));
     nodes[2].kill();
     let warning = "Lost redundancy: a journal has 2 of 3 voters, and rows have 2 of 3 copies.";
@@ -48,7 +48,7 @@ mod needs_setup {
     use super::*;
 
     #[test]
-    fn low_space_is_a_warning_and_a_full_node_of_a_cluster_is_not_ready() {
+    fn low_disk_space_warns_and_a_full_disk_fails_readiness() {
         as_root(fill_the_disk_of_one_node);
     }
 }

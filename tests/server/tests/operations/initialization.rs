@@ -49,7 +49,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     wait_formed(&servers[1], 3);
     let cluster = status(&servers[1])["cluster_id"].clone();
 
-    // Before the start, while the members do not answer at first.
+    // Init before the node starts, while the other members are briefly unreachable.
     wipe(&mut servers[0]);
     assert_eq!(run(&first, &INIT).code, Some(0));
     servers[1..].iter().for_each(|one| one.signal(Signal::STOP));
@@ -60,7 +60,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     assert_eq!(servers[0].wait_exit().code(), Some(6));
     assert!(servers[0].log().contains("quorate init was undone"), "{}", servers[0].log());
 
-    // While it waits for a cluster that has no quorum.
+    // Init while the node waits to join a cluster that has no quorum.
     let before = servers[0].log().matches("has not joined a cluster yet").count();
     servers[0].spawn();
     wait_for_log(&servers[0], "has not joined a cluster yet", before + 1);
@@ -68,7 +68,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     assert_eq!(refused.code, Some(6), "{refused:?}");
     assert!(refused.stderr.contains("no new cluster was created"), "{refused:?}");
 
-    // After it has joined as a new node.
+    // Init after the node has joined under a new id.
     servers[2].spawn();
     wait_ready(&servers[0]);
     assert_eq!(run(&first, &INIT).code, Some(6));
@@ -78,7 +78,7 @@ fn init_on_a_wiped_first_node_is_undone() {
 #[test]
 fn simultaneous_inits_create_one_cluster() {
     let mut servers = with_one_join_list();
-    // With --init, nobody decides before all three are running.
+    // With --init, no node creates a cluster before all three are running.
     for server in &mut servers {
         server.options_mut().more.push("--init".to_owned());
         server.spawn();
@@ -89,7 +89,7 @@ fn simultaneous_inits_create_one_cluster() {
 }
 
 #[test]
-fn the_init_option_creates_no_cluster_while_a_listed_node_is_down() {
+fn init_option_creates_no_cluster_while_a_listed_node_is_down() {
     let mut servers = with_one_join_list();
     servers[0].options_mut().more.push("--init".to_owned());
     servers.iter_mut().for_each(Server::spawn);
@@ -108,7 +108,7 @@ fn the_init_option_creates_no_cluster_while_a_listed_node_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ephemeral_reader_never_votes_and_leaves_no_member_behind() {
+async fn ephemeral_reader_never_votes_and_is_removed_on_exit() {
     let first = Server::start(Options::adjudicators(1));
     connect(&first).await.batch_execute("create table t as select 7 as n").await.expect("created");
     let join = first.node_address().to_string();

@@ -1,4 +1,4 @@
-//! Query processors in processes of their own: killed at any moment, too large, replaced by another program. Checks: S1, A1.
+//! Query processors as child processes: crashes, memory limits and binary upgrades. Checks: S1, A1.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -23,7 +23,8 @@ fn isolated(more: &[&str]) -> Server {
     Server::start(Options::default().with(&["--qp-isolation", "process"]).with(more))
 }
 
-/// A session whose end is known, also if it came while nothing was asked.
+/// A session with its connection task, which captures a FATAL error that arrives while the client
+/// is idle.
 struct Watched {
     client: Client,
     connection: JoinHandle<Result<(), tokio_postgres::Error>>,
@@ -35,7 +36,7 @@ async fn watched(server: &Server) -> Watched {
 }
 
 impl Watched {
-    /// The SQLSTATE that a statement failed with, or its connection before.
+    /// The SQLSTATE of `error`, or else of the error that closed the connection.
     async fn code(self, error: tokio_postgres::Error) -> String {
         match error.code() {
             Some(code) => code.code().to_owned(),
@@ -51,13 +52,13 @@ impl Watched {
 fn kill_serving(server: &Server) {
     let serving = processors(server)[0];
     let pid = i32::try_from(serving).ok().and_then(Pid::from_raw).expect("a process");
-    // It may have been replaced in between.
+    // The process may have exited since it was listed.
     let _ = kill_process(pid, Signal::KILL);
     poll(LIMIT, || (processors(server)[0] != serving).then_some(())).expect("another one");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_processor_takes_open_transactions_with_it_and_nothing_else() {
+async fn processor_crash_aborts_open_transactions_and_keeps_idle_sessions() {
     let server = isolated(&[]);
     let (idle, open) = (connect(&server).await, watched(&server).await);
     idle.batch_execute("create table t (n int); create sequence s").await.expect("new");
@@ -90,7 +91,8 @@ struct Load {
     is_over: AtomicBool,
 }
 
-/// Adds to its own row until the end; returns how many additions were not told truly, and how many ended how.
+/// Increments the client's own row until the load ends. Returns the counts of committed, failed and
+/// unknown outcomes, or an error if the row contradicts a reported outcome.
 async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], String> {
     let mut ended = [0; 3];
     let (mut least, mut most) = (0_i64, 0_i64);
@@ -119,7 +121,7 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
             other => return Err(format!("client {number}: {other}")),
         }
         let read;
-        (session, read) = start_over(server, number).await;
+        (session, read) = reconnect_and_read(server, number).await;
         if !(least..=most).contains(&read) {
             return Err(format!("client {number} after {code}: {read} is not in {least}..={most}"));
         }
@@ -128,11 +130,12 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
     Ok(ended)
 }
 
-/// A new session, and what its row has now; however often a query processor dies meanwhile.
-async fn start_over(server: &Server, number: i32) -> (Watched, i64) {
+/// Opens a new session and reads the client's row, retrying through query processor crashes.
+async fn reconnect_and_read(server: &Server, number: i32) -> (Watched, i64) {
     loop {
         let session = watched(server).await;
-        // Without a name: the driver closes named ones with the next statement, and takes an error for the answer to that.
+        // Uses an unnamed statement. The driver closes a named one along with the next statement,
+        // and would attribute an error to that Close.
         let sql = format!("select n from counter where id = {number}");
         if let Ok(read) = session.client.query_typed(&sql, &[]).await {
             return (session, read[0].get(0));
@@ -147,7 +150,7 @@ async fn in_block(client: &Client, sql: &str) -> Result<(), tokio_postgres::Erro
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_dies_when_clients_are_told_the_truth() {
+async fn processor_crashes_never_misreport_commit_outcomes() {
     let server = isolated(&[]);
     let first = connect(&server).await;
     first
@@ -167,7 +170,7 @@ async fn whatever_dies_when_clients_are_told_the_truth() {
     let killing = async {
         more_commits().await?;
         for _ in 0..KILLS {
-            // Whatever the clients do at that moment.
+            // Randomizes what the kill interrupts.
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..100))).await;
             tokio::task::block_in_place(|| kill_serving(&server));
             more_commits().await?;
@@ -180,15 +183,20 @@ async fn whatever_dies_when_clients_are_told_the_truth() {
         progressed
     };
     let (ended, progressed) = tokio::join!(clients, killing);
-    let ended: Vec<[u32; 3]> = ended.into_iter().map(|one| one.expect("the truth")).collect();
+    let ended: Vec<[u32; 3]> =
+        ended.into_iter().map(|one| one.expect("every reported outcome is correct")).collect();
     let sum = |kind: usize| ended.iter().map(|one| one[kind]).sum::<u32>();
     println!("{} committed, {} failed, {} unknown", sum(0), sum(1), sum(2));
     assert!(progressed.is_some() && sum(1) + sum(2) > 0, "{ended:?}");
-    assert_eq!(rows(&first, "select count(*) from counter").await, ["6"], "idle all the time");
+    assert_eq!(
+        rows(&first, "select count(*) from counter").await,
+        ["6"],
+        "the idle session survives"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_runaway_statement_ends_its_processor_and_not_the_node() {
+async fn runaway_statement_kills_its_processor_but_not_the_node() {
     let mut server = isolated(&["--qp-memory", "384MiB"]);
     let (idle, greedy) = (connect(&server).await, connect(&server).await);
     idle.batch_execute("set application_name to 'idle'").await.expect("a setting");
@@ -214,7 +222,7 @@ fn upgrade(server: &Server, binary: &PathBuf) -> (bool, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_replaces_all_processors_and_disconnects_nobody() {
+async fn upgrade_replaces_all_processors_without_disconnects() {
     let server = isolated(&[]);
     let (idle, open) = (connect(&server).await, connect(&server).await);
     idle.batch_execute("create table t (n int); prepare own as select count(*) from t")
@@ -222,7 +230,7 @@ async fn an_upgrade_replaces_all_processors_and_disconnects_nobody() {
         .expect("a session");
     open.batch_execute("begin; insert into t values (1)").await.expect("open");
     let new = server.data_directory().with_file_name("quorate-new");
-    // A name of its own is all that another build would have.
+    // The same binary under another name stands in for a new build.
     if std::fs::hard_link(program(), &new).is_err() {
         std::fs::copy(program(), &new).expect("room for a copy");
     }
@@ -240,9 +248,10 @@ async fn an_upgrade_replaces_all_processors_and_disconnects_nobody() {
     poll(LIMIT, alone).expect("the old one ends when its last transaction does");
 }
 
-/// With two in service, the sessions of the one that dies go on with the other; and one comes for every 64 sessions.
+/// When one of two query processors is killed, its sessions move to the other. The pool grows by
+/// one per 64 sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_processors_share_the_sessions_and_more_come_with_them() {
+async fn processor_pool_shares_sessions_and_grows_with_them() {
     let server = isolated(&["--qp-min", "2", "--qp-max", "3"]);
     assert_eq!(processors(&server).len(), 2);
     let mut clients = Vec::new();

@@ -16,7 +16,8 @@ fn start(ulimit: &str, flags: &[&str]) -> (Server, usize) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let script = folder.path().join("limited");
     let text = format!("#!/bin/sh\nulimit {ulimit} {files} && exec \"$NODE_BINARY\" \"$@\"");
-    // Written by another process: a file that a forked thread of this one has open could not be executed.
+    // A child process writes the script. If this process had it open during another thread's fork,
+    // `exec` would fail with ETXTBSY.
     let write = ["-c", "echo \"$1\" >\"$2\" && chmod +x \"$2\"", "sh", &text];
     assert!(Command::new("sh").args(write).arg(&script).status().expect("a shell").success());
     let environment = vec![("NODE_BINARY".into(), program().into())];
@@ -29,7 +30,7 @@ fn start(ulimit: &str, flags: &[&str]) -> (Server, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_soft_limit_is_raised() {
+async fn soft_open_file_limit_is_raised() {
     let (node, files) = start("-Sn", &[]);
     let mut clients = Vec::new();
     for _ in 0..files {

@@ -1,7 +1,7 @@
 //! Query processors are replaced every second under load, and no client notices.
 //!
-//! Each client has what a session can have between transactions: prepared statements of the protocol and of SQL,
-//! settings, an advisory lock, a temporary table, a held connection.
+//! Each client has state that lasts between transactions: protocol-level and SQL prepared
+//! statements, settings, an advisory lock and a temporary table.
 //!
 //! | variable | meaning | default |
 //! | --- | --- | --- |
@@ -25,7 +25,7 @@ use tokio_postgres::Client;
 const CHECK_EVERY: u64 = 10;
 const REPLACEMENT_LIMIT: Duration = Duration::from_secs(30);
 
-/// One client's life: returns how many transactions it made and how many of them conflicted.
+/// Runs one client until `stop` is set. Returns the number of transactions and of conflicts.
 async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64, u64), String> {
     let name = format!("client {number}");
     let failed = |what: &'static str| move |error| format!("{what}: {}", sqlstate(&error));
@@ -61,7 +61,7 @@ async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64
             Err(error) => return Err(failed("update")(error)),
         }
         if in_block {
-            // A cursor is open while others might want to replace the processor.
+            // Keeps a cursor open while a recycle may be pending.
             client
                 .batch_execute(
                     "declare low cursor for select id from counter where id < 2 order by id",
@@ -72,7 +72,8 @@ async fn work(client: Client, number: i32, stop: Arc<AtomicBool>) -> Result<(u64
             if ids != [["0"], ["1"]] {
                 return Err(format!("{name}: the cursor gave {ids:?}"));
             }
-            // All add to one row, so that there are conflicts; the own row is taken back with it.
+            // All clients increment row 0, which causes conflicts. A conflict also rolls back the
+            // update of the client's own row.
             let shared = client.query_one(&add, &[&0]).await.map(drop);
             let end = match shared {
                 Ok(()) => client.batch_execute("commit").await,
@@ -131,12 +132,12 @@ fn least_duration() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clients_do_not_notice_that_query_processors_are_replaced() {
+async fn recycling_is_invisible_to_clients_with_thread_isolation() {
     recycle(Options::default().with(&["--qp-max-age", "1s"]), least_duration()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clients_do_not_notice_that_processes_are_replaced() {
+async fn recycling_is_invisible_to_clients_with_process_isolation() {
     let options = Options::secure().with(&["--qp-max-age", "1s", "--qp-isolation", "process"]);
     recycle(options, least_duration() / 2).await;
 }
@@ -180,7 +181,7 @@ async fn recycle(options: Options, least_duration: Duration) {
     assert!(failures.is_empty(), "{} clients failed:\n{}", failures.len(), failures.join("\n"));
     println!("{made} transactions, {conflicts} conflicts");
     assert!(over.is_some(), "only {} replacements", started() - before);
-    // The first session did nothing all the time and is handed over as well.
+    // The first session was idle throughout, and must have been handed over too.
     assert_eq!(rows(&first, "select count(*) from counter").await, [(count + 1).to_string()]);
     assert!(server.is_running());
 }

@@ -1,4 +1,5 @@
-//! Starting, refusing to start, and ending: one clear line, the documented exit code, and no data harmed.
+//! Startup and shutdown. A failed start prints one line, returns the documented exit code and
+//! changes no data.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,7 +20,7 @@ const EXIT_DIRECTORY: i32 = 6;
 const EXIT_CORRUPT: i32 = 8;
 const END_LIMIT: Duration = Duration::from_secs(30);
 
-/// Runs `quorate start` that must end by itself: exit code and what it said on standard error.
+/// Runs a `quorate start` that must fail. Returns its exit code and stderr.
 fn refused(mut command: Command) -> (i32, String) {
     let mut child = command
         .stdin(Stdio::null())
@@ -33,11 +34,11 @@ fn refused(mut command: Command) -> (i32, String) {
     }
     let output = child.wait_with_output().expect("our own child");
     assert!(ended.is_some(), "it started although it must not");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    (output.status.code().unwrap_or(-1), said)
+    let stderr_text = String::from_utf8_lossy(&output.stderr).into_owned();
+    (output.status.code().unwrap_or(-1), stderr_text)
 }
 
-/// `quorate start` on ports that the system chooses: what is to be refused must not be refused for its ports.
+/// `quorate start` on ephemeral ports, so that a port conflict cannot mask the expected failure.
 fn start(directory: &Path) -> Command {
     let mut command = start_command(directory);
     for option in ["--sql-addr", "--http-addr", "--node-addr"] {
@@ -46,16 +47,17 @@ fn start(directory: &Path) -> Command {
     command
 }
 
-fn one_line(said: &str, words: &[&str]) {
-    let lines: Vec<&str> = said.lines().filter(|line| line.starts_with("quorate: ")).collect();
-    assert_eq!(lines.len(), 1, "one clear line: {said}");
+fn assert_one_error_line(stderr_text: &str, words: &[&str]) {
+    let lines: Vec<&str> =
+        stderr_text.lines().filter(|line| line.starts_with("quorate: ")).collect();
+    assert_eq!(lines.len(), 1, "one clear line: {stderr_text}");
     for word in words {
-        assert!(lines[0].contains(word), "the line names {word}: {said}");
+        assert!(lines[0].contains(word), "the line names {word}: {stderr_text}");
     }
 }
 
 #[test]
-fn a_port_in_use_is_named_before_any_other_work() {
+fn port_in_use_is_reported_before_the_directory_is_created() {
     let directory = tempfile::tempdir().expect("a directory");
     for option in ["--sql-addr", "--http-addr", "--node-addr"] {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -67,31 +69,31 @@ fn a_port_in_use_is_named_before_any_other_work() {
             let own = if other == option { address.clone() } else { free_address().to_string() };
             command.arg(other).arg(own);
         }
-        let (code, said) = refused(command);
-        assert_eq!(code, EXIT_PORT, "{option}: {said}");
-        one_line(&said, &[&address]);
+        let (code, stderr_text) = refused(command);
+        assert_eq!(code, EXIT_PORT, "{option}: {stderr_text}");
+        assert_one_error_line(&stderr_text, &[&address]);
         assert!(!data.exists(), "{option}: no data directory was made");
     }
 }
 
 #[test]
-fn a_locked_directory_is_refused_and_goes_on_to_work() {
+fn locked_directory_is_rejected_and_its_node_keeps_running() {
     let server = Server::start(Options::default());
     let mut command = start(&server.data_directory());
     command.arg("--insecure");
-    let (code, said) = refused(command);
-    assert_eq!(code, EXIT_DIRECTORY, "{said}");
-    one_line(&said, &["in use", &server.process_id().to_string()]);
+    let (code, stderr_text) = refused(command);
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["in use", &server.process_id().to_string()]);
     assert_eq!(http_get(server.http_address(), "/readyz").expect("it answers").0, 200);
 }
 
 #[test]
-fn a_foreign_directory_is_refused_and_left_as_it_is() {
+fn foreign_directory_is_rejected_and_left_unchanged() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("PG_VERSION"), "16\n").expect("a file");
-    let (code, said) = refused(start(directory.path()));
-    assert_eq!(code, EXIT_DIRECTORY, "{said}");
-    one_line(&said, &["not"]);
+    let (code, stderr_text) = refused(start(directory.path()));
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["not"]);
     let names: Vec<_> = std::fs::read_dir(directory.path())
         .expect("readable")
         .map(|entry| entry.expect("readable").file_name())
@@ -100,14 +102,14 @@ fn a_foreign_directory_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_made_is_refused() {
+fn uncreatable_directory_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
     std::fs::write(&file, "x").expect("a file");
     for path in [file.clone(), file.join("below")] {
-        let (code, said) = refused(start(&path));
-        assert_eq!(code, EXIT_DIRECTORY, "{}: {said}", path.display());
-        one_line(&said, &["file"]);
+        let (code, stderr_text) = refused(start(&path));
+        assert_eq!(code, EXIT_DIRECTORY, "{}: {stderr_text}", path.display());
+        assert_one_error_line(&stderr_text, &["file"]);
     }
 }
 
@@ -125,24 +127,24 @@ fn newer_and_damaged_directories_are_refused() {
     };
     let mut newer: serde_json::Value = serde_json::from_str(&good).expect("JSON");
     newer["format"] = 999.into();
-    let (code, said) = attempt(&newer.to_string());
-    assert_eq!(code, EXIT_DIRECTORY, "{said}");
-    one_line(&said, &["newer", "999"]);
+    let (code, stderr_text) = attempt(&newer.to_string());
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["newer", "999"]);
     newer["format"] = 1.into();
-    let (code, said) = attempt(&newer.to_string());
-    assert_eq!(code, EXIT_DIRECTORY, "{said}");
-    one_line(&said, &["format 1", "pg_dump"]);
+    let (code, stderr_text) = attempt(&newer.to_string());
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["format 1", "pg_dump"]);
     for damaged in ["", "{", "[]", "{\"format\": 3}", &good[..good.len() / 2]] {
-        let (code, said) = attempt(damaged);
-        assert_eq!(code, EXIT_CORRUPT, "{damaged:?}: {said}");
-        one_line(&said, &["damaged"]);
+        let (code, stderr_text) = attempt(damaged);
+        assert_eq!(code, EXIT_CORRUPT, "{damaged:?}: {stderr_text}");
+        assert_one_error_line(&stderr_text, &["damaged"]);
     }
     std::fs::write(&marker, &good).expect("written");
     server.restart();
 }
 
 #[tokio::test]
-async fn a_damaged_journal_is_refused_and_a_torn_tail_is_not() {
+async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute("create table kept (a int primary key, b text)").await.expect("a table");
@@ -165,9 +167,9 @@ async fn a_damaged_journal_is_refused_and_a_torn_tail_is_not() {
     std::fs::write(&largest, &damaged).expect("written");
     let mut command = start(&server.data_directory());
     command.arg("--insecure");
-    let (code, said) = refused(command);
-    assert_eq!(code, EXIT_CORRUPT, "{said}");
-    one_line(&said, &["corrupt"]);
+    let (code, stderr_text) = refused(command);
+    assert_eq!(code, EXIT_CORRUPT, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["corrupt"]);
     let mut torn = bytes.clone();
     torn.truncate(used);
     torn.extend([0x17; 11]);
@@ -188,7 +190,7 @@ fn files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
 }
 
 #[test]
-fn options_that_do_not_fit_are_refused() {
+fn invalid_options_are_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let attempt = |arguments: &[&str]| {
@@ -197,9 +199,12 @@ fn options_that_do_not_fit_are_refused() {
         command.args(["--node-addr", &free_address().to_string()]).args(arguments);
         refused(command)
     };
-    let (code, said) = attempt(&["--insecure", "--sql-addr", "0.0.0.0:0"]);
-    assert!(code == EXIT_USAGE || code == EXIT_FAILURE, "{code}: {said}");
-    assert!(said.contains("loopback") && said.contains("--insecure"), "{said}");
+    let (code, stderr_text) = attempt(&["--insecure", "--sql-addr", "0.0.0.0:0"]);
+    assert!(code == EXIT_USAGE || code == EXIT_FAILURE, "{code}: {stderr_text}");
+    assert!(
+        stderr_text.contains("loopback") && stderr_text.contains("--insecure"),
+        "{stderr_text}"
+    );
     assert!(!data.exists(), "no data directory was made");
     for arguments in [
         &["--sql-addr", "nonsense"][..],
@@ -213,20 +218,20 @@ fn options_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn a_directory_keeps_its_shards_and_its_security() {
+fn restart_cannot_change_shard_count_or_security_mode() {
     let mut server = Server::start(Options::adjudicators(2));
     assert!(server.stop().success());
     let mut command = start(&server.data_directory());
     command.args(["--insecure", "--adjudicators", "3"]);
-    let (code, said) = refused(command);
-    assert_eq!(code, EXIT_DIRECTORY, "{said}");
-    let (code, said) = refused(start(&server.data_directory()));
-    assert_eq!(code, EXIT_DIRECTORY, "made insecure, started secure: {said}");
+    let (code, stderr_text) = refused(command);
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    let (code, stderr_text) = refused(start(&server.data_directory()));
+    assert_eq!(code, EXIT_DIRECTORY, "made insecure, started secure: {stderr_text}");
     server.restart();
 }
 
 #[tokio::test]
-async fn passwords_and_tls_guard_a_node() {
+async fn secure_node_requires_tls_and_a_password() {
     use std::os::unix::fs::PermissionsExt;
     let server = Server::start(Options::secure());
     let path = server.data_directory().join("admin-password");
@@ -252,7 +257,7 @@ async fn passwords_and_tls_guard_a_node() {
 }
 
 #[tokio::test]
-async fn direct_tls_starts_without_asking() {
+async fn direct_tls_works_without_an_ssl_request() {
     let server = Server::start(Options::secure());
     let tls = Tls::trusting(&server).with_application_protocol();
     let mut stream = tls.connect_directly(&server).await.expect("a handshake");
@@ -265,7 +270,7 @@ async fn direct_tls_starts_without_asking() {
 }
 
 #[tokio::test]
-async fn an_insecure_node_knows_its_roles_and_databases() {
+async fn insecure_node_rejects_unknown_roles_and_databases() {
     let server = Server::start(Options::default());
     let mut unknown = config(&server);
     unknown.user("nobody_of_this_name");
@@ -278,7 +283,7 @@ async fn an_insecure_node_knows_its_roles_and_databases() {
 }
 
 #[test]
-fn more_connections_than_allowed_are_refused() {
+fn max_connections_rejects_excess_sessions() {
     let server = Server::start(Options::default().with(&["--max-connections", "5"]));
     let mut held = Vec::new();
     let mut refusal = None;
@@ -296,17 +301,17 @@ fn more_connections_than_allowed_are_refused() {
     assert_eq!(refusal.as_deref(), Some("53300"), "{} sessions", held.len());
     assert!(held.len() <= 5, "{} sessions of 5", held.len());
     assert_eq!(shape(&held[0].run("select 1")), "TDCZ", "the others go on");
-    held.pop().expect("some were let in").close();
+    held.pop().expect("some sessions were accepted").close();
     let again = poll(Duration::from_secs(10), || {
         let mut wire = tests::wire::Wire::open(&server);
         let parameters = [("user", "admin"), ("database", "postgres")];
         errors(&wire.start_up(PROTOCOL_3_0, &parameters)).is_empty().then_some(())
     });
-    assert!(again.is_some(), "a place that is free is given");
+    assert!(again.is_some(), "a freed connection slot is reused");
 }
 
 #[test]
-fn the_ready_line_tells_where_to_connect() {
+fn ready_event_logs_the_sql_address() {
     let server = Server::start(Options::default());
     let log = server.log();
     let events = log.lines().filter_map(|line| serde_json::from_str(line).ok());
@@ -320,7 +325,7 @@ fn the_ready_line_tells_where_to_connect() {
 }
 
 #[test]
-fn sigterm_waits_for_a_transaction_and_a_second_one_does_not() {
+fn first_sigterm_waits_for_transactions_and_second_exits_at_once() {
     let mut server = Server::start(Options::default());
     let mut wire = tests::wire::Wire::start(&server);
     wire.run("create table drained (a int); begin; insert into drained values (1)");
@@ -333,9 +338,9 @@ fn sigterm_waits_for_a_transaction_and_a_second_one_does_not() {
     assert!(unready.is_some(), "a draining node is not ready");
     assert!(server.is_running(), "an open transaction is waited for");
     let answer = wire.run("commit");
-    let told = answer.iter().filter(|message| message.kind == 'N').map(|notice| notice.fields());
-    let texts: Vec<String> = told.filter_map(|mut fields| fields.remove(&'M')).collect();
-    assert_eq!(texts, ["this node is being drained"], "the client hears of it meanwhile, once");
+    let notices = answer.iter().filter(|message| message.kind == 'N').map(|notice| notice.fields());
+    let texts: Vec<String> = notices.filter_map(|mut fields| fields.remove(&'M')).collect();
+    assert_eq!(texts, ["this node is being drained"], "the client gets exactly one drain notice");
     let status = server.wait_exit();
     assert!(status.success(), "{status}");
     server.restart();

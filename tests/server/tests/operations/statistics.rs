@@ -24,7 +24,7 @@ async fn wait_until(client: &Client, condition: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_counts_its_rows_files_times_and_sessions() {
+async fn pg_stat_database_counts_rows_temp_files_times_and_sessions() {
     for server in servers(&["--query-memory", "1MiB"]) {
         let client = connect(&server).await;
         let run = async |sql: &str| client.batch_execute(sql).await.expect(sql);
@@ -61,7 +61,7 @@ async fn a_database_counts_its_rows_files_times_and_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_slow_query_option_is_a_default_that_a_session_can_override() {
+async fn slow_query_option_is_a_default_that_sessions_can_override() {
     for server in servers(&["--slow-query", "0.1s"]) {
         let client = connect(&server).await;
         assert_eq!(rows(&client, "show log_min_duration_statement").await, ["100ms"]);

@@ -1,4 +1,4 @@
-//! The cluster version: holding, finalizing, and what a data directory says about it.
+//! The cluster version: holding it, finalizing it, and its record in `quorate.json`.
 
 use std::process::{Command, Output};
 
@@ -40,7 +40,7 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_node_waits_and_a_hold_outlasts_restarts() {
+async fn single_node_delays_finalization_and_a_hold_survives_restarts() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
     assert_eq!(rows(&connect(&node).await, SHOW).await, ["3"], "new clusters start at the latest");
@@ -60,7 +60,7 @@ async fn a_lone_node_waits_and_a_hold_outlasts_restarts() {
 }
 
 #[test]
-fn a_cluster_finalizes_by_itself_once_every_node_agrees() {
+fn cluster_finalizes_automatically_once_all_nodes_agree() {
     let mut first = Server::start(Options::adjudicators(1).with(&["--finalize-after=never"]));
     restart_at_version_1(&mut first, 3);
     let eager = Options::default().with(&["--finalize-after=0s"]);
@@ -77,7 +77,8 @@ fn a_cluster_finalizes_by_itself_once_every_node_agrees() {
     first.restart();
     others.iter().chain([&first]).for_each(|node| wait_for(node, 3, "null"));
 
-    // As if it had crashed after preparing, while another node is down too.
+    // Imitates a node that crashed after the prepare phase of finalization, while another node is
+    // down.
     others[1].kill();
     restart_at_version_1(&mut others[0], 6);
     wait_for(&others[0], 3, "null");

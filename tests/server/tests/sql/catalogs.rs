@@ -29,7 +29,7 @@ const OBJECTS: &str = "create extension hstore;
     grant select (id), update on item to reader;
     prepare ready(int) as select $1; declare open cursor with hold for select 1; select pg_advisory_lock(1)";
 
-/// Each relation of the system with its columns, except those whose types cannot be stored.
+/// Generates a query for each system relation, with all columns except those of pseudo-types.
 const RELATIONS: &str =
     "select format('select %s from %s', string_agg(quote_ident(attname), ', '), attrelid::regclass)
     from pg_attribute join pg_class c on c.oid = attrelid join pg_type t on t.oid = atttypid

@@ -50,8 +50,7 @@ async fn citext_ignores_case_where_the_extension_does() {
 }
 
 #[tokio::test]
-async fn an_index_over_citext_is_unique_and_found_without_regard_to_case_and_gives_back_what_was_written()
- {
+async fn citext_index_is_case_insensitive_and_preserves_case() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table u (id int primary key, name citext unique)").await;

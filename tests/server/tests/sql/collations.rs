@@ -1,4 +1,5 @@
-//! Collations of ICU: expressions, columns, views and indexes; what is expected is what PostgreSQL with ICU answers.
+//! ICU collations in expressions, columns, views and indexes. The expected results are those of
+//! PostgreSQL with ICU.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -45,7 +46,7 @@ async fn created_collations_apply_their_settings() {
 }
 
 #[tokio::test]
-async fn columns_and_expressions_order_as_their_language_after_a_restart_too() {
+async fn collations_order_columns_and_expressions_after_a_restart() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     words(&client).await;
@@ -95,7 +96,7 @@ async fn columns_and_expressions_order_as_their_language_after_a_restart_too() {
 }
 
 #[tokio::test]
-async fn what_has_no_one_collation_is_refused_and_indexes_stay_those_of_bytes() {
+async fn ambiguous_collations_are_rejected_and_indexes_keep_byte_order() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     words(&client).await;

@@ -4,7 +4,7 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn virtual_columns_are_computed_wherever_a_row_is_seen() {
+async fn virtual_columns_are_computed_on_every_read_path() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client
@@ -20,7 +20,8 @@ async fn virtual_columns_are_computed_wherever_a_row_is_seen() {
         ("insert into v values (3, 5, default, default) returning b, v", &["10|(3,5,10,<5>)"]),
         ("select id from v where b = 20", &["1"]),
         ("select c, count(*) from v group by c order by c", &["<10>|1", "<5>|1", "<>|1"]),
-        // A row that is not there has no columns to compute from, though the expression would have a value.
+        // In a NULL-extended row of an outer join the column is NULL, although its expression is
+        // not NULL for NULL input.
         (
             "select l, v.c from (values (1), (9)) l left join v on v.id = l.column1",
             &["(1)|<10>", "(9)|"],
@@ -42,7 +43,7 @@ async fn virtual_columns_are_computed_wherever_a_row_is_seen() {
              alter table v add check (d < 100)",
         )
         .await
-        .expect("rows need not be written anew");
+        .expect("virtual columns need no rewrite");
     assert_eq!(rows(&client, "select d from v order by id").await, ["57", ""]);
     for (sql, code) in [
         ("insert into v (id, a) values (4, 99)", "23514"),

@@ -4,14 +4,14 @@ use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::{Options, Server};
 use tokio_postgres::{Client, Error};
 
-async fn enter(server: &Server, database: &str, user: &str) -> Result<Client, Error> {
+async fn connect_to(server: &Server, database: &str, user: &str) -> Result<Client, Error> {
     let mut config = config(server);
     config.dbname(database).user(user);
     connect_as(server, &config).await
 }
 
 async fn refused(server: &Server, database: &str, user: &str) -> String {
-    match enter(server, database, user).await {
+    match connect_to(server, database, user).await {
         Ok(_) => "connected".to_owned(),
         Err(error) => tests::connect::sqlstate(&error),
     }
@@ -24,13 +24,13 @@ async fn run(client: &Client, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_defined_in_one_database_is_in_no_other() {
+async fn databases_share_roles_but_no_other_objects() {
     let mut server = Server::start(Options::default());
     let first = connect(&server).await;
     assert_eq!(refused(&server, "shop", "admin").await, "3D000");
     run(&first, "create database shop").await;
     run(&first, "create table t (a int primary key); insert into t values (1)").await;
-    let shop = enter(&server, "shop", "admin").await.expect("it was made");
+    let shop = connect_to(&server, "shop", "admin").await.expect("it was made");
     assert_eq!(failure(&shop, "select * from t").await, "42P01");
     run(&shop, "create table t (b text unique, s serial); insert into t values ('x')").await;
     run(&shop, "create schema s; create type s.e as enum ('a', 'b'); create role buyer").await;
@@ -43,7 +43,7 @@ async fn what_is_defined_in_one_database_is_in_no_other() {
         rows(&first, "select rolname from pg_roles where rolname = 'buyer'").await,
         ["buyer"]
     );
-    // Default privileges are those of one database.
+    // Default privileges are per database.
     run(&shop, "alter default privileges grant select on tables to buyer").await;
     assert_eq!(rows(&first, "select count(*) from pg_default_acl").await, ["0"]);
     assert_eq!(rows(&shop, "select count(*) from pg_default_acl").await, ["1"]);
@@ -51,7 +51,7 @@ async fn what_is_defined_in_one_database_is_in_no_other() {
     assert_eq!(failure(&first, "drop role buyer").await, "2BP01");
     server.kill();
     server.restart();
-    let shop = enter(&server, "shop", "admin").await.expect("it is still there");
+    let shop = connect_to(&server, "shop", "admin").await.expect("it is still there");
     assert_eq!(rows(&shop, "insert into t values ('y') returning b").await, ["y"]);
     assert_eq!(rows(&shop, "select b from t order by b").await, ["x", "y"]);
     let first = connect(&server).await;
@@ -59,11 +59,11 @@ async fn what_is_defined_in_one_database_is_in_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_copies_its_template() {
+async fn create_database_copies_its_template() {
     let server = Server::start(Options::default());
     let first = connect(&server).await;
     run(&first, "create database model").await;
-    let model = enter(&server, "model", "admin").await.expect("connected");
+    let model = connect_to(&server, "model", "admin").await.expect("connected");
     run(
         &model,
         "create type mood as enum ('good', 'bad');
@@ -77,14 +77,14 @@ async fn a_database_copies_its_template() {
     )
     .await;
     run(&first, "create database copy template model").await;
-    let copy = enter(&server, "copy", "admin").await.expect("connected");
+    let copy = connect_to(&server, "copy", "admin").await.expect("connected");
     run(&model, "delete from p where id > 10; drop view v; insert into p (t) values ('late')")
         .await;
     assert_eq!(rows(&copy, "select f(), (select id from v)").await, ["3000|7"]);
     assert_eq!(rows(&copy, "select m from p where t = 'x9'").await, ["{good,bad}"]);
     assert_eq!(failure(&copy, "insert into p (t) values ('x1')").await, "23505");
     assert_eq!(failure(&copy, "insert into c values (99999, '2026-01-01')").await, "23503");
-    // The sequence goes on behind the values that are taken.
+    // The copied sequence continues after the values already used.
     let next = rows(&copy, "insert into p (t) values ('new') returning id > 3000").await;
     assert_eq!(next, ["t"]);
     assert_eq!(rows(&model, "select f()").await, ["11"]);
@@ -94,23 +94,23 @@ async fn a_database_copies_its_template() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_in_use_is_dropped_by_force_only_and_its_owner_may_create_in_it() {
+async fn database_ownership_connect_rules_and_forced_drop() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     run(&admin, "create role ann login; create role bob login; create role eve login superuser")
         .await;
     run(&admin, "create database d owner ann connection limit 1").await;
-    let ann = enter(&server, "d", "ann").await.expect("she owns it");
+    let ann = connect_to(&server, "d", "ann").await.expect("she owns it");
     run(&ann, "create table t (a int); create schema mine").await;
     assert_eq!(refused(&server, "d", "bob").await, "53300");
     run(&admin, "alter database d connection limit -1").await;
-    let bob = enter(&server, "d", "bob").await.expect("everybody may connect");
+    let bob = connect_to(&server, "d", "bob").await.expect("everybody may connect");
     assert_eq!(failure(&bob, "create table b (a int)").await, "42501");
     run(&ann, "revoke connect on database d from public; alter database d set work_mem = '9MB'")
         .await;
     assert_eq!(refused(&server, "d", "bob").await, "42501");
     assert_eq!(refused(&server, "template0", "eve").await, "55000");
-    let eve = enter(&server, "d", "eve").await.expect("a superuser may");
+    let eve = connect_to(&server, "d", "eve").await.expect("a superuser may");
     assert_eq!(rows(&eve, "show work_mem").await, ["9MB"]);
     drop((bob, eve));
     assert_eq!(failure(&admin, "drop database d").await, "55006");
@@ -119,28 +119,28 @@ async fn a_database_in_use_is_dropped_by_force_only_and_its_owner_may_create_in_
     assert_eq!(refused(&server, "d", "ann").await, "3D000");
     run(&admin, "create database d").await;
     run(&admin, "drop role ann").await;
-    let again = enter(&server, "d", "admin").await.expect("a new one of that name");
+    let again = connect_to(&server, "d", "admin").await.expect("a new one of that name");
     assert_eq!(failure(&again, "select * from t").await, "42P01");
 }
 
 #[tokio::test]
-async fn a_database_with_the_locale_c_changes_the_case_of_ascii_only() {
+async fn c_locale_database_folds_only_ascii_case() {
     let server = Server::start(Options::default());
     let usual = connect(&server).await;
     run(&usual, "create database plain locale 'C' template template0").await;
-    let plain = enter(&server, "plain", "admin").await.expect("it was made");
+    let plain = connect_to(&server, "plain", "admin").await.expect("it was made");
     let query = "select lower(t), t ilike 'éa', t ~ '^\\w', lower(t collate \"C.utf8\") from (values ('ÉA')) v (t)";
     assert_eq!(rows(&usual, query).await, ["éa|t|t|éa"]);
     assert_eq!(rows(&plain, query).await, ["Éa|f|f|éa"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_key_is_added_although_another_database_has_its_name() {
+async fn primary_key_name_may_repeat_in_another_database() {
     let server = Server::start(Options::default());
     let first = connect(&server).await;
     run(&first, "create table t (id int primary key)").await;
     run(&first, "create database shop").await;
-    let shop = enter(&server, "shop", "admin").await.expect("a session");
+    let shop = connect_to(&server, "shop", "admin").await.expect("a session");
     run(&shop, "create table t as select generate_series(1, 2000) as id").await;
     run(&shop, "alter table only t add constraint t_pkey primary key (id)").await;
     assert_eq!(failure(&shop, "insert into t values (1)").await, "23505");

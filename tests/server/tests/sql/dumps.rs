@@ -1,4 +1,5 @@
-//! What pg_dump asks of the catalog and writes. The whole of it, with pg_dump itself, is the part `orms` of `tests/run`.
+//! Catalog queries and statements that pg_dump relies on. The `orms` part of `tests/run` runs
+//! pg_dump itself.
 
 use std::io::Cursor;
 
@@ -6,7 +7,7 @@ use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn a_sequence_read_as_a_table_shows_what_setval_left() {
+async fn sequence_relation_reflects_nextval_and_setval() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let shown = "select last_value, is_called from s";
@@ -25,7 +26,7 @@ async fn a_sequence_read_as_a_table_shows_what_setval_left() {
 }
 
 #[tokio::test]
-async fn nothing_of_the_systems_own_looks_like_a_users() {
+async fn system_objects_do_not_look_user_defined_to_pg_dump() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let granted = "select count(*) from pg_class c left join pg_init_privs p
@@ -62,7 +63,7 @@ async fn defaults_depend_on_the_sequences_they_name() {
 }
 
 #[tokio::test]
-async fn bytes_of_names_and_rows_without_columns_are_read() {
+async fn name_subscripts_and_zero_column_copy_work() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let bytes = "select n[0], n[1], n[2] = '', n[64] is null from (values ('ab'::name)) v (n)";
@@ -75,9 +76,9 @@ async fn bytes_of_names_and_rows_without_columns_are_read() {
     assert_eq!(rows(&client, "select count(*) from empty").await, ["2"]);
 }
 
-/// pg_dump writes objects in the order of these.
+/// pg_dump orders objects by these dependencies.
 #[tokio::test]
-async fn what_an_object_uses_is_among_its_dependencies() {
+async fn pg_depend_lists_the_types_and_functions_an_object_uses() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client

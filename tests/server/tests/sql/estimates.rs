@@ -4,8 +4,8 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-/// Nine tenths of the rows have owner 0, and ten are open.
-/// It is committed first, because automatic ANALYZE removes the statistics of tables that it cannot see.
+/// Nine tenths of the rows have owner 0, and ten rows are open. The table is committed before
+/// ANALYZE, because automatic ANALYZE removes the statistics of tables that it cannot see.
 const TASKS: &str = "begin;
     create table task (id int primary key, owner int, state text, name text, at timestamptz);
     insert into task
@@ -19,7 +19,7 @@ const TASKS: &str = "begin;
     commit;
     analyze task";
 
-/// In one process, the statistics views are up to date at once.
+/// With thread isolation, the statistics views are updated without delay.
 fn start() -> Server {
     Server::start(Options::default().with(&["--qp-isolation", "thread"]))
 }
@@ -47,7 +47,7 @@ async fn estimate(client: &Client, query: &str) -> u64 {
     rest.split(' ').next().and_then(|rows| rows.parse().ok()).expect("a number")
 }
 
-/// The generic and the custom plans of a prepared statement.
+/// The numbers of generic and custom plans of a prepared statement, as `generic|custom`.
 async fn plans(client: &Client, name: &str) -> String {
     let sql = "select generic_plans, custom_plans from pg_prepared_statements where name";
     rows(client, &format!("{sql} = '{name}'")).await.remove(0)
@@ -87,7 +87,7 @@ async fn stable_expressions_are_evaluated_for_estimates_without_effects() {
 }
 
 #[tokio::test]
-async fn added_rows_are_expected_after_the_histogram_of_a_serial_or_time_column() {
+async fn estimates_extend_serial_and_time_histograms_for_new_rows() {
     let server = start();
     let client = connect(&server).await;
     let add = |first: u32, last: u32| {
@@ -143,7 +143,7 @@ async fn cached_plans_are_replaced_in_the_transaction_that_fills_their_table() {
 }
 
 #[tokio::test]
-async fn one_scan_tells_of_growth_that_the_node_has_not_counted() {
+async fn seq_scan_detects_uncounted_growth_and_triggers_a_replan() {
     let mut server = start();
     let client = connect(&server).await;
     run(&client, SMALL_TABLE).await;
@@ -157,11 +157,11 @@ async fn one_scan_tells_of_growth_that_the_node_has_not_counted() {
 }
 
 #[tokio::test]
-async fn parameters_that_matter_get_custom_plans() {
+async fn selective_parameters_get_custom_plans() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;
-    // The first values give no reason to plan again.
+    // The first six executions use values for which the generic plan is good enough.
     for (types, rest, first, then) in [
         ("int", "where $1 is null or id = $1", "null", "7"),
         ("bool", "where case when $1 then id = 7 else true end", "false", "true"),
@@ -199,7 +199,7 @@ async fn parameters_that_matter_get_custom_plans() {
 }
 
 #[tokio::test]
-async fn custom_plans_are_made_only_while_they_are_of_use() {
+async fn custom_plans_are_made_only_while_they_help() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;
@@ -223,7 +223,7 @@ async fn custom_plans_are_made_only_while_they_are_of_use() {
 }
 
 #[tokio::test]
-async fn custom_plans_answer_and_fail_as_generic_ones_do() {
+async fn custom_and_generic_plans_give_the_same_results_and_errors() {
     let server = start();
     let client = connect(&server).await;
     let setup = "create table t (id int primary key, code char(4));

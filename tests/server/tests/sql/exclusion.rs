@@ -7,11 +7,12 @@ const TABLE: &str = "create table b (room int, during int4range, by int, \
                      exclude using gist (room with =, during with &&))";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_transactions_that_insert_overlapping_ranges_one_is_refused() {
+async fn concurrent_overlapping_inserts_abort_the_second_committer() {
     let server = Server::start(Options::adjudicators(2));
     let (first, second) = (connect(&server).await, connect(&server).await);
-    first.batch_execute(TABLE).await.expect("made");
-    // Each inserts without seeing what the other does. What begins where the second ends is no concern of it.
+    first.batch_execute(TABLE).await.expect("created");
+    // Neither transaction sees the other's insert. A range that starts where the second
+    // transaction's range ends does not conflict with it.
     let pairs =
         [("[1,5)", "[4,9)", false), ("[10,20)", "[12,13)", false), ("[31,32)", "[30,31)", true)];
     for (one, other, both) in pairs {
@@ -28,10 +29,10 @@ async fn of_two_transactions_that_insert_overlapping_ranges_one_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_clients_that_insert_at_random_never_leave_two_overlapping_rows() {
+async fn concurrent_random_inserts_leave_no_overlapping_rows() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
-    client.batch_execute(TABLE).await.expect("made");
+    client.batch_execute(TABLE).await.expect("created");
     let seed: u64 = std::env::var("SEED")
         .map_or_else(|_| rand::random::<u32>().into(), |seed| seed.parse().expect("a number"));
     let mut tasks = Vec::new();
@@ -72,11 +73,11 @@ async fn many_clients_that_insert_at_random_never_leave_two_overlapping_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_transactions_that_insert_one_deferrable_key_one_is_refused() {
+async fn concurrent_deferrable_duplicates_abort_the_second_committer() {
     let server = Server::start(Options::adjudicators(2));
     let (first, second) = (connect(&server).await, connect(&server).await);
     let table = "create table k (a int unique deferrable initially deferred, by int)";
-    first.batch_execute(table).await.expect("made");
+    first.batch_execute(table).await.expect("created");
     for (one, other, both) in [(1, 1, false), (2, 3, true)] {
         for (client, key, by) in [(&first, one, 1), (&second, other, 2)] {
             let insert = format!("begin; insert into k values ({key}, {by})");
@@ -91,7 +92,7 @@ async fn of_two_transactions_that_insert_one_deferrable_key_one_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_in_descending_order_exclude_each_other() {
+async fn exclusion_constraint_works_on_a_descending_index() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let table = "create table d (during int4range, exclude using gist (during desc with &&));

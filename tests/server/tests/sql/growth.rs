@@ -25,7 +25,7 @@ fn loaded(server: &Server) -> Session {
 }
 
 #[test]
-fn application_queries_read_no_more_rows_of_larger_tables() {
+fn application_queries_read_no_more_rows_as_tables_grow() {
     let node = Server::start(forming::stall_tolerant(Options::default()));
     let local = loaded(&node);
     let role = forming::stall_tolerant(Options::default()).with(&["--role", "gateway"]);
@@ -52,7 +52,7 @@ fn application_queries_read_no_more_rows_of_larger_tables() {
 }
 
 #[test]
-fn the_count_includes_subqueries_lookups_modifications_and_cascades() {
+fn rows_read_includes_subqueries_lookups_dml_and_cascades() {
     let node = Server::start(Options::default());
     let mut session = Session::start(&node);
     session.run(

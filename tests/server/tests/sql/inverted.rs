@@ -1,4 +1,4 @@
-//! Inverted indexes (`USING gin`): what they find is what a scan of the table finds.
+//! Inverted indexes (`USING gin`) return the same rows as a sequential scan.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -11,9 +11,9 @@ async fn run(client: &Client, sql: &str) {
 }
 
 /// Xorshift: the same numbers on every run.
-struct Dice(u64);
+struct Generator(u64);
 
-impl Dice {
+impl Generator {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -83,15 +83,15 @@ const INDEXES: &[&str] = &[
     "create index on g using gin (a, b)",
 ];
 
-/// Counts through indexes and by reading the table are the same for so many random conditions.
-async fn compare(client: &Client, dice: &mut Dice, conditions: usize) {
+/// Asserts that index scans and sequential scans return the same rows for random conditions.
+async fn compare(client: &Client, generator: &mut Generator, conditions: usize) {
     let mut through_indexes = 0;
     for _ in 0..conditions {
-        let condition = match dice.below(4) {
-            0 => format!("{} and {}", dice.condition(), dice.condition()),
-            1 => format!("{} or {}", dice.condition(), dice.condition()),
-            2 => format!("{} and id % 2 = 0", dice.condition()),
-            _ => dice.condition(),
+        let condition = match generator.below(4) {
+            0 => format!("{} and {}", generator.condition(), generator.condition()),
+            1 => format!("{} or {}", generator.condition(), generator.condition()),
+            2 => format!("{} and id % 2 = 0", generator.condition()),
+            _ => generator.condition(),
         };
         let query = format!("select id from g where {condition} order by id");
         run(client, "set enable_seqscan = off; set enable_bitmapscan = on").await;
@@ -104,10 +104,11 @@ async fn compare(client: &Client, dice: &mut Dice, conditions: usize) {
     assert!(through_indexes * 2 > conditions, "{through_indexes} of {conditions}");
 }
 
-async fn insert(client: &Client, dice: &mut Dice, ids: std::ops::Range<u64>) {
+async fn insert(client: &Client, generator: &mut Generator, ids: std::ops::Range<u64>) {
     let rows: Vec<String> = ids
         .map(|id| {
-            let (array, document, text) = (dice.array(), dice.document(), dice.words());
+            let (array, document, text) =
+                (generator.array(), generator.document(), generator.words());
             format!("({id}, {array}, '{document}', '{text}')")
         })
         .collect();
@@ -115,26 +116,27 @@ async fn insert(client: &Client, dice: &mut Dice, ids: std::ops::Range<u64>) {
 }
 
 #[tokio::test]
-async fn random_conditions_find_the_same_rows_through_indexes() {
+async fn gin_scans_match_seq_scans_for_random_conditions() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
-    let mut dice = Dice(0x5eed_0001);
+    let mut generator = Generator(0x5eed_0001);
     run(
         &client,
         "create extension if not exists pg_trgm;
          create table g (id int primary key, a int[], b jsonb, t text)",
     )
     .await;
-    insert(&client, &mut dice, 0..300).await;
-    // Half of the indexes are made over rows, half before them.
+    insert(&client, &mut generator, 0..300).await;
+    // The indexes backfill the first 300 rows, and are maintained for the next 200.
     for index in INDEXES {
         run(&client, index).await;
     }
-    insert(&client, &mut dice, 300..500).await;
-    compare(&client, &mut dice, 120).await;
-    // Changes of all kinds, the primary key's included, and some in the transaction that looks.
+    insert(&client, &mut generator, 300..500).await;
+    compare(&client, &mut generator, 120).await;
+    // Updates, deletes and upserts, including primary key changes and the reading transaction's
+    // uncommitted writes.
     for id in (0..500).step_by(7) {
-        let (array, document, text) = (dice.array(), dice.document(), dice.words());
+        let (array, document, text) = (generator.array(), generator.document(), generator.words());
         run(
             &client,
             &format!("update g set a = {array}, b = '{document}', t = '{text}' where id = {id}"),
@@ -145,36 +147,37 @@ async fn random_conditions_find_the_same_rows_through_indexes() {
         .await;
     run(&client, "insert into g values (1, '{1}', '{}', 'bee') on conflict (id) do update set a = '{1,2}', t = null")
         .await;
-    compare(&client, &mut dice, 60).await;
+    compare(&client, &mut generator, 60).await;
     run(
         &client,
         "begin; update g set a = a || 3, b = null where id % 3 = 0; delete from g where id % 5 = 0",
     )
     .await;
-    compare(&client, &mut dice, 40).await;
+    compare(&client, &mut generator, 40).await;
     run(&client, "rollback; alter table g alter column a type bigint[]; alter table g add column z int default 3")
         .await;
-    compare(&client, &mut dice, 40).await;
-    // Through the rows of an empty table and back.
+    compare(&client, &mut generator, 40).await;
+    // TRUNCATE empties the indexes too.
     run(&client, "truncate g").await;
     assert!(rows(&client, "select id from g where a @> '{1}'").await.is_empty());
 }
 
 #[tokio::test]
-async fn an_index_made_while_rows_are_written_misses_none() {
+async fn gin_index_built_under_writers_is_complete() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table g (id int primary key, a int[], b jsonb, t text)").await;
-    insert(&client, &mut Dice(0x5eed_0002), 0..200).await;
+    insert(&client, &mut Generator(0x5eed_0002), 0..200).await;
     let writers: Vec<_> = (0..3_u64)
         .map(|writer| {
             let client = connect(&server);
             async move {
                 let client = client.await;
-                let mut dice = Dice(0x5eed_0100 + writer);
+                let mut generator = Generator(0x5eed_0100 + writer);
                 for id in 10_000 * (writer + 1)..10_000 * (writer + 1) + 60 {
-                    let (array, own) = (dice.array(), dice.below(200));
-                    // A transaction that meets the definition's change fails and is not counted on.
+                    let (array, own) = (generator.array(), generator.below(200));
+                    // A write that conflicts with CREATE INDEX fails, which the final comparison
+                    // tolerates.
                     let _ = client
                         .batch_execute(&format!(
                             "insert into g values ({id}, {array}); update g set a = {array} where id = {own}"
@@ -186,7 +189,7 @@ async fn an_index_made_while_rows_are_written_misses_none() {
         .collect();
     let building = async {
         for index in &INDEXES[..3] {
-            // Who changes a definition may lose to a writer, and tries again.
+            // CREATE INDEX can lose a conflict with a writer, and is then retried.
             for _ in 0..1_000 {
                 match client.batch_execute(index).await {
                     Ok(()) => break,
@@ -221,7 +224,7 @@ async fn compare_arrays(client: &Client) {
 }
 
 #[tokio::test]
-async fn inverted_indexes_are_shown_and_refused_as_postgresql_does() {
+async fn gin_catalogs_plans_and_errors_match_postgresql() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table g (id int primary key, a int[], b jsonb, t text, v tsvector)").await;
@@ -270,7 +273,7 @@ async fn inverted_indexes_are_shown_and_refused_as_postgresql_does() {
         .count(),
         2
     );
-    // Through a parameter, an outer row, and for rows to be changed.
+    // Index scans with a parameter, with a lateral reference, and in UPDATE, DELETE and FOR UPDATE.
     run(&client, "insert into g select i, array[i, i % 3] from generate_series(10, 60) i").await;
     run(&client, "prepare q (int[]) as select count(*) from g where a @> $1").await;
     for (given, found) in [("'{1}'", "17"), ("'{12,0}'", "1"), ("null", "0"), ("'{}'", "51")] {
@@ -291,7 +294,7 @@ async fn inverted_indexes_are_shown_and_refused_as_postgresql_does() {
         rows(&client, "select id, t from g where a && '{30,31}' for update").await,
         ["30|changed"]
     );
-    // Unused where it does not help.
+    // The planner skips the index for a condition that matches every row.
     let plan = rows(&client, "explain (costs off) select id from g where a @> '{}'").await;
     assert!(!plan.concat().contains("Bitmap"), "{plan:?}");
     for (sql, code) in [

@@ -4,7 +4,7 @@ use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn an_array_variable_changes_alone_and_not_at_all_on_an_error() {
+async fn in_place_array_updates_spare_copies_and_roll_back_on_error() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let definitions = "
@@ -34,7 +34,7 @@ async fn an_array_variable_changes_alone_and_not_at_all_on_an_error() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_consumes_a_queue_finds_rows_that_return_to_its_head() {
+async fn queue_consumer_sees_rows_inserted_before_its_scan_position() {
     let server = Server::start(Options::default());
     let (client, other) = (connect(&server).await, connect(&server).await);
     let run = async |sql: &str| client.batch_execute(sql).await.expect(sql);
@@ -59,7 +59,7 @@ async fn a_transaction_that_consumes_a_queue_finds_rows_that_return_to_its_head(
 }
 
 #[tokio::test]
-async fn an_array_that_many_rows_search_gives_the_same_answers_when_it_is_hashed() {
+async fn hashed_any_and_all_keep_their_results() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let table = "create table t as select nullif(g, 50) as n from generate_series(1, 100) g";

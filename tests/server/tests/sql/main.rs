@@ -1,6 +1,5 @@
 //! SQL features, through a client connection.
 
-mod accepted;
 mod catalogs;
 mod citext;
 mod collations;
@@ -14,12 +13,13 @@ mod inverted;
 mod loops;
 mod parallel;
 mod privileges;
-mod programs;
+mod routines;
 mod row_security;
 mod shared_state;
 mod statistics;
 mod system_columns;
 mod temporary;
 mod tiny_thresholds;
-mod usage;
+mod usage_counters;
 mod vectors;
+mod without_effect;

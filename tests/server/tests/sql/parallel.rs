@@ -1,4 +1,4 @@
-//! What several threads compute is what one computes.
+//! Parallel aggregation gives the same results as serial execution.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
@@ -23,7 +23,7 @@ const QUERIES: [&str; 9] = [
 ];
 
 #[tokio::test]
-async fn groups_of_several_threads_are_those_of_one() {
+async fn parallel_aggregates_match_serial_results() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute(SETUP).await.expect("valid");

@@ -1,9 +1,9 @@
-//! Privileges on columns hold on every way to a row, and objects begin with the privileges that their owner has set.
+//! Column privileges, default privileges, and the role of a session.
 
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::{Options, Server};
 
-/// What a role that may read `id` and `shown`, insert `id` and update `shown` may do, and what not.
+/// Statements allowed for a role that may read `id` and `shown`, insert `id` and update `shown`.
 const ALLOWED: &[&str] = &[
     "select id, shown from t",
     "select count(*) from t",
@@ -86,7 +86,7 @@ const REFUSED: &[&str] = &[
 ];
 
 #[tokio::test]
-async fn privileges_on_columns_hold_on_every_way_to_a_row() {
+async fn column_privileges_apply_on_every_access_path() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     admin
@@ -130,7 +130,7 @@ async fn privileges_on_columns_hold_on_every_way_to_a_row() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
-    // What an error shows of a row is what its reader may read.
+    // An error's DETAIL shows only columns that the role may read.
     let client = connect_as(&server, &settings()).await.expect("may log in");
     admin
         .batch_execute(
@@ -154,7 +154,7 @@ async fn privileges_on_columns_hold_on_every_way_to_a_row() {
 }
 
 #[tokio::test]
-async fn objects_begin_with_the_privileges_that_their_owner_has_set() {
+async fn default_privileges_apply_to_new_objects() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     admin
@@ -225,7 +225,7 @@ async fn objects_begin_with_the_privileges_that_their_owner_has_set() {
 }
 
 #[tokio::test]
-async fn a_serialization_failure_shows_only_keys_that_the_role_may_read() {
+async fn serialization_failure_shows_only_readable_keys() {
     let server = Server::start(Options::default());
     let (admin, tenant) = (connect(&server).await, connect(&server).await);
     rows(&admin, "create role tenant").await;
@@ -260,7 +260,7 @@ async fn a_serialization_failure_shows_only_keys_that_the_role_may_read() {
 }
 
 #[tokio::test]
-async fn a_session_follows_its_role_when_another_takes_the_name() {
+async fn session_keeps_its_renamed_role_when_the_name_is_reused() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     rows(
@@ -298,7 +298,7 @@ async fn a_session_follows_its_role_when_another_takes_the_name() {
 }
 
 #[tokio::test]
-async fn a_session_starts_with_the_role_of_its_defaults_or_its_options() {
+async fn initial_role_comes_from_role_defaults_or_startup_options() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     rows(

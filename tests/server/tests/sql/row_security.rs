@@ -1,5 +1,5 @@
-//! Row-level security, generated: random policies, several roles and every way to a table, against a model of the rows
-//! that each role may see, change and make.
+//! Row-level security with random policies. Several roles use every access path, and the results
+//! are compared with a model of the rows that each role may read, change and insert.
 //!
 //! `POLICY_SEED` replays the random choices of a failed run, `POLICY_ROUNDS` says how many sets of policies are tried. The
 //! test also passes on PostgreSQL 16 (`QUORATE_TEST_URL`).
@@ -30,7 +30,7 @@ enum Condition {
     Mine,
     LevelBelow(i32),
     OneOf(i32, i32),
-    /// By a look into another table.
+    /// A subquery on `policy_list`.
     Listed,
 }
 
@@ -127,7 +127,7 @@ impl Policy {
     }
 }
 
-/// What must come of a statement: the numbers it answers with, or a refusal.
+/// The ids that a statement must return, or the SQLSTATE that it must fail with.
 type Expected = Result<Vec<i32>, &'static str>;
 
 struct Model {
@@ -145,7 +145,8 @@ impl Model {
         }
     }
 
-    /// Whether policies for the command let the role have the row; `check` as it is written.
+    /// Whether the command's policies allow the row for the role. `check` selects WITH CHECK
+    /// instead of USING.
     fn allows(&self, role: usize, command: Command, row: Record, check: bool) -> bool {
         if !self.obeys(role) {
             return true;
@@ -180,7 +181,7 @@ impl Model {
         self.ids(|row| self.sees(role, row))
     }
 
-    /// UPDATE of a column that no policy looks at, of all rows.
+    /// The expected result of an unfiltered UPDATE of a column that no policy reads.
     fn updated(&self, role: usize, reads: bool) -> Expected {
         let touched = |row: &&Record| {
             (!reads || self.sees(role, **row)) && self.allows(role, Command::Update, **row, false)
@@ -201,7 +202,7 @@ impl Model {
         if allowed { Ok(vec![row.id]) } else { Err("42501") }
     }
 
-    /// INSERT … ON CONFLICT DO UPDATE of a column that no policy looks at.
+    /// The expected result of INSERT … ON CONFLICT DO UPDATE of a column that no policy reads.
     fn upserted(&self, role: usize, row: Record) -> Expected {
         let mut allowed = self.inserted(role, row, true).is_ok();
         if let Some(there) = self.rows.iter().find(|there| there.id == row.id) {
@@ -213,7 +214,7 @@ impl Model {
     }
 }
 
-/// Every way to read the whole table, as numbers of rows in any order.
+/// Queries that return the ids of all visible rows, in any order.
 const READS: &[&str] = &[
     "select id from policy_docs",
     "select id from policy_docs where id >= 0 order by id desc limit 100",
@@ -281,8 +282,8 @@ async fn prepare(admin: &Client) {
     admin.batch_execute(&setup).await.expect("the tables can be made");
 }
 
-/// Gives the table other rows and policies.
-async fn renew(admin: &Client, model: &Model) {
+/// Replaces the table's rows and policies with the model's.
+async fn load_model(admin: &Client, model: &Model) {
     let mut text = String::from("delete from policy_docs;");
     for row in &model.rows {
         let Record { id, owner, level } = *row;
@@ -298,7 +299,8 @@ async fn renew(admin: &Client, model: &Model) {
     admin.batch_execute(&text).await.unwrap_or_else(|error| panic!("{text}: {error:?}"));
 }
 
-/// What a role's statements answer that is not as the model says.
+/// Runs all statements as the role, and returns a message for each result that differs from the
+/// model.
 async fn deviations(session: &Client, model: &Model, role: usize, new: Record) -> Vec<String> {
     let visible = model.visible(role);
     // A row that a function must never be called with.
@@ -354,7 +356,7 @@ async fn deviations(session: &Client, model: &Model, role: usize, new: Record) -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_role_sees_and_writes_the_rows_that_its_policies_allow_by_every_way() {
+async fn random_policies_match_the_model_on_every_access_path() {
     let seed = number("POLICY_SEED", rand::random::<u32>().into());
     let rounds = number("POLICY_ROUNDS", 12);
     let mut random = StdRng::seed_from_u64(seed);
@@ -378,7 +380,7 @@ async fn each_role_sees_and_writes_the_rows_that_its_policies_allow_by_every_way
             policies: (0..5).map(|_| Policy::any(&mut random)).collect(),
             forced: random.random_bool(0.5),
         };
-        renew(&admin, &model).await;
+        load_model(&admin, &model).await;
         let id = random.random_range(1..2 * ROWS);
         let new = record(id, &mut random);
         for (role, session) in sessions.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What one session has done does not change the answers of another.
+//! Process-wide state does not let one session change another session's results.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};

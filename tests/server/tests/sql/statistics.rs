@@ -1,12 +1,12 @@
-//! Statistics are kept over restarts, and come by themselves.
+//! Planner statistics survive restarts, and are collected automatically.
 
 use std::time::{Duration, Instant};
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
-/// Several rounds of the job, on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Allows for several rounds of the auto-analyze job on a busy machine.
+const ANALYZE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ESTIMATE: &str = "explain select * from t where kind = 3";
 
@@ -16,7 +16,7 @@ fn estimate(plan: &[String]) -> u64 {
 }
 
 #[tokio::test]
-async fn what_analyze_found_survives_a_restart() {
+async fn analyze_statistics_survive_a_restart() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create table t (id int primary key, kind int, name text);
@@ -39,32 +39,32 @@ async fn what_analyze_found_survives_a_restart() {
     let client = connect(&server).await;
     assert_eq!((rows(&client, shown).await, rows(&client, of_table).await), before);
     assert_eq!(estimate(&rows(&client, ESTIMATE).await), 4500);
-    // Nobody sees values of columns that he may not read.
+    // `pg_stats` hides the columns that the role may not read.
     let other = "create role curious; grant select (id) on t to curious; set role curious";
     client.batch_execute(other).await.expect("valid");
     assert_eq!(rows(&client, "select attname from pg_stats where tablename = 't'").await, ["id"]);
 }
 
 #[tokio::test]
-async fn tables_that_changed_are_analyzed_by_themselves_and_plans_follow() {
+async fn auto_analyze_updates_statistics_and_plans() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute("create table t (id int primary key, kind int)").await.expect("valid");
-    // A prepared statement whose plan is made again.
+    // This prepared statement must be replanned after the automatic ANALYZE.
     let prepared = client.prepare("select count(*) from t where kind = $1").await.expect("valid");
     client.query(&prepared, &[&3]).await.expect("valid");
     let load = "insert into t select n, n % 4 from generate_series(1, 8000) as n";
     client.batch_execute(load).await.expect("valid");
     let changed = "select n_mod_since_analyze from pg_stat_user_tables where relname = 't'";
     assert_eq!(rows(&client, changed).await, ["8000"]);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + ANALYZE_TIMEOUT;
     loop {
         let found =
             rows(&client, "select autoanalyze_count from pg_stat_user_tables where relname = 't'");
         if found.await == ["1"] {
             break;
         }
-        assert!(Instant::now() < deadline, "nobody has analyzed");
+        assert!(Instant::now() < deadline, "no automatic ANALYZE ran");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert_eq!(estimate(&rows(&client, ESTIMATE).await), 2000);

@@ -4,7 +4,7 @@ use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn a_ctid_finds_its_row_in_a_process_that_did_not_send_it() {
+async fn ctid_finds_its_row_after_a_restart() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     rows(&client, "create table t as select n from generate_series(1, 600) n").await;
@@ -32,7 +32,7 @@ async fn a_ctid_finds_its_row_in_a_process_that_did_not_send_it() {
 }
 
 #[tokio::test]
-async fn a_stale_xmin_updates_nothing_after_a_plain_update_or_a_delta() {
+async fn stale_xmin_matches_no_row_after_an_update_or_delta() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     for (table, options, change) in

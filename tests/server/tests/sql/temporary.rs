@@ -1,21 +1,21 @@
-//! Temporary tables belong to their session: others do not see them, they move with it, and end with it.
+//! Temporary tables are private to their session and end with it.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_do_not_see_each_others_temporary_tables_and_never_conflict() {
+async fn temporary_tables_are_private_and_never_conflict() {
     let server = Server::start(Options::default());
     let (first, second) = (connect(&server).await, connect(&server).await);
     for (client, text) in [(&first, "one"), (&second, "two")] {
         client
             .batch_execute("begin; create temp table t (a text primary key)")
             .await
-            .expect("made");
+            .expect("created");
         client.execute("insert into t values ($1)", &[&text]).await.expect("inserted");
     }
     for (client, text) in [(&first, "one"), (&second, "two")] {
-        client.batch_execute("commit").await.expect("nobody else is concerned");
+        client.batch_execute("commit").await.expect("temporary tables do not conflict");
         assert_eq!(rows(client, "select a from t").await, [text]);
     }
     drop(first);
@@ -24,13 +24,13 @@ async fn sessions_do_not_see_each_others_temporary_tables_and_never_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn temporary_tables_end_with_their_node_and_leave_no_trace() {
+async fn temporary_tables_do_not_survive_a_crash() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     client
         .batch_execute("create temp table t as select g as a from generate_series(1, 1000) g")
         .await
-        .expect("made");
+        .expect("created");
     server.kill();
     server.restart();
     let client = connect(&server).await;

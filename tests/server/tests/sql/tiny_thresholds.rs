@@ -1,4 +1,5 @@
-//! `--tiny-thresholds` sends a few rows down the paths of large data, wherever the query processors run.
+//! `--tiny-thresholds` makes a few rows take the code paths for large data, with thread and process
+//! isolation.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tests::{Options, Server};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn a_few_rows_are_spilled_and_staged() {
+async fn tiny_thresholds_spill_and_stage_a_few_rows() {
     for isolation in ["thread", "process"] {
         let mut options = Options::default().with(&["--qp-isolation", isolation]);
         options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
@@ -32,7 +33,7 @@ async fn a_few_rows_are_spilled_and_staged() {
 }
 
 #[tokio::test]
-async fn spills_grow_with_the_transaction() {
+async fn spill_size_grows_with_the_transaction() {
     let options = ["--tiny-thresholds=1", "--qp-isolation=thread"];
     let server = Server::start(Options::default().with(&options));
     let client = connect(&server).await;

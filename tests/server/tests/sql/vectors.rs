@@ -73,7 +73,7 @@ async fn vectors_compute_as_pgvector_does() {
 }
 
 #[tokio::test]
-async fn the_nearest_rows_are_found_exactly() {
+async fn exact_nearest_neighbour_search_works() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table v (id int primary key, e vector(3)); create index on v (e)").await;
@@ -95,7 +95,7 @@ async fn the_nearest_rows_are_found_exactly() {
     );
     assert_eq!(rows(&client, "select id from v where e = '[1,1,4]'").await, ["11"]);
     assert_eq!(rows(&client, "select count(*), count(distinct e) from v").await, ["199|199"]);
-    // Vectors travel in binary, too.
+    // Vectors convert to and from `real[]` values in the binary protocol.
     let row = client
         .query_one(
             "select e::real[], $1::real[]::vector::text from v where id = 11",
@@ -108,14 +108,14 @@ async fn the_nearest_rows_are_found_exactly() {
     assert_eq!(rows(&client, "select format_type(atttypid, atttypmod) from pg_attribute where attrelid = 'v'::regclass and attname = 'e'").await, ["vector(3)"]);
 }
 
-/// 3,000 vectors in clusters, the same in every run, and some rows that have none.
+/// 3,000 deterministic, clustered vectors, plus a NULL and a zero vector.
 const CLUSTERS: &str = "create table c (id int not null, kind int, e vector(6));
     insert into c select i, i % 10, array[(i % 37) * 3 + i * 7919 % 101 / 40.0, (i % 23) * 5 + i * 104729 % 97 / 30.0,
         (i % 11) * 9 + i * 31 % 89 / 25.0, i % 37, i % 23 - i % 11, 1 + i * 17 % 13 / 5.0]::vector
       from generate_series(1, 3000) i;
     insert into c values (5001, 77, null), (5002, 77, '[0,0,0,0,0,0]');";
 
-/// How many of the ten nearest rows to some rows are found, in percent.
+/// The index's recall of the ten nearest neighbours, in percent, over a sample of rows.
 async fn recall(client: &Client, operator: &str) -> usize {
     let (mut found, mut wanted) = (0, 0);
     for query in (1..3000).step_by(150) {
@@ -139,7 +139,7 @@ async fn uses(client: &Client, sql: &str, index: &str) -> bool {
 }
 
 #[tokio::test]
-async fn indexes_find_near_rows_and_never_too_few() {
+async fn ivfflat_index_has_good_recall_and_fills_the_limit() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, CLUSTERS).await;
@@ -148,7 +148,7 @@ async fn indexes_find_near_rows_and_never_too_few() {
     assert!(uses(&client, nearest, "flat").await);
     let plan = rows(&client, &format!("explain {nearest}")).await.join("\n");
     assert!(plan.contains("Order By: (e <-> '[9,9,9,9,9,9]'::vector)"), "{plan}");
-    // The more lists are read, the more of the nearest are found: with all of them, all.
+    // Recall rises with the number of probed lists, and is 100 % when all are probed.
     let one = recall(&client, "<->").await;
     run(&client, "set ivfflat.probes = 8").await;
     let eight = recall(&client, "<->").await;
@@ -157,7 +157,7 @@ async fn indexes_find_near_rows_and_never_too_few() {
     assert_eq!(recall(&client, "<->").await, 100);
     run(&client, "reset ivfflat.probes; reset enable_seqscan").await;
     assert!(one >= 40 && eight >= 90 && one <= eight, "{one} {eight}");
-    // Rows that a filter leaves are found however few they are, those without a vector last.
+    // A selective filter still returns all matching rows, with NULL vectors last.
     let few = "select id from c where kind = 77 order by e <-> '[1,1,1,1,1,1]' limit 5";
     run(&client, "set enable_seqscan = off").await;
     assert!(uses(&client, few, "flat").await);
@@ -165,21 +165,21 @@ async fn indexes_find_near_rows_and_never_too_few() {
     let far = "select id from c where id < 4 order by e <-> '[1,1,1,1,1,1]' offset 1 limit 5";
     assert_eq!(rows(&client, far).await.len(), 2);
     run(&client, "reset enable_seqscan").await;
-    // A transaction sees what it has written, and others do not.
+    // The index scan sees the transaction's own uncommitted writes.
     run(&client, "begin; insert into c values (6000, 1, '[9,9,9,9,9,9]')").await;
     assert_eq!(rows(&client, nearest).await[0], "6000");
     run(&client, "update c set e = '[900,9,9,9,9,9]' where id = 6000").await;
     assert!(!rows(&client, nearest).await.contains(&"6000".to_owned()));
     run(&client, "rollback; insert into c values (6001, 1, '[9,9,9,9,9,9.5]')").await;
     assert_eq!(rows(&client, nearest).await[0], "6001");
-    // Parameters, and nothing or another length in the place of a vector.
+    // The query vector may be a parameter or NULL, but must have the column's dimensions.
     let by_parameter = "select id from c order by e <-> $1::text::vector limit $2";
     let found = client.query(by_parameter, &[&"[9,9,9,9,9,9]", &1_i64]).await.expect("rows");
     assert_eq!(found[0].get::<_, i32>(0), 6001);
     let none: Option<&str> = None;
     assert_eq!(client.query(by_parameter, &[&none, &3_i64]).await.expect("rows").len(), 3);
     assert_eq!(failure(&client, "select id from c order by e <-> '[1]' limit 1").await, "22000");
-    // The index is there after a restart, after its rows were written anew, and after it was built anew.
+    // The index works after a restart, a table rewrite and a REINDEX.
     server.kill();
     server.restart();
     let client = connect(&server).await;
@@ -213,7 +213,7 @@ async fn hnsw_indexes_serve_every_distance() {
         run(&client, "reset hnsw.ef_search; reset enable_seqscan; drop index near").await;
         assert!(usual >= 80, "{class} {usual}");
     }
-    // Of some rows: used where the condition says so.
+    // A partial index is used only if the query implies its predicate.
     run(&client, "create index part on c using hnsw (e vector_l2_ops) where kind = 3; analyze c")
         .await;
     let of_kind = |kind: i32| {
@@ -271,7 +271,7 @@ async fn wait_for_lists(client: &Client, table_rows: usize) {
 }
 
 #[tokio::test]
-async fn an_hnsw_index_that_is_older_than_its_rows_gets_lists_in_the_background() {
+async fn hnsw_index_created_empty_is_clustered_in_the_background() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let (table, load) = CLUSTERS.split_once(';').expect("two statements");
@@ -279,7 +279,7 @@ async fn an_hnsw_index_that_is_older_than_its_rows_gets_lists_in_the_background(
     run(&client, &format!("{load} analyze c")).await;
     wait_for_lists(&client, 3000).await;
     assert!(recall(&client, "<->").await >= 90);
-    // These leave stale entries behind.
+    // These writes leave stale index entries.
     run(&client, "update c set e = '[900,9,9,9,9,9]' where id = 1; update c set e = null where id = 2; delete from c where id = 3").await;
     let moved = "select id from c order by e <-> '[900,9,9,9,9,9]' limit 1";
     let all = "select count(*), count(distinct id) from (select id from c order by e <-> '[1,1,1,1,1,1]' limit 9999) n";
@@ -287,7 +287,7 @@ async fn an_hnsw_index_that_is_older_than_its_rows_gets_lists_in_the_background(
     assert_eq!(rows(&client, moved).await, ["1"]);
     assert_eq!(rows(&client, all).await, ["3001|3001"]);
     assert_intact(&server);
-    // Three times as many rows, elsewhere, need new centres.
+    // Tripling the table with distant vectors requires new centroids.
     run(&client, "insert into c select id + 10000 * n, kind, e + array[0, 0, 0, 0, 0, 200 * n]::vector from c, generate_series(1, 2) n; analyze c").await;
     wait_for_lists(&client, 9000).await;
     assert_eq!(rows(&client, moved).await, ["1"]);

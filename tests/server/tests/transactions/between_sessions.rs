@@ -1,5 +1,5 @@
-//! What sessions share beside rows: locks, notifications, settings that they start with, and what they may do to each
-//! other. Locks and channels outlive the replacement of the query processor that serves their session.
+//! Interactions between sessions: advisory and table locks, notifications, initial settings and
+//! signals. Locks and LISTEN channels survive the recycling of a session's query processor.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tests::server::starts;
 use tests::wire::{Message, Wire, errors, values};
 use tests::{Options, Server, forming};
 
-/// Long enough for a wait that must not end.
-const STILL: Duration = Duration::from_millis(300);
+/// How long a test waits to confirm that no notification arrives.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-fn told(messages: &[Message]) -> Vec<(String, String)> {
+fn notifications_in(messages: &[Message]) -> Vec<(String, String)> {
     let notifications = messages.iter().filter(|message| message.kind == 'A');
     notifications
         .map(|message| {
@@ -27,15 +27,16 @@ fn pair(channel: &str, payload: &str) -> (String, String) {
     (channel.to_owned(), payload.to_owned())
 }
 
-/// What an idle session is told within the limit.
-fn one(wire: &mut Wire) -> (String, String) {
+/// Reads the next message of an idle session, which must be a notification. Returns its channel and
+/// payload.
+fn next_notification(wire: &mut Wire) -> (String, String) {
     let message = wire.receive().expect("the session goes on");
     assert_eq!(message.kind, 'A', "{message:?}");
-    told(&[message]).remove(0)
+    notifications_in(&[message]).remove(0)
 }
 
 #[tokio::test]
-async fn advisory_locks_exclude_and_end_with_their_owner() {
+async fn advisory_locks_exclude_and_are_released_with_their_owner() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     assert_eq!(rows(&one, "select pg_try_advisory_lock(7)").await, ["t"]);
@@ -54,7 +55,8 @@ async fn advisory_locks_exclude_and_end_with_their_owner() {
     one.batch_execute("discard all").await.expect("no block is open");
     two.batch_execute("select pg_advisory_unlock_all()").await.expect("no error");
 
-    // A transaction's locks end with it, and what came after a savepoint with that.
+    // Transaction-level locks are released at the transaction's end, or by a rollback to an earlier
+    // savepoint.
     one.batch_execute("begin; select pg_advisory_xact_lock(1); savepoint s").await.expect("free");
     one.batch_execute("select pg_advisory_xact_lock(2); rollback to s").await.expect("free");
     assert_eq!(rows(&two, "select pg_try_advisory_xact_lock(1)").await, ["f"]);
@@ -63,7 +65,7 @@ async fn advisory_locks_exclude_and_end_with_their_owner() {
     one.batch_execute("rollback").await.expect("a block is open");
     assert_eq!(rows(&two, "select pg_try_advisory_lock(1)").await, ["t"]);
 
-    // A wait: by lock_timeout, by a circle, and by the holder's leaving.
+    // A lock wait ends by `lock_timeout`, by deadlock detection, or when the holder disconnects.
     one.batch_execute("set lock_timeout = '50ms'").await.expect("a setting");
     assert_eq!(failure(&one, "select pg_advisory_lock(1)").await, "55P03");
     one.batch_execute("reset lock_timeout; select pg_advisory_lock(3)").await.expect("free");
@@ -87,7 +89,7 @@ async fn advisory_locks_exclude_and_end_with_their_owner() {
 }
 
 #[tokio::test]
-async fn what_follows_a_lock_sees_what_its_holder_before_did() {
+async fn advisory_lock_waiter_sees_the_previous_holders_writes() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     one.batch_execute("create table t (n int); insert into t values (0)").await.expect("new");
@@ -106,7 +108,7 @@ async fn what_follows_a_lock_sees_what_its_holder_before_did() {
 }
 
 #[tokio::test]
-async fn a_wait_for_a_lock_ends_when_it_is_cancelled_or_its_client_leaves() {
+async fn lock_wait_ends_on_cancel_or_disconnect() {
     let server = Server::start(Options::default());
     let one = connect(&server).await;
     one.batch_execute("select pg_advisory_lock(1)").await.expect("free");
@@ -125,47 +127,48 @@ async fn a_wait_for_a_lock_ends_when_it_is_cancelled_or_its_client_leaves() {
 #[test]
 fn notifications_come_after_commit_in_order_and_once() {
     let server = Server::start(Options::default());
-    let (mut listener, mut speaker) = (Wire::start(&server), Wire::start(&server));
+    let (mut listener, mut notifier) = (Wire::start(&server), Wire::start(&server));
     listener.run("listen a; listen b; listen gone; unlisten gone");
     assert_eq!(
         values(&listener.run("select * from pg_listening_channels() order by 1")),
         ["a", "b"]
     );
-    speaker.run("begin");
-    speaker.run("notify a, 'one'");
-    speaker.run("notify a, 'one'");
-    speaker.run("select pg_notify('b', 'two'), pg_notify('gone', ''), pg_notify('c', '')");
-    speaker.run("savepoint s");
-    speaker.run("notify a, 'taken back'");
-    speaker.run("rollback to s");
-    speaker.run("notify a");
-    assert!(!listener.has_answer(STILL), "nothing before the commit");
-    assert_eq!(told(&speaker.run("commit")), []);
+    notifier.run("begin");
+    notifier.run("notify a, 'one'");
+    notifier.run("notify a, 'one'");
+    notifier.run("select pg_notify('b', 'two'), pg_notify('gone', ''), pg_notify('c', '')");
+    notifier.run("savepoint s");
+    notifier.run("notify a, 'taken back'");
+    notifier.run("rollback to s");
+    notifier.run("notify a");
+    assert!(!listener.has_answer(QUIET_PERIOD), "nothing before the commit");
+    assert_eq!(notifications_in(&notifier.run("commit")), []);
     let expected = [pair("a", "one"), pair("b", "two"), pair("a", "")];
     for expected in expected {
-        assert_eq!(one(&mut listener), expected);
+        assert_eq!(next_notification(&mut listener), expected);
     }
-    // What did not commit is not told; who notifies itself is told before it may go on.
-    speaker.run("begin; notify a, 'no'; rollback");
-    assert_eq!(errors(&speaker.query("notify a, 'no'; select 1 / 0")), "22012");
+    // An aborted transaction notifies nobody. A session receives its own notification before
+    // ReadyForQuery.
+    notifier.run("begin; notify a, 'no'; rollback");
+    assert_eq!(errors(&notifier.query("notify a, 'no'; select 1 / 0")), "22012");
     let own = listener.run("notify b, 'mine'");
-    assert_eq!(told(&own), [pair("b", "mine")]);
-    // Between transactions only.
+    assert_eq!(notifications_in(&own), [pair("b", "mine")]);
+    // Notifications are delivered only between transactions.
     listener.run("begin; select 1");
-    speaker.run("notify a, 'late'");
-    assert!(!listener.has_answer(STILL), "the transaction is open");
-    assert_eq!(told(&listener.run("commit")), [pair("a", "late")]);
-    // LISTEN is the transaction's, too.
+    notifier.run("notify a, 'late'");
+    assert!(!listener.has_answer(QUIET_PERIOD), "the transaction is open");
+    assert_eq!(notifications_in(&listener.run("commit")), [pair("a", "late")]);
+    // LISTEN and UNLISTEN are transactional.
     listener.run("begin; listen c; rollback; begin; unlisten a; rollback");
-    speaker.run("notify c, 'no'");
-    speaker.run("notify a, 'yes'");
-    assert_eq!(one(&mut listener), pair("a", "yes"));
+    notifier.run("notify c, 'no'");
+    notifier.run("notify a, 'yes'");
+    assert_eq!(next_notification(&mut listener), pair("a", "yes"));
     listener.run("discard all");
-    speaker.run("notify a, 'no'");
-    assert!(!listener.has_answer(STILL), "it listens to nothing any more");
+    notifier.run("notify a, 'no'");
+    assert!(!listener.has_answer(QUIET_PERIOD), "it listens to nothing any more");
     for sql in ["notify a, '{long}'", "select pg_notify('', '')", "select pg_notify(null, 'x')"] {
         let sql = sql.replace("{long}", &"x".repeat(8_000));
-        assert_eq!(errors(&speaker.query(&sql)), "22023");
+        assert_eq!(errors(&notifier.query(&sql)), "22023");
     }
 }
 
@@ -188,10 +191,10 @@ fn triggers_and_functions_notify() {
     );
     wire.run("create trigger tell after insert on t for each row execute function tell()");
     let messages = wire.run("insert into t values (1), (2)");
-    assert_eq!(told(&messages), [pair("t", "1"), pair("caught", ""), pair("t", "2")]);
+    assert_eq!(notifications_in(&messages), [pair("t", "1"), pair("caught", ""), pair("t", "2")]);
 }
 
-/// Sessions move between query processors every second: what they hold moves along.
+/// Sessions move between query processors every second, and keep their locks and channels.
 #[tokio::test]
 async fn locks_and_channels_outlive_their_query_processor() {
     let options = Options::default().with(&["--qp-max-age", "1s"]);
@@ -205,7 +208,7 @@ async fn locks_and_channels_outlive_their_query_processor() {
     while starts() < before + 3.0 {
         assert_eq!(rows(&other, "select pg_try_advisory_lock(1)").await, ["f"]);
         other.batch_execute("notify a").await.expect("no error");
-        assert_eq!(one(&mut listener), pair("a", ""));
+        assert_eq!(next_notification(&mut listener), pair("a", ""));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(rows(&holder, "select pg_advisory_unlock(1)").await, ["t"]);
@@ -213,26 +216,26 @@ async fn locks_and_channels_outlive_their_query_processor() {
 }
 
 #[tokio::test]
-async fn in_a_cluster_notifications_reach_every_node() {
+async fn notifications_reach_every_node() {
     let servers = forming::nodes(3, &forming::stall_tolerant(Options::default()));
     let mut listeners: Vec<Wire> = servers.iter().map(Wire::start).collect();
     for listener in &mut listeners {
         listener.run("listen a");
     }
-    let mut speaker = Wire::start(&servers[1]);
+    let mut notifier = Wire::start(&servers[1]);
     for number in 0..5 {
-        speaker.run(&format!("notify a, '{number}'"));
+        notifier.run(&format!("notify a, '{number}'"));
     }
     for listener in &mut listeners {
-        let all: Vec<_> = (0..5).map(|_| one(listener)).collect();
+        let all: Vec<_> = (0..5).map(|_| next_notification(listener)).collect();
         let expected: Vec<_> = (0..5).map(|number| pair("a", &number.to_string())).collect();
         assert_eq!(all, expected);
-        assert!(!listener.has_answer(STILL), "each comes once");
+        assert!(!listener.has_answer(QUIET_PERIOD), "each comes once");
     }
 }
 
 #[tokio::test]
-async fn lock_table_takes_turns_and_is_checked_at_commit() {
+async fn lock_table_waits_for_the_holder_and_checks_privileges() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     one.batch_execute("create table t (n int); insert into t values (0)").await.expect("new");
@@ -246,7 +249,7 @@ async fn lock_table_takes_turns_and_is_checked_at_commit() {
     two.batch_execute("rollback to s; lock table t in access share mode; rollback")
         .await
         .expect("a reader");
-    // Who locks waits for who has locked, and then sees what that one did.
+    // LOCK TABLE waits for the holder, and then sees the holder's writes.
     let waits = tokio::spawn(async move {
         let sql = "begin; lock table t; update t set n = n + 1; commit";
         two.batch_execute(sql).await.expect("no conflict");
@@ -270,9 +273,10 @@ async fn lock_table_takes_turns_and_is_checked_at_commit() {
     assert_eq!(failure(&two, "lock table t in share mode").await, "42501");
 }
 
-/// Rows are not locked: a writer that did not lock is found at the commit of whoever comes later.
+/// An optimistic writer takes no table lock, so its conflict with LOCK TABLE aborts whichever
+/// transaction commits later.
 #[tokio::test]
-async fn who_locks_a_table_and_who_writes_it_do_not_both_commit() {
+async fn lock_table_conflicts_with_an_optimistic_writer_at_commit() {
     let server = Server::start(Options::default());
     if server.is_foreign() {
         return;
@@ -327,7 +331,7 @@ async fn sessions_start_with_the_settings_of_their_role_and_database() {
 }
 
 #[tokio::test]
-async fn who_may_cancel_and_terminate_others() {
+async fn cancel_and_terminate_require_privileges() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     admin

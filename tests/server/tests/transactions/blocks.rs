@@ -1,6 +1,7 @@
-//! Transactions as clients use them: savepoints, the failed state, DDL among DML, implicit ones, cursors, limits.
+//! Transaction blocks: savepoints, the failed state, transactional DDL, prepared statements,
+//! portals and limits.
 //!
-//! Every answer is what PostgreSQL 16 gives, but for those tests that say otherwise.
+//! The expected results are those of PostgreSQL 16, unless a test says otherwise.
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
@@ -35,14 +36,14 @@ async fn savepoints_nest_and_undo() {
     assert_eq!(failure(&client, "select 1").await, "25P02");
     run(&client, "rollback to one; savepoint one; delete from t; rollback to one").await;
     run(&client, "release one; insert into t values (4, 'd')").await;
-    // The outer savepoint of the same name is there again.
+    // RELEASE uncovers the outer savepoint of the same name.
     run(&client, "rollback to one; insert into t values (5, 'e'); commit").await;
     assert_eq!(rows(&client, "select a from t order by a").await, ["1", "5"]);
     assert_eq!(failure(&client, "savepoint s").await, "25P01");
 }
 
 #[tokio::test]
-async fn a_savepoint_rescues_a_failed_transaction() {
+async fn rollback_to_savepoint_recovers_a_failed_transaction() {
     let (_server, client) = start().await;
     run(&client, "begin; insert into t values (1, 'a'); savepoint s").await;
     assert_eq!(failure(&client, "insert into t values (1, 'again')").await, "23505");
@@ -110,7 +111,7 @@ async fn ddl_in_a_savepoint_is_undone_with_it() {
 }
 
 #[tokio::test]
-async fn access_modes_are_kept() {
+async fn read_only_mode_rejects_writes_and_late_mode_changes_fail() {
     let (_server, client) = start().await;
     run(&client, "begin read only").await;
     assert_eq!(failure(&client, "insert into t values (1, 'a')").await, "25006");
@@ -128,7 +129,7 @@ async fn access_modes_are_kept() {
 }
 
 #[tokio::test]
-async fn settings_follow_their_transaction() {
+async fn settings_are_transactional() {
     let (_server, client) = start().await;
     run(&client, "set statement_timeout = '10s'; begin; set statement_timeout = '20s'").await;
     run(&client, "set local statement_timeout = '30s'").await;
@@ -149,7 +150,7 @@ async fn settings_follow_their_transaction() {
 }
 
 #[tokio::test]
-async fn statements_are_prepared_in_sql() {
+async fn prepare_execute_and_deallocate_work() {
     let (_server, client) = start().await;
     run(&client, "prepare add (int, text) as insert into t values ($1, $2) returning a, b").await;
     assert_eq!(rows(&client, "execute add(1, 'one')").await, ["1|one"]);
@@ -158,7 +159,7 @@ async fn statements_are_prepared_in_sql() {
     assert_eq!(failure(&client, "execute add(1, 'one')").await, "23505");
     assert_eq!(failure(&client, "prepare add as select 1").await, "42P05");
     assert_eq!(failure(&client, "execute nobody").await, "26000");
-    // Like settings made by PREPARE's caller, a prepared statement survives the rollback of its transaction.
+    // A prepared statement survives the rollback of the transaction that prepared it.
     run(&client, "begin; prepare kept as select count(*) from t; rollback").await;
     assert_eq!(rows(&client, "execute kept").await, ["2"]);
     run(&client, "alter table t add column c int").await;
@@ -172,7 +173,7 @@ async fn statements_are_prepared_in_sql() {
 }
 
 #[tokio::test]
-async fn a_prepared_statement_notices_changed_tables() {
+async fn prepared_statement_is_revalidated_after_ddl() {
     let (_server, client) = start().await;
     run(&client, "insert into t values (1, 'a')").await;
     let star = client.prepare("select * from t").await.expect("prepared");
@@ -189,7 +190,7 @@ async fn a_prepared_statement_notices_changed_tables() {
 }
 
 #[tokio::test]
-async fn portals_give_rows_in_portions() {
+async fn portal_returns_rows_in_batches_from_its_snapshot() {
     let (_server, mut client) = start().await;
     run(&client, "insert into t select g, 'x' from generate_series(1, 1000) g").await;
     let transaction = client.transaction().await.expect("a transaction");
@@ -201,7 +202,7 @@ async fn portals_give_rows_in_portions() {
             break;
         }
         seen.extend(part.iter().map(|row| row.get::<_, i32>(0)));
-        // What is written meanwhile is not seen by an open portal.
+        // An open portal does not see later writes of its transaction.
         transaction.execute("delete from t where a > 900", &[]).await.expect("deleted");
     }
     assert_eq!(seen, (1..=1_000).collect::<Vec<i32>>());
@@ -209,7 +210,7 @@ async fn portals_give_rows_in_portions() {
 }
 
 #[tokio::test]
-async fn requests_in_flight_together_are_answered_in_order() {
+async fn pipelined_requests_are_answered_in_order() {
     let (_server, client) = start().await;
     let insert = client.prepare("insert into t values ($1, $2)").await.expect("prepared");
     let numbers: Vec<i32> = (0..500).collect();
@@ -236,7 +237,7 @@ async fn requests_in_flight_together_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn rows_stream_to_a_driver_and_may_be_left() {
+async fn abandoned_row_stream_leaves_the_session_usable() {
     let (_server, client) = start().await;
     let sql = "select g from generate_series(1, 100000) g";
     let stream = client.query_raw(sql, std::iter::empty::<i32>()).await.expect("a stream");
@@ -246,14 +247,14 @@ async fn rows_stream_to_a_driver_and_may_be_left() {
 }
 
 #[tokio::test]
-async fn a_driver_cancels_and_goes_on() {
+async fn cancel_request_leaves_the_session_usable() {
     let (server, client) = start().await;
     let token = client.cancel_token();
     let sleep = tokio::spawn(async move {
         let outcome = client.batch_execute("select pg_sleep(600)").await;
         (client, outcome)
     });
-    // A request that comes too early cancels nothing: asked until it works.
+    // A cancel request that arrives before the statement starts has no effect, so it is repeated.
     let limit = std::time::Duration::from_secs(20);
     let ended = tests::wait::poll_async(limit, || async {
         token.cancel_query(tokio_postgres::NoTls).await.expect("taken");
@@ -270,9 +271,10 @@ async fn a_driver_cancels_and_goes_on() {
     drop(server);
 }
 
-/// Unlike PostgreSQL, a transaction has a largest size; its session goes on.
+/// Unlike in PostgreSQL, a transaction has a maximum size. Exceeding it is an error that leaves the
+/// session open.
 #[tokio::test]
-async fn a_transaction_above_its_limits_is_refused() {
+async fn max_transaction_size_rejects_larger_transactions() {
     let server = Server::start(Options::default().with(&["--max-transaction-size", "8MiB"]));
     if server.is_foreign() {
         return;
@@ -289,9 +291,10 @@ async fn a_transaction_above_its_limits_is_refused() {
     assert_eq!(rows(&client, "select * from t").await, ["1|small"]);
 }
 
-/// Entries of an index are not adjudicated, so the read must count as one of the rows behind it. Checks: I3.
+/// Index entries are not checked for conflicts, so an index scan must count as a read of the
+/// table's rows. Checks: I3.
 #[tokio::test]
-async fn serializable_reads_through_an_index_see_what_comes_into_their_range() {
+async fn serializable_index_scan_conflicts_with_phantom_inserts() {
     let (server, one) = start().await;
     let two = connect(&server).await;
     run(&one, "create index t_b on t (b); insert into t select i, 'x' || i from generate_series(1, 500) i")
@@ -310,17 +313,17 @@ async fn serializable_reads_through_an_index_see_what_comes_into_their_range() {
 }
 
 #[tokio::test]
-async fn relations_are_made_from_queries() {
+async fn create_table_as_select_into_and_materialized_views_work() {
     let (_server, client) = start().await;
     run(&client, "insert into t values (1, 'a'), (2, 'b')").await;
     let made = |sql: &'static str| client.execute(sql, &[]);
-    assert_eq!(made("create table c as select a from t").await.expect("made"), 2);
-    assert_eq!(made("select b into s from t where a = 2").await.expect("made"), 1);
+    assert_eq!(made("create table c as select a from t").await.expect("created"), 2);
+    assert_eq!(made("select b into s from t where a = 2").await.expect("created"), 1);
     assert_eq!(
-        made("create materialized view m as select count(*) from t").await.expect("made"),
+        made("create materialized view m as select count(*) from t").await.expect("created"),
         1
     );
-    assert_eq!(made("create table n as select * from t with no data").await.expect("made"), 0);
+    assert_eq!(made("create table n as select * from t with no data").await.expect("created"), 0);
     assert_eq!(rows(&client, "select * from c order by a").await, ["1", "2"]);
     assert_eq!(rows(&client, "select * from s").await, ["b"]);
     assert!(rows(&client, "select * from n").await.is_empty());
@@ -329,7 +332,7 @@ async fn relations_are_made_from_queries() {
     run(&client, "refresh materialized view m").await;
     assert_eq!(rows(&client, "select * from m").await, ["1"]);
     assert_eq!(failure(&client, "insert into m values (7)").await, "42809");
-    // Whoever makes a relation from a query must be allowed to read what it reads.
+    // Creating a relation from a query requires SELECT on the query's tables.
     run(&client, "create role reader; grant create on schema public to reader; set role reader")
         .await;
     for sql in [
@@ -343,12 +346,12 @@ async fn relations_are_made_from_queries() {
     run(&client, "revoke create on schema public from reader; drop role reader").await;
 }
 
-/// pg_dump 17 and later turn this off in every dump.
+/// pg_dump 17 and later set `transaction_timeout = 0` in every dump.
 #[tokio::test]
-async fn a_transaction_that_outlasts_its_timeout_ends_the_session() {
+async fn transaction_timeout_terminates_the_session() {
     let (server, client) = start().await;
     run(&client, "set transaction_timeout = '1500ms'").await;
-    // It is the transaction's age that counts, not the session's.
+    // The timeout applies to each transaction, not to the session.
     for _ in 0..3 {
         run(&client, "select pg_sleep(0.6)").await;
     }
@@ -361,6 +364,6 @@ async fn a_transaction_that_outlasts_its_timeout_ends_the_session() {
     run(&idle, "begin; insert into t values (1, 'a')").await;
     let limit = std::time::Duration::from_secs(60);
     let ended = tests::wait::poll_async(limit, || async { idle.is_closed().then_some(()) }).await;
-    assert!(ended.is_some(), "the session waits for its client");
+    assert!(ended.is_some(), "the idle session did not time out");
     assert_eq!(rows(&connect(&server).await, "select count(*) from t").await, ["0"]);
 }

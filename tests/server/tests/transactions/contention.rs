@@ -1,4 +1,5 @@
-//! Contended rows: writers take turns, snapshots move only where the client cannot tell, and nobody waits for ever.
+//! Contended rows: writers use the hot-key queue, a snapshot advances only if the client cannot
+//! observe that, and every wait ends.
 //!
 //! Checks: I1 and L1 under contention, and that optimistic writers of one row do not starve each other.
 
@@ -32,7 +33,7 @@ async fn contend(one: &Client, two: &Client, id: i32) {
 }
 
 #[tokio::test]
-async fn writers_of_one_row_take_turns() {
+async fn hot_key_queue_keeps_conflicts_rare() {
     const CLIENTS: usize = 16;
     const EACH: usize = 20;
     let (server, client) = start().await;
@@ -61,19 +62,20 @@ async fn writers_of_one_row_take_turns() {
     let refused: usize = join_all(tasks).await.into_iter().sum();
     let expected = (CLIENTS * EACH).to_string();
     assert_eq!(rows(&client, "select n from c where id = 1").await, [expected]);
-    // Without turns each transaction loses to nearly every other: about 8 refusals for each commit.
+    // Without the hot-key queue, there would be about 8 conflicts per commit.
     assert!(refused < CLIENTS * EACH, "{refused} refusals for {} commits", CLIENTS * EACH);
 }
 
 #[tokio::test]
-async fn a_snapshot_that_was_seen_does_not_move() {
+async fn snapshot_stays_if_a_row_it_read_has_changed() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
     run(&one, "begin").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     run(&two, "update c set n = 7 where id = 2").await;
-    // The turn is free and the contended row unchanged: the write goes on under the old snapshot.
+    // The hot-key queue is empty and the contended row is unchanged, so the write proceeds under
+    // the old snapshot.
     run(&one, "update c set n = n + 1 where id = 1").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     assert_eq!(rows(&one, "select n from c where id = 1").await, ["1"]);
@@ -82,7 +84,7 @@ async fn a_snapshot_that_was_seen_does_not_move() {
 }
 
 #[tokio::test]
-async fn a_lost_conflict_is_told_before_commit() {
+async fn conflict_on_a_hot_key_is_reported_before_commit() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
@@ -95,34 +97,35 @@ async fn a_lost_conflict_is_told_before_commit() {
 }
 
 #[tokio::test]
-async fn a_snapshot_moves_where_nobody_can_tell() {
+async fn snapshot_advances_if_its_reads_are_unchanged() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
     run(&one, "begin").await;
     assert_eq!(rows(&one, "select n from c where id = 2").await, ["0"]);
     run(&two, "update c set n = 5 where id = 1").await;
-    // What was read is the same now: the transaction is one that began after the other's commit.
+    // The rows read so far are unchanged, so the snapshot advances past the other session's commit.
     run(&one, "update c set n = n + 1 where id = 1; commit").await;
     assert_eq!(rows(&one, "select n from c where id = 1").await, ["6"]);
 }
 
 #[tokio::test]
-async fn who_waits_can_be_cancelled_and_idle_holders_lose_their_turn() {
+async fn hot_key_wait_is_cancellable_and_idle_holders_expire() {
     let (server, one) = start().await;
     let (two, three) = (connect(&server).await, connect(&server).await);
     contend(&two, &three, 1).await;
     run(&one, "begin; update c set n = n + 1 where id = 1").await;
     run(&two, "set statement_timeout = 300").await;
     assert_eq!(failure(&two, "update c set n = n + 1 where id = 1").await, "57014");
-    // The holder does nothing: after its lease the next one goes on, and the holder loses at commit.
+    // The holder is idle. When its lease expires the next writer proceeds, and the holder's COMMIT
+    // fails.
     run(&three, "update c set n = n + 10 where id = 1").await;
     assert_eq!(failure(&one, "commit").await, "40001");
     assert_eq!(rows(&two, "select n from c where id = 1").await, ["10"]);
 }
 
 #[tokio::test]
-async fn two_rows_in_opposite_order_do_not_block_each_other() {
+async fn hot_keys_in_opposite_order_do_not_deadlock() {
     let (server, one) = start().await;
     let two = connect(&server).await;
     contend(&one, &two, 1).await;

@@ -1,7 +1,7 @@
-//! Counters (`WITH (merge = delta)`): additions do not conflict, their sum is exact, and whatever looks at a counter does
-//! conflict.
+//! Counters (`WITH (merge = delta)`): deltas do not conflict with each other and their sum is
+//! exact. An update that reads the counter or writes the whole row does conflict.
 //!
-//! Checks: I1 for additions, D1 for their sum.
+//! Checks: I1 for deltas, D1 for their sum.
 
 use futures::future::join_all;
 use tests::connect::{connect, failure, rows, sqlstate};
@@ -28,12 +28,13 @@ async fn start() -> (Server, Client, Client) {
     (server, one, two)
 }
 
-/// Statements about row 1, about another row: keys that were contended once are avoided.
-fn about(row: usize, sql: &str) -> String {
+/// Rewrites a statement on row 1 to use `row`, so that a test can avoid keys that are already
+/// contended.
+fn for_row(row: usize, sql: &str) -> String {
     sql.replace("id = 1", &format!("id = {row}"))
 }
 
-/// Both transactions write, the first commits, then the second. What the second is told.
+/// Both transactions write, then commit in order. Returns the second COMMIT's SQLSTATE if it fails.
 async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(), String> {
     run(one, "begin").await;
     run(two, "begin").await;
@@ -41,14 +42,14 @@ async fn race(one: &Client, two: &Client, first: &str, second: &str) -> Result<(
     run(two, second).await;
     run(one, "commit").await;
     let result = two.batch_execute("commit").await;
-    // Contended keys are a matter of other tests: here nobody shall wait for a turn.
+    // Callers use uncontended keys, so neither transaction waits in a hot-key queue.
     result.map_err(|error| sqlstate(&error))
 }
 
 const ADD: &str = "update c set n = n + 1 where id = 1";
 
 #[tokio::test]
-async fn additions_do_not_conflict_and_nothing_is_lost() {
+async fn concurrent_deltas_do_not_conflict_and_sum_exactly() {
     const CLIENTS: i64 = 16;
     const EACH: i64 = 25;
     let (server, one, _) = start().await;
@@ -75,7 +76,7 @@ async fn additions_do_not_conflict_and_nothing_is_lost() {
 }
 
 #[tokio::test]
-async fn a_transaction_sees_its_own_additions_on_its_snapshot() {
+async fn transaction_sees_its_own_deltas_on_top_of_its_snapshot() {
     let (_server, one, two) = start().await;
     run(&one, "begin").await;
     run(&one, ADD).await;
@@ -88,7 +89,7 @@ async fn a_transaction_sees_its_own_additions_on_its_snapshot() {
 }
 
 #[tokio::test]
-async fn whole_writes_and_additions_conflict() {
+async fn deltas_conflict_with_whole_row_writes() {
     let (_server, one, two) = start().await;
     let mut row = 10;
     for whole in [
@@ -111,11 +112,11 @@ async fn whole_writes_and_additions_conflict() {
     ] {
         let lost = Err("40001".to_owned());
         row += 1;
-        let (add, other) = (about(row, ADD), about(row, whole));
+        let (add, other) = (for_row(row, ADD), for_row(row, whole));
         assert_eq!(race(&one, &two, &add, &other).await, lost, "addition, then {whole}");
         if !whole.starts_with("select") {
             row += 1;
-            let (add, other) = (about(row, ADD), about(row, whole));
+            let (add, other) = (for_row(row, ADD), for_row(row, whole));
             assert_eq!(race(&one, &two, &other, &add).await, lost, "{whole}, then addition");
             run(&one, "delete from c where id = 300").await;
         }
@@ -123,7 +124,7 @@ async fn whole_writes_and_additions_conflict() {
 }
 
 #[tokio::test]
-async fn what_does_not_look_at_counters_does_not_conflict() {
+async fn deltas_do_not_conflict_with_deltas_reads_or_key_share() {
     let (_server, one, two) = start().await;
     for other in [
         "update c set n = n - 2 where id = 1",
@@ -139,7 +140,7 @@ async fn what_does_not_look_at_counters_does_not_conflict() {
 }
 
 #[tokio::test]
-async fn serializable_transactions_conflict() {
+async fn deltas_conflict_under_serializable() {
     let (_server, one, two) = start().await;
     run(&two, "set default_transaction_isolation = 'serializable'").await;
     assert_eq!(race(&one, &two, ADD, ADD).await, Err("40001".to_owned()));
@@ -147,7 +148,7 @@ async fn serializable_transactions_conflict() {
 }
 
 #[tokio::test]
-async fn triggers_checks_and_indexes_on_counters_make_updates_ordinary() {
+async fn triggers_checks_and_indexes_on_a_counter_disable_deltas() {
     let (_server, one, two) = start().await;
     run(&one, "create function f() returns trigger language plpgsql as 'begin return new; end'")
         .await;
@@ -176,7 +177,7 @@ async fn triggers_checks_and_indexes_on_counters_make_updates_ordinary() {
 }
 
 #[tokio::test]
-async fn counters_are_declared_changed_and_shown() {
+async fn merge_option_is_declared_altered_and_shown() {
     let (_server, one, two) = start().await;
     let options = "select attname, attoptions from pg_attribute where attrelid = 'c'::regclass \
                    and attoptions is not null order by attnum";
@@ -184,9 +185,9 @@ async fn counters_are_declared_changed_and_shown() {
     run(&one, "alter table c alter column n reset (merge)").await;
     assert_eq!(race(&one, &two, ADD, ADD).await, Err("40001".to_owned()));
     run(&one, "alter table c alter column n set (merge = delta)").await;
-    let add = about(3, ADD);
+    let add = for_row(3, ADD);
     assert_eq!(race(&one, &two, &add, &add).await, Ok(()));
-    // A counter that rows did not have when they were written.
+    // Counter columns added after the rows were written start from their default.
     run(&one, "alter table c add column late bigint default 100").await;
     run(&one, "alter table c alter column late set (merge = delta)").await;
     run(&one, "alter table c add column later bigint not null default 5 with (merge = delta)")
@@ -212,7 +213,7 @@ async fn counters_are_declared_changed_and_shown() {
 }
 
 #[tokio::test]
-async fn sums_survive_a_crash() {
+async fn deltas_survive_a_crash() {
     let (mut server, one, two) = start().await;
     for client in [&one, &two] {
         run(client, "begin").await;

@@ -6,7 +6,7 @@
 use tests::script::{Protocol, Script, deviations};
 use tests::{Options, Server};
 
-/// What the suite starts from.
+/// The initial state of most cases.
 const TWO_ROWS: &str = "
     drop table if exists test
     create table test (id int primary key, value int)

@@ -1,4 +1,5 @@
-//! Indexes are built while their table is written: complete, without a writer that fails, also when the node dies meanwhile.
+//! Online index builds, constraint validation and table rewrites under concurrent writers, also
+//! through a crash.
 //!
 //! Checks: I1, A1
 
@@ -27,7 +28,8 @@ async fn start() -> (Server, Client) {
     (server, client)
 }
 
-/// Changes, adds and deletes rows until told to stop; how many statements succeeded. One row is written by all.
+/// Updates, inserts and deletes rows until `stop` is set, and returns how many statements
+/// succeeded. All writers update row 1.
 async fn write(client: Client, number: i32, stop: Arc<AtomicBool>) -> u64 {
     let mut done = 0;
     for step in 0.. {
@@ -58,8 +60,8 @@ async fn writers(server: &Server, stop: &Arc<AtomicBool>) -> Vec<JoinHandle<u64>
     writers
 }
 
-/// What the index on `n` has, and what the table has.
-async fn expect_complete(client: &Client) {
+/// Asserts that the index on `n` returns the same rows as a sequential scan.
+async fn assert_index_complete(client: &Client) {
     let query = "select n, id from t where n >= 0";
     client.batch_execute("set enable_seqscan = off").await.expect("set");
     let plan = rows(client, &format!("explain {query}")).await.join("\n");
@@ -81,7 +83,7 @@ async fn expect_complete(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_index_that_is_built_under_writers_has_every_row() {
+async fn index_built_under_writers_is_complete() {
     let (server, client) = start().await;
     let stop = Arc::new(AtomicBool::new(false));
     let writers = writers(&server, &stop).await;
@@ -91,13 +93,13 @@ async fn an_index_that_is_built_under_writers_has_every_row() {
     for writer in writers {
         assert!(writer.await.expect("a writer does not panic") > 0);
     }
-    expect_complete(&client).await;
+    assert_index_complete(&client).await;
     let states = rows(&client, "select state, progress from sys.jobs order by job_id").await;
     assert_eq!(states, ["succeeded|1", "succeeded|1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_job_goes_on_after_its_node_was_killed() {
+async fn index_build_job_resumes_after_a_crash() {
     let (mut server, client) = start().await;
     let stop = Arc::new(AtomicBool::new(false));
     let job = rows(&client, "create index async t_by_n on t (n)").await;
@@ -112,11 +114,11 @@ async fn a_job_goes_on_after_its_node_was_killed() {
     for writer in writers {
         writer.await.expect("a writer does not panic");
     }
-    expect_complete(&client).await;
+    assert_index_complete(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_index_that_cannot_be_is_gone_again() {
+async fn failed_or_cancelled_index_build_leaves_no_index() {
     let (server, client) = start().await;
     assert_eq!(failure(&client, "create unique index concurrently t_by_n on t (n)").await, "23505");
     assert_eq!(
@@ -185,7 +187,7 @@ async fn constraints_are_added_under_writers_and_hold_for_all_rows() {
     assert_eq!(rows(&client, valid).await, ["of_p|t", "small|t"]);
 }
 
-/// Types, keys and columns with values of their own: all rows are written anew meanwhile.
+/// Statements that rewrite the whole table in the background.
 const REWRITES: [&str; 4] = [
     "alter table t alter column n type bigint",
     "alter table t add primary key (id)",
@@ -197,8 +199,9 @@ async fn run(client: &Client, sql: &str) {
     client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
 }
 
-/// What clients were told, and what the table holds.
-async fn expect_whole(client: &Client, writers: Writers) -> Model {
+/// Stops the writers, and asserts that they saw only conflicts and that the table matches their
+/// model.
+async fn assert_matches_model(client: &Client, writers: Writers) -> Model {
     let (mut model, course) = writers.stop().await;
     assert_eq!(course.errors, Vec::<String>::new());
     assert!(course.commits > 0, "clients wrote meanwhile");
@@ -208,7 +211,7 @@ async fn expect_whole(client: &Client, writers: Writers) -> Model {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_table_is_written_anew_under_writers_and_loses_nothing() {
+async fn table_rewrite_under_writers_loses_nothing() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let model = fill(&client, ROWS.into()).await;
@@ -219,14 +222,14 @@ async fn a_table_is_written_anew_under_writers_and_loses_nothing() {
         let ended = rows(&client, "select kind, state from sys.jobs").await;
         assert_eq!(ended, ["rewrite table|succeeded"], "{sql}");
     }
-    expect_whole(&client, writers).await;
+    assert_matches_model(&client, writers).await;
     let query = "select count(*) = count(distinct token), min(extra), max(extra) from t";
     assert_eq!(rows(&client, query).await, ["t|7|7"]);
     assert_eq!(failure(&client, "insert into t (id, n, u) values (0, 0, 0)").await, "23505");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn changes_of_one_table_follow_each_other_without_a_pause() {
+async fn back_to_back_table_rewrites_succeed() {
     let (_server, client) = start().await;
     let ty = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
     for _ in 0..20 {
@@ -237,9 +240,10 @@ async fn changes_of_one_table_follow_each_other_without_a_pause() {
     }
 }
 
-/// `tests/server/examples/online_changes.rs` does the same with many rows, kills the node for each change, and looks at the time.
+/// `tests/server/examples/online_changes.rs` runs the same changes on many rows, kills the node
+/// during each, and measures stalls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn every_kind_of_change_is_made_under_writers_who_hear_of_conflicts_only() {
+async fn online_changes_cause_writers_no_errors_but_conflicts() {
     const KILLED: usize = 1;
     let mut server = Server::start(Options::default());
     let mut model = fill(&connect(&server).await, 4_000).await;
@@ -257,7 +261,7 @@ async fn every_kind_of_change_is_made_under_writers_who_hear_of_conflicts_only()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_table_that_is_written_anew_is_whole_after_its_node_was_killed() {
+async fn table_rewrite_resumes_after_a_crash() {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     let model = fill(&client, i64::from(ROWS) * 5).await;
@@ -278,12 +282,12 @@ async fn a_table_that_is_written_anew_is_whole_after_its_node_was_killed() {
     let job = rows(&client, "select job_id from sys.jobs").await;
     let waited = rows(&client, &format!("select sys.wait_for_job({})", job[0])).await;
     assert_eq!(waited, ["t"]);
-    expect_whole(&client, writers).await;
+    assert_matches_model(&client, writers).await;
     assert_eq!(failure(&client, "insert into t (id, n, u) values (0, 0, 0)").await, "23505");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_table_that_cannot_be_written_anew_stays_as_it_is() {
+async fn failed_or_cancelled_rewrite_leaves_the_table_unchanged() {
     let (server, client) = start().await;
     run(&client, "alter table t drop constraint t_pkey").await;
     let before = rows(&client, "select sum(hashtext(t::text)) from t").await;
@@ -293,7 +297,7 @@ async fn a_table_that_cannot_be_written_anew_stays_as_it_is() {
     run(&client, "update t set note = null where id = 5000").await;
     assert_eq!(failure(&client, "alter table t add primary key (note)").await, "23502");
     run(&client, "update t set note = 'note 5000' where id = 5000").await;
-    // Nobody wants it any more.
+    // Cancels a running rewrite.
     let token = client.cancel_token();
     let changing = tokio::spawn(async move {
         let result = client.batch_execute("alter table t alter column n type bigint").await;
@@ -317,7 +321,7 @@ async fn a_table_that_cannot_be_written_anew_stays_as_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn children_keep_their_parents_while_these_are_written_anew() {
+async fn foreign_key_conflicts_are_detected_across_a_parent_rewrite() {
     let (server, client) = start().await;
     run(&client, "create table c (p int references t)").await;
     let child = connect(&server).await;
@@ -333,7 +337,7 @@ async fn children_keep_their_parents_while_these_are_written_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn triggers_and_constraints_that_are_not_valid_do_not_concern_rows_that_are_written_anew() {
+async fn table_rewrite_skips_triggers_and_not_valid_constraints() {
     let (_server, client) = start().await;
     run(
         &client,

@@ -1,4 +1,5 @@
-//! Reads of the past on a node alone: AS OF SYSTEM TIME and quorate.max_staleness. With a majority lost: `cluster`.
+//! Historical reads on a single node: AS OF SYSTEM TIME and `quorate.max_staleness`. The `cluster`
+//! tests cover them after the loss of a quorum.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -10,13 +11,13 @@ async fn run(client: &Client, sql: &str) {
     }
 }
 
-/// A time at which everything that was told before is there, and nothing that comes later.
+/// A time after all acknowledged commits and before all later ones.
 async fn now(client: &Client) -> String {
     rows(client, "select clock_timestamp()::text").await.remove(0)
 }
 
 #[tokio::test]
-async fn a_statement_and_a_transaction_read_as_of_a_time() {
+async fn as_of_system_time_works_for_statements_and_transactions() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key); insert into t values (1)").await;
@@ -45,7 +46,7 @@ async fn a_statement_and_a_transaction_read_as_of_a_time() {
         let query = format!("select id from t as of system time {time}");
         assert_eq!(failure(&client, &query).await, code, "{time}");
     }
-    // There was no table then, or nobody knows any more.
+    // Either the table did not exist then (42P01), or the snapshot is too old (72000).
     let ancient = failure(&client, "select id from t as of system time '-1 year'").await;
     assert!(["42P01", "72000"].contains(&ancient.as_str()), "{ancient}");
     let inner = format!("select * from (select id from t {past}) x");
@@ -53,7 +54,7 @@ async fn a_statement_and_a_transaction_read_as_of_a_time() {
 }
 
 #[tokio::test]
-async fn who_lost_a_privilege_does_not_read_the_past_with_it() {
+async fn as_of_system_time_uses_current_privileges() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(
@@ -68,7 +69,7 @@ async fn who_lost_a_privilege_does_not_read_the_past_with_it() {
 }
 
 #[tokio::test]
-async fn staleness_is_allowed_to_queries_and_changes_no_writes() {
+async fn max_staleness_affects_only_reads_and_sees_own_commits() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key)").await;

@@ -1,6 +1,6 @@
-//! What runs without BEGIN and loses a conflict runs again in the server, and its client cannot tell.
+//! The server transparently retries an implicit transaction that loses a conflict.
 //!
-//! Checks: L1, and A1 where the statement leaves something behind.
+//! Checks: L1, and A1 for statements with side effects.
 
 use std::time::Duration;
 
@@ -8,26 +8,27 @@ use tests::connect::{connect, rows, sqlstate};
 use tests::{Options, Server};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
-struct Scene {
+struct Fixture {
     holder: Client,
     other: Client,
     client: Client,
     _server: Server,
 }
 
-impl Scene {
-    async fn start() -> Scene {
+impl Fixture {
+    async fn start() -> Fixture {
         let server = Server::start(Options::default());
         let (holder, other) = (connect(&server).await, connect(&server).await);
         let client = connect(&server).await;
         let setup =
             "create table c (id int primary key, n int unique); insert into c values (1, 0)";
         holder.batch_execute(setup).await.expect("a table");
-        Scene { holder, other, client, _server: server }
+        Fixture { holder, other, client, _server: server }
     }
 
-    /// Runs what waits for the lock 1, and lets it go on when another transaction has changed the row that it changes.
-    async fn lose<T>(&self, run: impl Future<Output = T>) -> T {
+    /// Makes `run` lose a conflict: while it waits for advisory lock 1, another session updates its
+    /// row.
+    async fn with_conflict<T>(&self, run: impl Future<Output = T>) -> T {
         self.holder.batch_execute("select pg_advisory_lock(1)").await.expect("a lock");
         let interfere = async {
             let waiting = "select count(*) from pg_locks where not granted";
@@ -53,39 +54,62 @@ fn texts(answer: Result<Vec<SimpleQueryMessage>, Error>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn statements_without_a_block_run_again() {
-    let scene = Scene::start().await;
-    let statement = scene.client.prepare(ADD).await.expect("it is prepared");
-    let found = scene.lose(scene.client.query_one(&statement, &[])).await.expect("it runs again");
+async fn implicit_transaction_is_retried_after_a_conflict() {
+    let fixture = Fixture::start().await;
+    let statement = fixture.client.prepare(ADD).await.expect("it is prepared");
+    let found = fixture
+        .with_conflict(fixture.client.query_one(&statement, &[]))
+        .await
+        .expect("it runs again");
     assert_eq!(found.get::<_, i32>(0), 11);
-    assert_eq!(texts(scene.lose(scene.client.simple_query(ADD)).await), ["22"]);
+    assert_eq!(texts(fixture.with_conflict(fixture.client.simple_query(ADD)).await), ["22"]);
     let several = format!("insert into c values (2, 100); select 'seen'; {ADD}");
-    assert_eq!(texts(scene.lose(scene.client.simple_query(&several)).await), ["seen", "33"]);
-    assert_eq!(rows(&scene.other, "select n from c order by id").await, ["33", "100"]);
+    assert_eq!(
+        texts(fixture.with_conflict(fixture.client.simple_query(&several)).await),
+        ["seen", "33"]
+    );
+    assert_eq!(rows(&fixture.other, "select n from c order by id").await, ["33", "100"]);
 }
 
 #[tokio::test]
-async fn what_goes_wrong_the_second_time_is_told() {
-    let scene = Scene::start().await;
-    scene.other.batch_execute("insert into c values (2, 11)").await.expect("a row in the way");
-    let statement = scene.client.prepare(ADD).await.expect("it is prepared");
-    let error = scene.lose(scene.client.query(&statement, &[])).await.expect_err("11 is there");
+async fn error_during_a_retry_reaches_the_client() {
+    let fixture = Fixture::start().await;
+    fixture
+        .other
+        .batch_execute("insert into c values (2, 11)")
+        .await
+        .expect("a conflicting row is inserted");
+    let statement = fixture.client.prepare(ADD).await.expect("it is prepared");
+    let error = fixture
+        .with_conflict(fixture.client.query(&statement, &[]))
+        .await
+        .expect_err("the retry violates the unique constraint");
     assert_eq!(sqlstate(&error), "23505");
-    assert_eq!(rows(&scene.client, "select n from c where id = 1").await, ["10"], "it serves on");
+    assert_eq!(
+        rows(&fixture.client, "select n from c where id = 1").await,
+        ["10"],
+        "the session stays usable"
+    );
 }
 
 #[tokio::test]
-async fn what_cannot_be_undone_runs_once() {
-    let scene = Scene::start().await;
+async fn session_locks_and_explicit_blocks_prevent_retries() {
+    let fixture = Fixture::start().await;
     let lasting = ADD.replace("_xact", "");
-    let error = scene.lose(scene.client.simple_query(&lasting)).await.expect_err("it lost");
+    let error =
+        fixture.with_conflict(fixture.client.simple_query(&lasting)).await.expect_err("it lost");
     assert_eq!(sqlstate(&error), "40001");
     let held = "select count(*) from pg_locks where locktype = 'advisory'";
-    assert_eq!(rows(&scene.client, held).await, ["1"]);
-    // On a row that is hot, the statement would queue and then not conflict.
-    let scene = Scene::start().await;
-    scene.client.batch_execute("begin").await.expect("a block");
-    scene.lose(scene.client.simple_query(ADD)).await.expect("it is not at its end");
-    let error = scene.client.batch_execute("commit").await.expect_err("the client's own block");
+    assert_eq!(rows(&fixture.client, held).await, ["1"]);
+    // Uses a new node, because the row is now contended and the statement would wait in its hot-key
+    // queue.
+    let fixture = Fixture::start().await;
+    fixture.client.batch_execute("begin").await.expect("a block");
+    fixture
+        .with_conflict(fixture.client.simple_query(ADD))
+        .await
+        .expect("the conflict is detected only at COMMIT");
+    let error =
+        fixture.client.batch_execute("commit").await.expect_err("an explicit block is not retried");
     assert_eq!(sqlstate(&error), "40001");
 }

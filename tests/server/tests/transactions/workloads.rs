@@ -23,7 +23,7 @@ fn report(output: &Output) -> serde_json::Value {
     }
 }
 
-/// A change that breaks conditions, and which they are.
+/// Statements that corrupt the data, each with the TPC-C consistency conditions that it violates.
 const DAMAGES: &[(&str, &[&str])] = &[
     ("update tpcc_warehouse set w_ytd = w_ytd + 1", &["3.3.2.1", "3.3.2.8"]),
     ("update tpcc_district set d_next_o_id = d_next_o_id + 1 where d_id = 3", &["3.3.2.2"]),
@@ -60,7 +60,7 @@ const DAMAGES: &[(&str, &[&str])] = &[
 ];
 
 #[tokio::test]
-async fn tpcc_keeps_its_conditions_and_each_of_them_notices_damage() {
+async fn tpcc_passes_its_consistency_checks_which_detect_corruption() {
     let server = Server::start(Options::default());
     let run = "tpcc --load --warehouses 1 --items 500 --customers 30 --clients 6 --seconds 4 --max-tries 100 \
                --check";
@@ -81,7 +81,8 @@ async fn tpcc_keeps_its_conditions_and_each_of_them_notices_damage() {
                   from tpcc_orders";
     assert_eq!(rows(&client, worked).await, ["t|t"]);
 
-    // Each damage meets tables as they were loaded, so that nothing else is found.
+    // Each corruption starts from freshly loaded tables, so that only its own violations are
+    // reported.
     for (damage, wanted) in DAMAGES {
         let load = "tpcc init --warehouses 1 --items 100 --customers 20";
         assert!(bench(&server, &load.split(' ').collect::<Vec<_>>()).status.success());
@@ -100,7 +101,7 @@ async fn tpcc_keeps_its_conditions_and_each_of_them_notices_damage() {
 }
 
 #[tokio::test]
-async fn everybody_adds_to_one_row_and_the_sums_are_exact() {
+async fn counter_bench_sums_are_exact_and_deltas_do_not_conflict() {
     let server = Server::start(Options::default());
     let run = "counter --init --clients 16 --seconds 1 --warmup 0s --rounds 2";
     let output = bench(&server, &run.split(' ').collect::<Vec<_>>());

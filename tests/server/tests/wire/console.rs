@@ -60,7 +60,7 @@ impl Browser {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("ring has them");
+            .expect("ring supports the default TLS versions");
         let config = config.with_root_certificates(roots).with_no_client_auth();
         Browser { tls: Some(Arc::new(config)), ..self.clone() }
     }
@@ -183,7 +183,7 @@ fn console_refuses_other_hosts_and_origins_in_both_modes() {
 }
 
 #[test]
-fn console_sessions_have_their_roles_privileges_and_end() {
+fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
     let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
     let anonymous = Browser::at(server.http_address());
     for user in ["admin", "nobody"] {
@@ -217,7 +217,8 @@ fn console_sessions_have_their_roles_privileges_and_end() {
 }
 
 fn sign_in_from_the_network() {
-    // In a network of its own, connections to this address also come from it, and not from loopback.
+    // In a separate network namespace, connections to this address also originate from it, not from
+    // loopback.
     let host = Ipv4Addr::new(10, 77, 0, 1);
     let (namespace, _device) = Namespace::create(host).expect("a network namespace");
     namespace.within(|| {
@@ -314,7 +315,7 @@ fn console_cancels_abandoned_statements_and_never_continues_a_lost_transaction()
 }
 
 #[test]
-fn console_of_one_node_adds_up_the_commits_of_all() {
+fn console_sums_the_commits_of_all_nodes() {
     let first = Server::start(Options::adjudicators(1));
     let second =
         Server::start(Options::default().with(&["--join", &first.node_address().to_string()]));

@@ -4,7 +4,7 @@ use tests::wire::{Wire, errors, frontend, shape, values};
 use tests::{Options, Server};
 
 #[test]
-fn a_function_call_is_answered_and_followed_by_ready_for_query() {
+fn function_call_message_is_answered_with_ready_for_query() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     let upper: u32 =
@@ -47,7 +47,7 @@ fn queries_inside_utility_statements_take_parameters() {
 }
 
 #[test]
-fn a_cursor_without_scroll_cannot_return_to_evicted_rows() {
+fn non_scroll_cursor_cannot_return_to_evicted_rows() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     wire.run("begin; declare c cursor for select repeat('x', 9000) || generate_series(1, 999)");

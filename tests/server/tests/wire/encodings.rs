@@ -1,4 +1,5 @@
-//! Client encodings, and files as users save them, in the protocol, in COPY and in `quorate sql -f`.
+//! Client encodings, byte order marks and line endings in the protocol, in COPY and in `quorate sql
+//! -f`.
 
 use tests::wire::{Message, PROTOCOL_3_0, Wire, errors, frontend, values};
 use tests::{Options, Server};
@@ -9,7 +10,7 @@ fn first_value(answer: &[Message]) -> Vec<u8> {
 }
 
 #[test]
-fn all_text_is_converted_in_both_directions() {
+fn client_encoding_converts_all_text_in_both_directions() {
     for isolation in ["thread", "process"] {
         let server = Server::start(Options::default().with(&["--qp-isolation", isolation]));
         let (mut utf8, mut wire) = (Wire::start(&server), Wire::open(&server));
@@ -40,7 +41,7 @@ fn all_text_is_converted_in_both_directions() {
 }
 
 #[test]
-fn copy_reads_saved_files_or_names_the_problem() {
+fn copy_handles_boms_line_endings_and_encodings() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     wire.run("create table t (id int, name text)");
@@ -66,7 +67,7 @@ fn copy_reads_saved_files_or_names_the_problem() {
         assert_eq!(errors(&answer) + &values(&answer).join(" "), expected, "{options}");
     }
 
-    // The server cuts its input after 1 MiB, which is inside a character here.
+    // The server splits COPY input after 1 MiB, which here falls inside a multibyte character.
     let head = [b"1\t", &vec![b'x'; 1 << 20][..], b"\x95"].concat();
     let sql = "delete from t; copy t from stdin (encoding 'SJIS'); select right(name, 2) from t";
     let answer = wire.exchange(&[
@@ -79,7 +80,7 @@ fn copy_reads_saved_files_or_names_the_problem() {
 }
 
 #[test]
-fn the_shell_runs_scripts_as_they_were_saved() {
+fn shell_scripts_handle_boms_line_endings_and_encodings() {
     let server = Server::start(Options::default());
     let (url, file) = (
         format!("postgresql://admin@{}/postgres", server.sql_address()),

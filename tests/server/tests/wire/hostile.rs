@@ -1,4 +1,5 @@
-//! Clients that break the protocol, stall, flood or ask absurd things: they are refused, and nobody else notices.
+//! Clients that violate the protocol, stall, flood or send extreme statements are rejected without
+//! affecting other sessions.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -11,10 +12,10 @@ use tests::{Options, Server};
 const MEBIBYTE: u64 = 1 << 20;
 const CLOSE_LIMIT: Duration = Duration::from_secs(30);
 
-/// How ReadyForQuery begins.
+/// The type byte and length of ReadyForQuery.
 const READY: &[u8] = b"Z\0\0\0\x05";
 
-fn holds(bytes: &[u8], piece: &[u8]) -> bool {
+fn contains_bytes(bytes: &[u8], piece: &[u8]) -> bool {
     bytes.windows(piece.len()).any(|window| window == piece)
 }
 
@@ -22,33 +23,33 @@ fn server() -> Server {
     Server::start(Options::default())
 }
 
-/// A new session and a statement: what everybody else wants meanwhile.
-fn others_work(server: &Server) {
+/// Asserts that a new session can connect and run a statement promptly.
+fn assert_others_served(server: &Server) {
     let begun = Instant::now();
     assert_eq!(values(&Wire::start(server).run("select 42")), ["42"], "others work");
     assert!(begun.elapsed() < Duration::from_secs(15), "others wait {:?}", begun.elapsed());
 }
 
 #[test]
-fn lengths_that_lie_before_the_session_are_refused() {
+fn invalid_startup_lengths_and_versions_are_rejected() {
     let server = server();
     for length in [0_u32, 3, 4, 7, 10_001, 1 << 20, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff] {
         let mut wire = Wire::open(&server);
         wire.send(&[length.to_be_bytes(), PROTOCOL_3_0.to_be_bytes()].concat());
         let answer = wire.until_closed(CLOSE_LIMIT);
-        assert!(!holds(&answer, READY), "length {length}: no session");
+        assert!(!contains_bytes(&answer, READY), "length {length}: no session");
     }
     for code in [0_u32, 1, 0x0001_0000, 0x0002_0000, 0x0004_0000, 0xffff_ffff] {
         let mut wire = Wire::open(&server);
         wire.send(&frontend::untyped(code, b"user\0admin\0\0"));
         let answer = wire.until_closed(CLOSE_LIMIT);
-        assert!(!holds(&answer, READY), "protocol {code:x}: no session");
+        assert!(!contains_bytes(&answer, READY), "protocol {code:x}: no session");
     }
-    others_work(&server);
+    assert_others_served(&server);
 }
 
 #[test]
-fn start_up_messages_that_make_no_sense_are_refused() {
+fn malformed_startup_messages_are_rejected() {
     let server = server();
     let bodies: &[&[u8]] = &[
         b"",
@@ -66,14 +67,14 @@ fn start_up_messages_that_make_no_sense_are_refused() {
         let mut wire = Wire::open(&server);
         wire.send(&frontend::untyped(PROTOCOL_3_0, body));
         let answer = wire.until_closed(CLOSE_LIMIT);
-        assert!(holds(&answer, b"SFATAL"), "{body:?} gets an error: {answer:?}");
-        assert!(!holds(&answer, READY), "{body:?} gets no session: {answer:?}");
+        assert!(contains_bytes(&answer, b"SFATAL"), "{body:?} gets an error: {answer:?}");
+        assert!(!contains_bytes(&answer, READY), "{body:?} gets no session: {answer:?}");
     }
-    others_work(&server);
+    assert_others_served(&server);
 }
 
 #[test]
-fn lengths_that_lie_within_the_session_end_it() {
+fn invalid_message_length_or_type_ends_the_session() {
     let server = server();
     for (kind, length) in [
         (b'Q', 0_u32),
@@ -88,7 +89,7 @@ fn lengths_that_lie_within_the_session_end_it() {
         wire.send(&[&[kind][..], &length.to_be_bytes()].concat());
         println!("{} with a length of {length}", char::from(kind));
         let answer = wire.until_closed(CLOSE_LIMIT);
-        assert!(holds(&answer, b"C08P01"), "{} {length}: {answer:?}", char::from(kind));
+        assert!(contains_bytes(&answer, b"C08P01"), "{} {length}: {answer:?}", char::from(kind));
     }
     for kind in ['?', '\u{1}', 'z', '\0'] {
         let mut wire = Wire::start(&server);
@@ -96,32 +97,33 @@ fn lengths_that_lie_within_the_session_end_it() {
         let messages = wire.until('Z');
         assert_eq!((shape(&messages).as_str(), errors(&messages).as_str()), ("E", "08P01"));
     }
-    others_work(&server);
+    assert_others_served(&server);
 }
 
 #[test]
-fn declared_lengths_cost_no_memory() {
+fn declared_message_lengths_allocate_no_memory() {
     let server = server();
     let before = server.memory_bytes().0;
     let mut clients = Vec::new();
     for _ in 0..200 {
         let mut wire = Wire::start(&server);
-        // As long as is allowed, and then nothing: only bytes that came may take memory.
+        // Declares a 10 MiB message but sends only a few bytes. Only received bytes may use memory.
         let head = [&b"Q"[..], &(10_u32 << 20).to_be_bytes()].concat();
         wire.send(&[&head[..], b"select 1"].concat());
         clients.push(wire);
     }
-    others_work(&server);
+    assert_others_served(&server);
     let grown = server.memory_bytes().0.saturating_sub(before) / MEBIBYTE;
     assert!(grown < 64, "200 clients that declared 10 MiB each: {grown} MiB");
 }
 
 #[test]
-fn negotiations_do_not_repeat_for_ever() {
+fn repeated_ssl_and_gss_requests_are_limited() {
     let server = server();
     let mut wire = Wire::open(&server);
     let pair = [frontend::ssl_request(), frontend::gss_request()].concat();
-    // Requests are sent one by one, as each is answered: more in one piece would be refused for another reason.
+    // Each request waits for its response, because pipelined requests would be rejected for another
+    // reason.
     let mut answers = 0;
     for request in [&pair[..8], &pair[8..]].into_iter().cycle().take(10_000) {
         let mut byte = [0];
@@ -134,11 +136,11 @@ fn negotiations_do_not_repeat_for_ever() {
         }
     }
     assert!(answers <= 4, "{answers} requests were answered with N");
-    others_work(&server);
+    assert_others_served(&server);
 }
 
 #[test]
-fn half_open_connections_end_at_a_deadline_and_disturb_nobody() {
+fn stalled_handshakes_time_out_without_blocking_others() {
     let server = server();
     let mut stalled = Vec::new();
     for number in 0..300 {
@@ -150,16 +152,16 @@ fn half_open_connections_end_at_a_deadline_and_disturb_nobody() {
         }
         stalled.push(wire);
     }
-    others_work(&server);
+    assert_others_served(&server);
     for wire in &mut stalled {
         wire.until_closed(CLOSE_LIMIT);
     }
-    others_work(&server);
+    assert_others_served(&server);
 }
 
-/// More sessions than the machine has processors sleep or compute; whoever comes next is served all the same.
+/// New sessions are served while more sessions than the machine has cores sleep or compute.
 #[test]
-fn long_statements_of_some_do_not_block_others() {
+fn long_statements_do_not_block_other_sessions() {
     let server = server();
     let work = "select count(*) from generate_series(1, 100000) a, generate_series(1, 100000) b";
     let constant = "select count(*) from (select repeat('x', 100000000) ~ '(x*)*y') s";
@@ -173,7 +175,7 @@ fn long_statements_of_some_do_not_block_others() {
                 _ => wire.send(&[frontend::extended(sql, &[]), frontend::sync()].concat()),
             }
             busy.push(wire);
-            others_work(&server);
+            assert_others_served(&server);
         }
         let begun = Instant::now();
         for wire in &busy {
@@ -183,9 +185,9 @@ fn long_statements_of_some_do_not_block_others() {
     }
 }
 
-/// What would take for ever ends at `statement_timeout`, whatever it is that takes so long.
+/// `statement_timeout` interrupts every kind of long-running work.
 #[test]
-fn endless_statements_end_at_their_time_limit() {
+fn statement_timeout_ends_endless_statements() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("create table many as select g from generate_series(1, 20000) g");
@@ -213,7 +215,7 @@ fn endless_statements_end_at_their_time_limit() {
 }
 
 #[test]
-fn nothing_is_done_before_authentication() {
+fn queries_before_authentication_are_not_executed() {
     let server = Server::start(Options::secure());
     let plain = [
         frontend::start_up(PROTOCOL_3_0, &[("user", "admin"), ("database", "postgres")]),
@@ -222,17 +224,20 @@ fn nothing_is_done_before_authentication() {
     let mut wire = Wire::open(&server);
     wire.send(&plain.concat());
     let answer = wire.until_closed(CLOSE_LIMIT);
-    assert!(!holds(&answer, READY) && !holds(&answer, b"T\0\0"), "{answer:?}");
+    assert!(!contains_bytes(&answer, READY) && !contains_bytes(&answer, b"T\0\0"), "{answer:?}");
     for first in [frontend::query("select 1"), frontend::sync(), frontend::copy_data(b"x")] {
         let mut wire = Wire::open(&server);
         wire.send(&first);
         let answer = wire.until_closed(CLOSE_LIMIT);
-        assert!(!holds(&answer, READY) && !holds(&answer, b"T\0\0"), "{answer:?}");
+        assert!(
+            !contains_bytes(&answer, READY) && !contains_bytes(&answer, b"T\0\0"),
+            "{answer:?}"
+        );
     }
 }
 
 #[test]
-fn random_bytes_break_nothing() {
+fn random_bytes_cause_no_panic() {
     use rand::{Rng, SeedableRng};
     let mut server = server();
     let seed = rand::random();
@@ -246,22 +251,23 @@ fn random_bytes_break_nothing() {
             _ => Wire::start(&server),
         };
         if round % 2 == 1 && round % 4 == 1 {
-            // A length that fits, so that the body is looked at.
+            // Adds a valid header, so that the server parses the random body.
             let kinds = b"QPBEDCHSfdcFp";
             let kind = char::from(kinds[random.random_range(0..kinds.len())]);
             bytes = frontend::message(kind, &bytes);
         }
-        // The node may have closed already, which is its right.
+        // The server may already have closed the connection.
         let _ = wire.try_send(&[&bytes[..], &frontend::sync()].concat());
         wire.close();
     }
-    others_work(&server);
+    assert_others_served(&server);
     assert!(server.is_running());
     assert!(!server.log().contains("panicked"), "a panic, seed {seed}:\n{}", server.log());
 }
 
-/// The SQLSTATE of an absurd statement, or nothing, and the session goes on.
-fn absurd(server: &Server, what: &str, sql: &str, allowed: &[&str]) {
+/// Runs a statement in both protocols. Its SQLSTATE, empty on success, must be in `allowed`, and
+/// the session must stay usable.
+fn assert_answered(server: &Server, what: &str, sql: &str, allowed: &[&str]) {
     for extended in [false, true] {
         let mut wire = Wire::start(server);
         let answer = match extended {
@@ -276,42 +282,62 @@ fn absurd(server: &Server, what: &str, sql: &str, allowed: &[&str]) {
 }
 
 #[test]
-fn absurdly_deep_statements_are_answered() {
+fn deeply_nested_statements_return_a_result_or_error() {
     let mut server = server();
     let nested = |open: &str, inner: &str, close: &str, depth: usize| {
         format!("select {}{inner}{}", open.repeat(depth), close.repeat(depth))
     };
-    // PostgreSQL says 54001 or, where its parser's memory ends first, 42601.
+    // PostgreSQL returns 54001, or 42601 if its parser runs out of stack first.
     let deep = &["", "54001", "42601"];
-    absurd(&server, "parentheses", &nested("(", "1", ")", 10_000), deep);
-    absurd(&server, "100,000 parentheses", &nested("(", "1", ")", 100_000), deep);
-    absurd(&server, "unclosed parentheses", &nested("(", "1", "", 10_000), &["54001", "42601"]);
-    absurd(&server, "functions", &nested("abs(", "1", ")", 10_000), deep);
-    absurd(&server, "subqueries", &nested("(select ", "1", ")", 5_000), deep);
-    absurd(&server, "NOT", &nested("not ", "true", "", 20_000), deep);
-    absurd(&server, "minus", &nested("- ", "1", "", 20_000), deep);
-    absurd(&server, "CASE", &nested("case when true then ", "1", " end", 5_000), deep);
-    absurd(
+    assert_answered(&server, "parentheses", &nested("(", "1", ")", 10_000), deep);
+    assert_answered(&server, "100,000 parentheses", &nested("(", "1", ")", 100_000), deep);
+    assert_answered(
+        &server,
+        "unclosed parentheses",
+        &nested("(", "1", "", 10_000),
+        &["54001", "42601"],
+    );
+    assert_answered(&server, "functions", &nested("abs(", "1", ")", 10_000), deep);
+    assert_answered(&server, "subqueries", &nested("(select ", "1", ")", 5_000), deep);
+    assert_answered(&server, "NOT", &nested("not ", "true", "", 20_000), deep);
+    assert_answered(&server, "minus", &nested("- ", "1", "", 20_000), deep);
+    assert_answered(&server, "CASE", &nested("case when true then ", "1", " end", 5_000), deep);
+    assert_answered(
         &server,
         "casts",
         &nested("1", "", "::int", 20_000).replacen(&"1".repeat(20_000), "1", 1),
         deep,
     );
-    absurd(&server, "ARRAY", &nested("array[", "1", "]", 5_000), &["54001", "42601", "54000"]);
-    absurd(&server, "a sum", &format!("select 1{}", " + 1".repeat(20_000)), deep);
-    absurd(&server, "OR", &format!("select true{}", " or false".repeat(20_000)), deep);
-    absurd(&server, "AND", &format!("select true{}", " and true".repeat(20_000)), deep);
-    absurd(&server, "concatenation", &format!("select ''{}", " || 'a'".repeat(20_000)), deep);
-    absurd(&server, "UNION", &format!("select 1{}", " union all select 1".repeat(5_000)), deep);
+    assert_answered(
+        &server,
+        "ARRAY",
+        &nested("array[", "1", "]", 5_000),
+        &["54001", "42601", "54000"],
+    );
+    assert_answered(&server, "a sum", &format!("select 1{}", " + 1".repeat(20_000)), deep);
+    assert_answered(&server, "OR", &format!("select true{}", " or false".repeat(20_000)), deep);
+    assert_answered(&server, "AND", &format!("select true{}", " and true".repeat(20_000)), deep);
+    assert_answered(
+        &server,
+        "concatenation",
+        &format!("select ''{}", " || 'a'".repeat(20_000)),
+        deep,
+    );
+    assert_answered(
+        &server,
+        "UNION",
+        &format!("select 1{}", " union all select 1".repeat(5_000)),
+        deep,
+    );
     let joins: String = (0..2_000).map(|n| format!(" cross join (select 1) t{n}")).collect();
-    absurd(&server, "joins", &format!("select 1 from (select 1) t{joins}"), deep);
+    assert_answered(&server, "joins", &format!("select 1 from (select 1) t{joins}"), deep);
     let json = format!("select '{}{}'::json is null", "[".repeat(100_000), "]".repeat(100_000));
-    absurd(&server, "JSON", &json, deep);
+    assert_answered(&server, "JSON", &json, deep);
     assert!(server.is_running(), "the node lives");
 }
 
 #[test]
-fn absurdly_wide_statements_are_answered() {
+fn very_wide_statements_return_a_result_or_error() {
     let server = server();
     let items: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
     let mut wire = Wire::start(&server);
@@ -326,16 +352,26 @@ fn absurdly_wide_statements_are_answered() {
     let answer = wire.run(&format!("select 1 as {name}"));
     let columns = answer.iter().find(|message| message.kind == 'T').expect("columns");
     assert_eq!(columns.body.iter().filter(|byte| **byte == b'n').count(), 63, "names are cut");
-    absurd(&server, "an unknown long name", &format!("select * from {name}"), &["42P01"]);
-    absurd(&server, "a long literal", &format!("select length('{name}')"), &[""]);
+    assert_answered(&server, "an unknown long name", &format!("select * from {name}"), &["42P01"]);
+    assert_answered(&server, "a long literal", &format!("select length('{name}')"), &[""]);
     let columns: Vec<String> = (0..2_000).map(|number| format!("c{number} int")).collect();
-    absurd(&server, "columns", &format!("create table w ({})", columns.join(", ")), &["54011"]);
+    assert_answered(
+        &server,
+        "columns",
+        &format!("create table w ({})", columns.join(", ")),
+        &["54011"],
+    );
     let targets = vec!["1"; 2_000].join(", ");
-    absurd(&server, "targets", &format!("select {targets}"), &["54011"]);
-    absurd(&server, "a number", &format!("select {}::int", "9".repeat(1_000)), &["22003"]);
-    absurd(&server, "a huge number", &format!("select {}", "9".repeat(200_000)), &["22003"]);
-    absurd(&server, "zeros", "select 'x' || 0 / 0", &["22012"]);
-    absurd(
+    assert_answered(&server, "targets", &format!("select {targets}"), &["54011"]);
+    assert_answered(&server, "a number", &format!("select {}::int", "9".repeat(1_000)), &["22003"]);
+    assert_answered(
+        &server,
+        "a huge number",
+        &format!("select {}", "9".repeat(200_000)),
+        &["22003"],
+    );
+    assert_answered(&server, "zeros", "select 'x' || 0 / 0", &["22012"]);
+    assert_answered(
         &server,
         "repeat",
         "select length(repeat('x', 2000000000))",
@@ -344,7 +380,7 @@ fn absurdly_wide_statements_are_answered() {
 }
 
 #[test]
-fn a_statement_above_its_memory_spills_or_is_refused() {
+fn sort_and_aggregate_spill_beyond_query_memory() {
     let server = Server::start(Options::default().with(&["--query-memory", "16MiB"]));
     let mut wire = Wire::start(&server);
     wire.run("select 1");
@@ -358,5 +394,5 @@ fn a_statement_above_its_memory_spills_or_is_refused() {
     assert_eq!(values(&wire.run(sql)), ["150000"], "a grouping of many groups");
     let most = server.memory_bytes().1.saturating_sub(before) / MEBIBYTE;
     assert!(most < 128, "{most} MiB for a statement of 16 MiB");
-    others_work(&server);
+    assert_others_served(&server);
 }

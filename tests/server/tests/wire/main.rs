@@ -1,9 +1,9 @@
 //! The wire protocol, authentication, malformed input and resource limits.
 
-mod access;
 mod console;
 mod drivers;
 mod encodings;
+mod hba;
 mod hostile;
 mod panics;
 mod protocol;

@@ -1,6 +1,7 @@
 //! A panic in one session ends that session only.
 //!
-//! Debug builds of the program have places where a statement can ask for a panic; release builds have none.
+//! In debug builds, a comment in a statement can trigger a panic at named sites. Release builds
+//! have no such sites.
 
 use std::collections::HashMap;
 
@@ -8,8 +9,8 @@ use tests::connect::{connect, rows, try_connect};
 use tests::server::http_get;
 use tests::{Options, Server};
 
-/// What the counter of sessions that ended by a panic stands at.
-fn counted(server: &Server) -> u64 {
+/// The value of `quorate_session_panics_total`.
+fn panic_count(server: &Server) -> u64 {
     let (_, metrics) = http_get(server.http_address(), "/metrics").expect("metrics answer");
     let mut lines = metrics.lines().filter_map(|line| line.split_once(' '));
     let found = lines.find(|(name, _)| *name == "quorate_session_panics_total");
@@ -17,7 +18,7 @@ fn counted(server: &Server) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_ends_its_session_and_no_other() {
+async fn panic_ends_only_its_own_session() {
     let server = Server::start(Options::default());
     let other = connect(&server).await;
     other.batch_execute("create table t (a int primary key)").await.expect("created");
@@ -33,28 +34,30 @@ async fn a_panic_ends_its_session_and_no_other() {
                 "simple" => client.simple_query(&sql).await.map(drop),
                 _ => client.query(&sql, &[]).await.map(drop),
             };
-            let told = outcome.err().map(|error| {
-                let error = error.as_db_error().expect("the client is told before the end");
+            let reported = outcome.err().map(|error| {
+                let error =
+                    error.as_db_error().expect("the client gets an error before the disconnect");
                 (error.code().code().to_owned(), error.severity().to_owned())
             });
-            if told.is_some() {
+            if reported.is_some() {
                 panics += 1;
                 let after = client.simple_query("select 1").await;
                 assert!(after.is_err(), "{place}, {protocol}: the session went on");
             }
-            outcomes.insert((place, protocol), told);
+            outcomes.insert((place, protocol), reported);
         }
     }
-    // A program without panic sites is a release build, which is tested only if it was asked for.
+    // A binary without panic sites is a release build, which is tested only if `QUORATE_BIN` names
+    // it.
     if outcomes.values().all(Option::is_none) {
         assert!(std::env::var_os("QUORATE_BIN").is_some(), "a debug build has panic sites");
         return;
     }
-    for (site, told) in &outcomes {
+    for (site, reported) in &outcomes {
         let fatal = Some(("XX000".to_owned(), "FATAL".to_owned()));
-        assert_eq!(*told, fatal, "{site:?}");
+        assert_eq!(*reported, fatal, "{site:?}");
     }
-    assert_eq!(counted(&server), panics);
+    assert_eq!(panic_count(&server), panics);
     other.batch_execute("insert into t values (3); commit").await.expect("not disturbed");
     let new = try_connect(&server).await.expect("new sessions are taken");
     assert_eq!(rows(&new, "select a from t order by a").await, ["1", "3"]);

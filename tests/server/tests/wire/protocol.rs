@@ -1,6 +1,8 @@
-//! The protocol as PostgreSQL speaks it: where a ready-made protocol library was found to go wrong, and what drivers need.
+//! Conformance to PostgreSQL's wire protocol: edge cases that protocol libraries get wrong, and
+//! behaviour that drivers need.
 //!
-//! Every answer here is what PostgreSQL 16 gives; with `QUORATE_TEST_URL` most of these tests run against one.
+//! The expected responses are those of PostgreSQL 16. With `QUORATE_TEST_URL`, most of these tests
+//! can run against it.
 
 use std::time::Duration;
 
@@ -11,7 +13,8 @@ use tests::wire::{
 use tests::{Options, Server};
 
 const MANY_ROWS: &str = "select g, repeat('x', 1000) from generate_series(1, 150000) g";
-/// A product of two, because PostgreSQL computes one function in FROM to its end before the first row.
+/// A cross join, because PostgreSQL materializes a single function in FROM before it returns the
+/// first row.
 const ENDLESS_ROWS: &str = "select a, repeat('x', 1000)
     from generate_series(1, 100000) a, generate_series(1, 100000) b";
 const MEBIBYTE: u64 = 1 << 20;
@@ -21,7 +24,7 @@ fn server() -> Server {
 }
 
 #[test]
-fn row_limits_of_any_size_are_taken() {
+fn execute_accepts_any_row_limit() {
     let server = server();
     let mut wire = Wire::start(&server);
     for most in [i32::MAX, i32::MAX - 1, -1, i32::MIN, 0] {
@@ -38,7 +41,7 @@ fn row_limits_of_any_size_are_taken() {
 }
 
 #[test]
-fn bytes_behind_an_ssl_request_are_not_taken_for_encrypted_ones() {
+fn plaintext_pipelined_after_ssl_request_is_rejected() {
     let server = Server::start(Options::secure());
     let mut wire = Wire::open(&server);
     let injected = [
@@ -53,7 +56,7 @@ fn bytes_behind_an_ssl_request_are_not_taken_for_encrypted_ones() {
     honest.send(&frontend::ssl_request());
     let mut reply = [0];
     std::io::Read::read_exact(&mut honest.stream, &mut reply).expect("an answer");
-    assert_eq!(reply, *b"S", "TLS is offered to who asks alone");
+    assert_eq!(reply, *b"S", "a lone SSLRequest is accepted");
 }
 
 #[test]
@@ -74,14 +77,14 @@ fn large_results_stream_in_bounded_memory() {
 }
 
 #[test]
-fn a_client_that_does_not_read_does_not_fill_the_memory() {
+fn slow_reader_applies_backpressure() {
     let server = server();
     let mut lazy = Wire::start(&server);
     let before = memory(&server);
     lazy.send(&[frontend::extended(ENDLESS_ROWS, &[]), frontend::sync()].concat());
     assert_eq!(lazy.receive().map(|message| message.kind), Some('1'));
     let mut neighbour = Wire::start(&server);
-    // The endless statement is at work meanwhile: its CPU time shows when it has stopped to wait for the reader.
+    // The node's CPU use drops once the endless statement blocks on the client that does not read.
     poll(Duration::from_secs(20), || (cpu(&server, Duration::from_millis(500)) < 10).then_some(()))
         .expect("a statement whose client does not read pauses");
     neighbour.run("select 1");
@@ -90,7 +93,7 @@ fn a_client_that_does_not_read_does_not_fill_the_memory() {
 }
 
 #[test]
-fn cancel_ends_a_statement_whose_rows_stream() {
+fn cancel_interrupts_a_streaming_result() {
     let server = server();
     for extended in [false, true] {
         let mut wire = Wire::start(&server);
@@ -121,7 +124,8 @@ fn cancel_ends_a_statement_that_computes_or_sleeps() {
         wire.send(&[frontend::bind("", "", &[]), frontend::flush()].concat());
         assert_eq!(wire.receive().map(|message| message.kind), Some('2'));
         wire.send(&[frontend::execute("", 0), frontend::sync()].concat());
-        // A request that comes before the statement runs cancels nothing: asked until there is an answer.
+        // A cancel request that arrives before the statement starts has no effect, so it is
+        // repeated.
         let answered = poll(Duration::from_secs(20), || {
             wire.cancel(&server);
             wire.has_answer(Duration::from_millis(200)).then_some(())
@@ -132,7 +136,7 @@ fn cancel_ends_a_statement_that_computes_or_sleeps() {
 }
 
 #[test]
-fn a_wrong_cancel_key_cancels_nothing() {
+fn wrong_cancel_key_cancels_nothing() {
     let server = server();
     let mut wire = Wire::start(&server);
     let mut other = Wire::open(&server);
@@ -144,7 +148,7 @@ fn a_wrong_cancel_key_cancels_nothing() {
 }
 
 #[test]
-fn an_error_in_copy_out_is_an_error_and_no_message_of_clients() {
+fn copy_out_error_sends_error_response_not_copy_fail() {
     let server = server();
     let mut wire = Wire::start(&server);
     let answer =
@@ -157,7 +161,7 @@ fn an_error_in_copy_out_is_an_error_and_no_message_of_clients() {
 }
 
 #[test]
-fn bind_must_fit_its_statement() {
+fn bind_rejects_mismatched_parameters_and_formats() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.exchange(&[frontend::parse("s", "select $1::int, $2::text, 3", &[]), frontend::sync()]);
@@ -183,7 +187,7 @@ fn bind_must_fit_its_statement() {
 }
 
 #[test]
-fn names_of_statements_and_portals_are_taken_once() {
+fn duplicate_statement_and_portal_names_are_rejected() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("begin");
@@ -224,7 +228,7 @@ fn names_of_statements_and_portals_are_taken_once() {
 }
 
 #[test]
-fn result_formats_may_be_none_one_or_one_each() {
+fn bind_accepts_zero_one_or_per_column_result_formats() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.exchange(&[frontend::parse("s", "select 1::int4, 2::int8", &[]), frontend::sync()]);
@@ -247,7 +251,7 @@ fn result_formats_may_be_none_one_or_one_each() {
 }
 
 #[test]
-fn parameters_of_mixed_formats_and_inferred_types_are_taken() {
+fn bind_accepts_mixed_formats_and_inferred_types() {
     let server = server();
     let mut wire = Wire::start(&server);
     let parameters: &[Option<&[u8]>] =
@@ -266,7 +270,7 @@ fn parameters_of_mixed_formats_and_inferred_types_are_taken() {
 }
 
 #[test]
-fn text_that_is_not_utf8_is_refused() {
+fn invalid_utf8_is_rejected() {
     let server = server();
     let mut wire = Wire::start(&server);
     let answer = wire.exchange(&[frontend::message('Q', b"select 'a\xff\xfeb'\0")]);
@@ -295,7 +299,7 @@ fn text_that_is_not_utf8_is_refused() {
 }
 
 #[test]
-fn a_message_that_is_too_short_does_not_read_into_the_next() {
+fn truncated_message_does_not_read_into_the_next() {
     let server = server();
     let bodies: &[(char, &[u8])] = &[
         ('P', b""),
@@ -321,7 +325,8 @@ fn a_message_that_is_too_short_does_not_read_into_the_next() {
             frontend::sync(),
         ]);
         assert_eq!(shape(&answer), "EZ", "{kind} {body:?}");
-        // PostgreSQL looks for the statement before it reads on in Bind.
+        // PostgreSQL looks up the statement before it parses the rest of Bind, and may return
+        // 26000.
         let code = errors(&answer);
         assert!(code == "08P01" || (*kind == 'B' && code == "26000"), "{kind} {body:?}: {code}");
         assert_eq!(values(&wire.run("select 'in step'")), ["in step"], "{kind} {body:?}");
@@ -368,7 +373,7 @@ fn portals_live_as_long_as_their_transaction() {
 }
 
 #[test]
-fn a_client_that_leaves_is_noticed_while_its_statement_runs() {
+fn disconnect_ends_the_running_statement() {
     let server = server();
     let mut wire = Wire::start(&server);
     let sql = "select count(*) from generate_series(1, 1000000) a, generate_series(1, 1000000) b";
@@ -386,7 +391,7 @@ fn a_client_that_leaves_is_noticed_while_its_statement_runs() {
 }
 
 #[test]
-fn several_statements_in_one_string_are_one_transaction() {
+fn multi_statement_query_is_one_transaction() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists wire_multi; create table wire_multi (a int primary key)");
@@ -407,7 +412,7 @@ fn several_statements_in_one_string_are_one_transaction() {
 }
 
 #[test]
-fn copy_within_several_statements() {
+fn copy_works_in_a_multi_statement_query() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists wire_copy; create table wire_copy (a int primary key, b text)");
@@ -448,7 +453,7 @@ fn copy_within_several_statements() {
 }
 
 #[test]
-fn an_empty_statement_is_answered_as_one() {
+fn empty_statement_gets_empty_query_response() {
     let server = server();
     let mut wire = Wire::start(&server);
     let answer = wire.exchange(&[
@@ -470,7 +475,7 @@ fn an_empty_statement_is_answered_as_one() {
 }
 
 #[test]
-fn describe_tells_types_before_values_are_bound() {
+fn describe_returns_types_before_bind() {
     let server = server();
     let mut wire = Wire::start(&server);
     let answer = wire.exchange(&[
@@ -490,7 +495,7 @@ fn describe_tells_types_before_values_are_bound() {
 }
 
 #[test]
-fn a_pipeline_is_one_transaction_up_to_its_sync() {
+fn pipeline_is_one_transaction_until_sync() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists wire_pipe; create table wire_pipe (a int primary key)");
@@ -511,7 +516,7 @@ fn a_pipeline_is_one_transaction_up_to_its_sync() {
 }
 
 #[test]
-fn flush_sends_what_is_ready() {
+fn flush_sends_pending_responses() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.send(&[frontend::extended("select 1", &[]), frontend::flush()].concat());
@@ -553,7 +558,7 @@ fn settings_are_reported_at_start_and_when_they_change() {
 }
 
 #[test]
-fn a_newer_protocol_is_negotiated_and_its_cancel_key_works() {
+fn protocol_3_2_is_negotiated_and_its_cancel_key_works() {
     let server = server();
     let mut wire = Wire::open(&server);
     let parameters = [("user", "admin"), ("database", "postgres"), ("_pq_.nothing", "1")];
@@ -569,7 +574,7 @@ fn a_newer_protocol_is_negotiated_and_its_cancel_key_works() {
 }
 
 #[test]
-fn errors_say_where_and_what() {
+fn errors_carry_position_detail_and_constraint_fields() {
     let server = server();
     let mut wire = Wire::start(&server);
     let field = |messages: &[Message], kind: char| {
@@ -592,7 +597,7 @@ fn errors_say_where_and_what() {
 }
 
 #[test]
-fn functions_of_many_rows_need_little_memory() {
+fn set_returning_functions_stream_in_bounded_memory() {
     let server = server();
     let mut wire = Wire::start(&server);
     let before = memory(&server);
@@ -631,7 +636,7 @@ fn cpu(server: &Server, stretch: Duration) -> u64 {
     }
     let before = server.cpu_ticks();
     let begun = std::time::Instant::now();
-    // The stretch itself is what is measured here; nothing is waited for.
+    // This waits out the measurement interval, not a condition.
     while begun.elapsed() < stretch {
         std::thread::yield_now();
         std::thread::park_timeout(stretch.saturating_sub(begun.elapsed()));
@@ -640,13 +645,13 @@ fn cpu(server: &Server, stretch: Duration) -> u64 {
 }
 
 #[test]
-fn a_query_string_is_complete_when_its_commit_is() {
+fn failed_implicit_commit_replaces_the_last_command_complete() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("drop table if exists done; create table done (a int primary key, b int); insert into done values (1, 0)");
     let mut other = Wire::start(&server);
     other.run("select pg_advisory_lock(2)");
-    // It is not run again, as the session keeps a lock.
+    // The server does not retry this string, because it takes a session-level lock.
     let text = "update done set b = 1 where a = 1; select pg_advisory_lock(1), pg_advisory_lock(2)";
     wire.send(&frontend::query(text));
     // Once it holds the first lock, its update has run; the other transaction then commits before it.
@@ -662,7 +667,7 @@ fn a_query_string_is_complete_when_its_commit_is() {
 }
 
 #[test]
-fn a_command_after_a_failed_query_string_is_complete() {
+fn extended_query_after_a_failed_simple_query_gets_command_complete() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.query("select 1 / 0");
@@ -676,9 +681,9 @@ fn a_command_after_a_failed_query_string_is_complete() {
     assert_eq!(state(&answer), 'T');
 }
 
-/// Such texts may share a plan.
+/// Queries that differ only in their constants may share a cached plan.
 #[test]
-fn texts_that_differ_in_constants_only_mean_what_they_say() {
+fn queries_differing_only_in_constants_keep_their_own_results() {
     let server = server();
     let mut wire = Wire::start(&server);
     wire.run("create table t (k int primary key, v text, n smallint)");
@@ -695,12 +700,12 @@ fn texts_that_differ_in_constants_only_mean_what_they_say() {
         assert_eq!(found(k), (String::new(), vec![format!("it's {k}{k}{k}")]));
     }
     assert_eq!(found("3000000000"), (String::new(), Vec::new()));
-    // What is wrong with a constant is told with its place.
+    // An invalid constant is reported at its position in this query's text.
     for (constant, place) in [("1", ""), ("2", ""), ("x", "30"), ("3", "")] {
         let answer = wire.query(&format!("select v from t where    k = '{constant}'"));
         let error = answer.iter().find(|message| message.kind == 'E');
-        let told = error.and_then(|error| error.fields().remove(&'P')).unwrap_or_default();
-        assert_eq!(told, place, "{constant}");
+        let reported = error.and_then(|error| error.fields().remove(&'P')).unwrap_or_default();
+        assert_eq!(reported, place, "{constant}");
     }
     for (n, code) in [("5", ""), ("6", ""), ("70000", "22003"), ("7", "")] {
         let answer = wire.query(&format!("update t set n = {n} where k = 1"));
@@ -710,7 +715,7 @@ fn texts_that_differ_in_constants_only_mean_what_they_say() {
         let sql = format!("select k, v from t where k = 1 order by {position}");
         assert_eq!(errors(&wire.query(&sql)), code, "{position}");
     }
-    // Other names, other meaning.
+    // The same text names another table after `search_path` changes.
     wire.run("create schema s");
     wire.run("create table s.t (k int primary key, v int)");
     wire.run("insert into s.t values (1, 10), (2, 20)");

@@ -1,5 +1,5 @@
-//! Threats that need more than one strange message: the password exchange by hand, secrets in what is written, rights.
-//! `SECURITY.md` lists which test answers which threat.
+//! Security tests beyond malformed messages: the SCRAM exchange, leaks of secrets, and privileges.
+//! `SECURITY.md` maps threats to tests.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -19,7 +19,7 @@ const CANARY: &str = "canary-9f1d27";
 
 type Encrypted = tokio_rustls::client::TlsStream<tokio::net::TcpStream>;
 
-/// A password exchange up to the server's first message or its refusal.
+/// Starts a SCRAM exchange, and returns the server-first message or the error.
 async fn first_answer(server: &Server, user: &str, mechanism: &str, message: &str) -> String {
     exchange(server, user, mechanism, message).await.1
 }
@@ -58,7 +58,7 @@ fn salt_of(answer: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_password_exchange_does_not_tell_who_exists() {
+async fn scram_does_not_reveal_whether_a_role_exists() {
     let server = Server::start(Options::secure());
     let first = "n,,n=,r=abcdefghijklmnop";
     let real = first_answer(&server, "admin", "SCRAM-SHA-256", first).await;
@@ -69,21 +69,22 @@ async fn the_password_exchange_does_not_tell_who_exists() {
     assert!(real.ends_with("i=4096") && nobody.ends_with("i=4096"), "{real:?} {nobody:?}");
     assert_eq!(salt_of(&nobody), salt_of(&again), "the salt of a name is stable");
     assert_ne!(salt_of(&nobody), salt_of(&other));
-    let mut told = Vec::new();
+    let mut errors_seen = Vec::new();
     for (user, password) in [("admin", "wrong"), ("nobody", "wrong")] {
         let mut settings = config(&server);
         settings.user(user).password(password);
         let error = connect_as(&server, &settings).await.expect_err("refused");
-        told.push(format!("{} {error}", sqlstate(&error)).replace(user, "USER"));
+        errors_seen.push(format!("{} {error}", sqlstate(&error)).replace(user, "USER"));
     }
-    assert_eq!(told[0], told[1]);
+    assert_eq!(errors_seen[0], errors_seen[1]);
 }
 
 #[tokio::test]
-async fn channel_binding_cannot_be_talked_away() {
+async fn scram_rejects_channel_binding_downgrades() {
     let server = Server::start(Options::secure());
     for (mechanism, message, code) in [
-        // "I could bind, but you cannot": somebody took PLUS off the list on the way.
+        // The `y` flag says that the client supports channel binding but was not offered it, which
+        // indicates a downgrade.
         ("SCRAM-SHA-256", "y,,n=,r=abcdefghijklmnop", "C28000"),
         ("SCRAM-SHA-256", "p=tls-server-end-point,,n=,r=abcdefghijklmnop", "C08P01"),
         ("SCRAM-SHA-256-PLUS", "n,,n=,r=abcdefghijklmnop", "C08P01"),
@@ -100,11 +101,12 @@ async fn channel_binding_cannot_be_talked_away() {
     }
 }
 
-/// Clients pay for the rounds of hashing, and nobody can make them pay without end: a wrong proof costs the node next to nothing.
+/// Only the client computes the SCRAM iterations, and their number is capped. A wrong proof costs
+/// the node almost no CPU.
 #[tokio::test]
-async fn log_ins_cost_the_node_no_rounds() {
+async fn scram_iterations_cost_the_server_no_cpu() {
     const ATTEMPTS: u32 = 20;
-    /// A hundredth of a second each. A million rounds take a third of a second at best.
+    /// In ticks of 10 ms. A million iterations take at least a third of a second per attempt.
     const MOST_TICKS: u64 = 200;
     let server = Server::start(Options::secure());
     let admin = connect(&server).await;
@@ -116,7 +118,7 @@ async fn log_ins_cost_the_node_no_rounds() {
     }
     let first = "n,,n=,r=abcdefghijklmnop";
     let endless = first_answer(&server, "endless", "SCRAM-SHA-256", first).await;
-    assert!(endless.ends_with("i=4096"), "no client is asked for so many: {endless:?}");
+    assert!(endless.ends_with("i=4096"), "the iteration count is capped: {endless:?}");
     let before = server.cpu_ticks();
     for _ in 0..ATTEMPTS {
         let (mut stream, answer) = exchange(&server, "costly", "SCRAM-SHA-256", first).await;
@@ -131,7 +133,7 @@ async fn log_ins_cost_the_node_no_rounds() {
     assert!(ticks < MOST_TICKS, "{ticks} hundredths of a second for {ATTEMPTS} wrong proofs");
 }
 
-/// A ClientHello that knows nothing newer than TLS 1.1 gets an alert and no handshake.
+/// A ClientHello for TLS 1.1 or older gets an alert instead of a handshake.
 #[test]
 fn old_versions_of_tls_are_refused() {
     let server = Server::start(Options::secure());
@@ -156,9 +158,9 @@ fn old_versions_of_tls_are_refused() {
     }
 }
 
-/// Two thousand guesses cancel nothing, cost little, and each is answered by silence.
+/// Two thousand wrong cancel keys cancel nothing and get no response.
 #[test]
-fn cancel_keys_are_not_guessed() {
+fn wrong_cancel_keys_have_no_effect_or_response() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     assert!(wire.secret.len() >= 4, "a key");
@@ -179,9 +181,10 @@ fn cancel_keys_are_not_guessed() {
     assert_eq!(wire.until_ready().iter().filter(|message| message.kind == 'E').count(), 0);
 }
 
-/// Mutations of what drivers send, statements, portals and all three forms of COPY among it. W5 and W11 of SECURITY.md.
+/// Sends mutated versions of driver messages: statements, portals and all three COPY formats.
+/// Covers W5 and W11 of SECURITY.md.
 #[test]
-fn mutated_messages_break_nothing() {
+fn mutated_messages_cause_no_panic() {
     const SEQUENCES: u32 = 25_000;
     let seconds = std::env::var("SECURITY_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     let limit = seconds.map(Duration::from_secs);
@@ -231,7 +234,7 @@ fn mutated_messages_break_nothing() {
                 }
             }
             rounds += 1;
-            // The node may have closed already, which is its right.
+            // The server may already have closed the connection.
             if wire.try_send(&[&bytes[..], &frontend::sync()].concat()).is_err() {
                 break;
             }
@@ -254,9 +257,10 @@ fn files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
     }
 }
 
-/// Passwords are in no log, no metric, no view and no file, and files are for the owner alone.
+/// Passwords appear in no log, metric, view or file. Only the owner can access the data directory
+/// and the key files.
 #[tokio::test]
-async fn secrets_stay_secret() {
+async fn passwords_never_reach_logs_metrics_views_or_files() {
     let mut server = Server::start(Options::secure().with(&["--log-level", "trace"]));
     let admin = connect(&server).await;
     let secret = server.password();
@@ -306,9 +310,9 @@ async fn secrets_stay_secret() {
     }
 }
 
-/// Denied without a grant, allowed with it.
+/// Each action is denied without its grant and allowed with it.
 #[tokio::test]
-async fn rights_are_checked_for_every_action() {
+async fn privileges_are_checked_for_every_action() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     admin
@@ -317,7 +321,7 @@ async fn rights_are_checked_for_every_action() {
              insert into s.t values (1, 1); create sequence s.q; create view s.v as select a from s.t",
         )
         .await
-        .expect("made");
+        .expect("created");
     let mut settings = config(&server);
     settings.user("plain");
     let plain = connect_as(&server, &settings).await.expect("a session");
@@ -333,7 +337,7 @@ async fn rights_are_checked_for_every_action() {
         ("select * from s.v", "select on s.v"),
         ("create table s.own (a int)", "create on schema s"),
     ] {
-        // What updates and deletes look at is read, which is its own right and granted first here.
+        // UPDATE and DELETE also need SELECT for their WHERE clause, which the first case grants.
         assert_eq!(failure(&plain, sql).await, "42501", "{sql} before the grant");
         admin.batch_execute(&format!("grant {grant} to plain")).await.expect("granted");
         if let Err(error) = plain.batch_execute(sql).await {
@@ -358,7 +362,7 @@ async fn rights_are_checked_for_every_action() {
         let code = failure(&plain, sql).await;
         assert!(["42501", "0A000"].contains(&code.as_str()), "{sql}: {code}");
     }
-    // A grant without the right to grant is a warning in PostgreSQL, and grants nothing.
+    // As in PostgreSQL, GRANT without the grant option is a warning and grants nothing.
     admin.batch_execute("create role other").await.expect("a role");
     plain.batch_execute("grant select on s.t to other, public").await.expect("a warning");
     let granted = "select has_table_privilege('other', 's.t', 'select')";
@@ -367,9 +371,10 @@ async fn rights_are_checked_for_every_action() {
     assert_eq!(kept, ["f"]);
 }
 
-/// What one session set, prepared, made or locked is not there for the next, on the same or a new query processor.
+/// A new session inherits no settings, prepared statements, temporary objects or locks, on the same
+/// or a new query processor.
 #[tokio::test]
-async fn sessions_inherit_nothing() {
+async fn new_sessions_inherit_no_state() {
     for isolation in ["thread", "process"] {
         let options = ["--qp-max-age", "1s", "--qp-isolation", isolation];
         let server = Server::start(Options::default().with(&options));
@@ -393,7 +398,7 @@ async fn sessions_inherit_nothing() {
             ] {
                 assert_eq!(failure(&one, &sql).await, code, "{sql}, round {round}, {isolation}");
             }
-            // Waits for the end of the session before, and no longer.
+            // Blocks until the previous session has ended and released its lock.
             one.batch_execute("set statement_timeout = '10s'; select pg_advisory_lock(7)")
                 .await
                 .expect("a lock ends with its session");

@@ -66,7 +66,7 @@ fn spilling_obeys_temp_file_limit_and_work_mem() {
 }
 
 #[test]
-fn a_database_reports_its_own_locale_size_and_transactions() {
+fn database_reports_its_own_locale_size_and_transaction_counts() {
     let server = Server::start(Options::default());
     let mut wire = Wire::start(&server);
     wire.run("create database plain template template0 locale 'C'");

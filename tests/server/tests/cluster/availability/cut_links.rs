@@ -14,7 +14,7 @@ fn relay(from: &Server, to: usize) -> Option<u64> {
 
 /// Cuts the link between the first two nodes. `tables` are created with the given storage parameters.
 #[expect(clippy::print_stdout, reason = "with --nocapture the test measures the outage")]
-async fn survive(nodes: [&str; 3], tables: [&str; 2], faults: &[Fault]) {
+async fn assert_writes_survive(nodes: [&str; 3], tables: [&str; 2], faults: &[Fault]) {
     let [mut one, mut two, three] =
         nodes.map(|flags| Options::adjudicators(2).with(&flags.split(' ').collect::<Vec<_>>()));
     let link = proxy::link([&mut one, &mut two]).await;
@@ -54,20 +54,30 @@ const REGION_B: &str = "--locality region=b,zone=a";
 const HOMES: [&str; 2] = ["with (home_region = 'a')", "with (home_region = 'b')"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_regions_write_through_their_witness() {
+async fn cut_region_link_is_relayed_through_the_witness() {
     let witness = "--locality region=c,zone=a --role witness";
-    survive([REGION_A, REGION_B, witness], HOMES, &[Fault::Silent, Fault::SilentFrom(1)]).await;
+    assert_writes_survive(
+        [REGION_A, REGION_B, witness],
+        HOMES,
+        &[Fault::Silent, Fault::SilentFrom(1)],
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_regions_write_through_a_third() {
+async fn cut_region_link_is_relayed_through_a_third_region() {
     let third = "--locality region=c,zone=a";
-    survive([REGION_A, REGION_B, third], HOMES, &[Fault::SilentFrom(0), Fault::Reset]).await;
+    assert_writes_survive(
+        [REGION_A, REGION_B, third],
+        HOMES,
+        &[Fault::SilentFrom(0), Fault::Reset],
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_zones_write_through_a_third() {
+async fn cut_zone_link_is_relayed_through_a_third_zone() {
     let zones =
         ["--locality region=a,zone=a", "--locality region=a,zone=b", "--locality region=a,zone=c"];
-    survive(zones, ["", ""], &[Fault::Silent]).await;
+    assert_writes_survive(zones, ["", ""], &[Fault::Silent]).await;
 }

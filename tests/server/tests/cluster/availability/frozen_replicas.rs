@@ -1,4 +1,4 @@
-//! A gateway reads on when the replica that it prefers is frozen.
+//! A gateway node's reads succeed while its preferred replica is frozen by SIGSTOP.
 
 use rustix::process::Signal;
 use tests::connect::{connect, rows};
@@ -9,7 +9,7 @@ use tests::{Options, Server, forming};
 use super::{LIMIT, retry};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_asks_another_replica_when_the_nearest_is_frozen() {
+async fn gateway_hedges_reads_when_the_nearest_replica_is_frozen() {
     let tolerant = || forming::stall_tolerant(Options::default());
     let near = ["--locality", "region=here,zone=near"];
     let first = Server::start(tolerant().with(&["--locality", "region=here,zone=far"]));

@@ -1,13 +1,13 @@
 //! Clusters with a cut link, an absent or paused node, or no quorum.
 
 mod cut_links;
+mod disk_faults;
 mod frozen_replicas;
+mod long_pauses;
 mod proxy;
 mod quorum;
 mod regrouping;
 mod retention;
-mod sick_disks;
-mod silences;
 
 use std::time::Duration;
 

@@ -11,9 +11,9 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
     None,
-    /// Nothing arrives, and nobody is told.
+    /// No data is forwarded, and the connections stay open.
     Silent,
-    /// The same for what one end (0 or 1) sends.
+    /// Like `Silent`, only for the data that one end (0 or 1) sends.
     SilentFrom(usize),
     /// Connections are closed.
     Reset,
@@ -30,14 +30,14 @@ pub async fn link(mut ends: [&mut Options; 2]) -> watch::Sender<Fault> {
         let fault = fault.subscribe();
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, target, dialer, fault.clone()));
+                tokio::spawn(proxy_connection(near, target, dialer, fault.clone()));
             }
         });
     }
     fault
 }
 
-async fn carry(
+async fn proxy_connection(
     mut near: TcpStream,
     target: SocketAddr,
     dialer: usize,

@@ -1,4 +1,4 @@
-//! A node without a quorum says so, and its clients can stop waiting.
+//! A node without a quorum reports that, and its statements can be cancelled or time out.
 
 use std::time::Duration;
 
@@ -79,11 +79,11 @@ async fn lose_quorum(isolation: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_timeouts_and_cancel_work_without_a_quorum() {
+async fn quorum_loss_is_reported_and_cancellable_with_thread_isolation() {
     lose_quorum("thread").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_with_query_processors_in_their_own_processes() {
+async fn quorum_loss_is_reported_and_cancellable_with_process_isolation() {
     lose_quorum("process").await;
 }

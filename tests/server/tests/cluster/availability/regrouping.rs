@@ -1,4 +1,4 @@
-//! The leaders of all journals come together again after an election.
+//! After elections, one node leads all journals again.
 
 use rustix::process::Signal;
 use tests::{Options, forming};
@@ -6,11 +6,12 @@ use tests::{Options, forming};
 use super::until;
 
 #[test]
-fn leaders_regroup_after_each_journal_has_held_its_own_election() {
+fn journal_leaders_move_to_one_node_after_separate_elections() {
     // With the default timeout, each stall of an overloaded machine would scatter the leaders again.
     let options = Options::adjudicators(8).with(&["--min-election-timeout=3s"]);
     let servers = forming::nodes(3, &options);
-    // The voters of a silent leader stand after random timeouts, which scatters the journals.
+    // Followers of an unresponsive leader campaign after random timeouts, so the journals elect
+    // different nodes.
     servers[0].signal(Signal::STOP);
     until("one node leads all journals", || {
         let leaders = forming::leaders(&servers[1]);

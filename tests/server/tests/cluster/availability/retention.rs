@@ -19,7 +19,8 @@ fn has_first_segment(server: &Server) -> bool {
     server.data_directory().join("journal/0000000000000001.log").exists()
 }
 
-/// Writes about so many megabytes, then small rows until the nodes have dropped their first log segment.
+/// Writes about `megabytes` MB, then small rows until the nodes have deleted their first WAL
+/// segment.
 async fn write_until_trimmed(client: &Client, megabytes: usize, servers: &[&Server]) {
     assert!(servers.iter().all(|server| has_first_segment(server)));
     for id in 0..megabytes + 3_000 {
@@ -43,7 +44,7 @@ fn readiness(server: &Server) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_witness_does_not_pin_the_log() {
+async fn witness_does_not_block_log_trimming() {
     let mut servers = two_nodes_and_a_witness(&[]);
     let client = connect(&servers[0]).await;
     retry(&client, "create table if not exists t (id int primary key, v text)").await;
@@ -52,12 +53,12 @@ async fn a_witness_does_not_pin_the_log() {
     servers[2].restart();
     assert!(
         !servers[2].log().contains("fetching a snapshot"),
-        "it had stored the positions it reported"
+        "the witness restarts from its own stored positions"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resync_reaps_the_old_query_processors() {
+async fn resync_reaps_the_old_query_processors() {
     let servers =
         two_nodes_and_a_witness(&["--max-journal-retention", "1MiB", "--qp-isolation", "process"]);
     let client = connect(&servers[0]).await;
@@ -74,7 +75,7 @@ async fn a_resync_reaps_the_old_query_processors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_left_behind_waits_for_a_copy_and_then_has_every_row() {
+async fn resync_waits_for_a_snapshot_source_and_restores_all_rows() {
     let servers = two_nodes_and_a_witness(&["--max-journal-retention", "1MiB"]);
     let Ok([mut absent, mut source, mut witness]) = <[Server; 3]>::try_from(servers) else {
         panic!("three nodes")
@@ -88,17 +89,17 @@ async fn a_node_left_behind_waits_for_a_copy_and_then_has_every_row() {
     write_until_trimmed(&client, 76, &[&source, &witness]).await;
     let expected = rows(&client, CONTENT).await;
 
-    // The witness makes a quorum, but has no rows to give.
+    // The witness provides a quorum, but cannot supply a storage snapshot.
     source.kill();
     absent.spawn();
-    until("it says what it waits for", || {
+    until("the node reports that it needs a snapshot", || {
         let (code, reason) = readiness(&absent);
         assert_ne!(code, 200, "it would serve old rows");
         reason.contains("resyncing") && absent.log().contains("no node could supply")
     });
     assert!(absent.stop().success());
 
-    // The source has rows to give, but no quorum until the copy is done.
+    // The source can supply a snapshot, but there is no quorum until the resync is done.
     witness.kill();
     source.spawn();
     absent.restart();

@@ -38,7 +38,7 @@ async fn unusable_password_hashes_are_refused_and_scram_iterations_applies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_generated_certificate_names_the_advertised_host() {
+async fn generated_certificate_names_the_advertised_host() {
     let advertising = |host| Options::secure().with(&["--advertise-host", host]);
     let verifies = async |server: &Server, host: &str| {
         let address = server.sql_address();
@@ -57,7 +57,7 @@ async fn the_generated_certificate_names_the_advertised_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_client_certificate_is_refused_also_during_a_ca_rotation() {
+async fn revoked_client_certificate_is_rejected_during_ca_rotation() {
     let server = Server::start(Options::secure());
     let (admin, certs) = (connect(&server).await, server.data_directory().join("certs"));
     run(&admin, "create role ann login; create role bob login").await;

@@ -6,7 +6,7 @@ use tests::connect::connect;
 use super::{cluster_with, log_in, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logins_follow_changes_made_on_other_nodes_and_survive_a_lost_quorum() {
+async fn logins_see_role_changes_from_other_nodes_and_work_without_quorum() {
     let servers = cluster_with(std::convert::identity);
     let admin = connect(&servers[0]).await;
     for round in 0..6 {
@@ -24,7 +24,8 @@ async fn logins_follow_changes_made_on_other_nodes_and_survive_a_lost_quorum() {
     }
 
     servers[..2].iter().for_each(|server| server.signal(Signal::STOP));
-    // Timestamps that were closed ahead of time run out first.
+    // Logins still succeed until the clock passes the timestamps that were closed in advance, so
+    // this polls.
     let unverifiable = || async {
         log_in(&servers[2], "unknown", "postgres").await.err().filter(|code| code == "57P03")
     };

@@ -24,7 +24,7 @@ async fn maintenance_evaluates_expressions_as_the_owner() {
          create materialized view m as select checked(a) as a from small; reset role",
     )
     .await;
-    // Jobs do the work on the large table.
+    // DDL on the large table runs as background jobs.
     for table in ["small", "large", "parts"] {
         for sql in [
             format!("create index on {table} (checked(a))"),
@@ -45,7 +45,7 @@ async fn maintenance_evaluates_expressions_as_the_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_owners_functions_leave_nothing_in_the_maintaining_session() {
+async fn maintenance_functions_cannot_change_the_calling_session() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, OWNER).await;

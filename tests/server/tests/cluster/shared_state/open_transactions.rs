@@ -1,4 +1,4 @@
-//! Changes of privileges reach transactions that are already open.
+//! Privilege changes apply to transactions that are already open.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -18,7 +18,7 @@ const SETUP: &str = "
     alter role visitor createrole";
 
 /// Each way to open a transaction that has a snapshot. The last two have changed their own catalog.
-const BEGINNINGS: [&str; 6] = [
+const TRANSACTION_STARTS: [&str; 6] = [
     "begin; select 1",
     "begin isolation level serializable; select 1",
     "set quorate.concurrency = locking; begin; select 1",
@@ -35,7 +35,7 @@ async fn admin_and_visitor(server: &Server) -> (Client, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_of_losing_access_reaches_an_open_transaction() {
+async fn all_revocations_apply_to_an_open_transaction() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     let revoke = "revoke all on hr.pay from staff";
@@ -57,7 +57,7 @@ async fn every_way_of_losing_access_reaches_an_open_transaction() {
         ("create role another", "alter role visitor nocreaterole"),
         ("insert into hr.pay values (3, 30)", "alter table hr.pay enable row level security"),
     ] {
-        for begin in BEGINNINGS {
+        for begin in TRANSACTION_STARTS {
             run(&admin, SETUP).await;
             run(&visitor, &format!("{begin}; savepoint before")).await;
             run(&admin, change).await;
@@ -73,7 +73,7 @@ async fn every_way_of_losing_access_reaches_an_open_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_transaction_follows_grants_and_policies_and_keeps_its_definitions() {
+async fn open_transaction_sees_new_grants_and_policies_but_old_definitions() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     run(&admin, "revoke staff from visitor").await;
@@ -95,7 +95,7 @@ async fn an_open_transaction_follows_grants_and_policies_and_keeps_its_definitio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_keeps_its_own_grants_beside_those_of_others() {
+async fn open_transaction_merges_its_own_grants_with_concurrent_ones() {
     let server = Server::start(Options::default());
     let (admin, _) = admin_and_visitor(&server).await;
     let other = connect(&server).await;
@@ -107,7 +107,8 @@ async fn a_transaction_keeps_its_own_grants_beside_those_of_others() {
     run(&admin, "commit").await;
     assert_eq!(value(&other, holds).await, "t|t|f");
 
-    // A descriptor that both have changed must not be committed, in whichever order they did.
+    // If both sessions change the same descriptor, in either order, the open transaction must not
+    // commit.
     for begin in ["begin", "set quorate.concurrency = locking; begin"] {
         for is_own_change_first in [true, false] {
             run(&other, "grant select on hr.v to visitor").await;
@@ -134,7 +135,7 @@ async fn a_transaction_keeps_its_own_grants_beside_those_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_grant_does_not_open_the_definitions_of_the_snapshot() {
+async fn later_grant_does_not_expose_the_snapshots_old_definitions() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     for (query, change) in TIGHTENED {
@@ -148,7 +149,7 @@ async fn a_later_grant_does_not_open_the_definitions_of_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_block_of_code_loses_a_revoked_privilege() {
+async fn revoke_applies_to_a_running_do_block() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
     run(&visitor, "set statement_timeout = '60s'").await;
@@ -164,7 +165,7 @@ async fn a_running_block_of_code_loses_a_revoked_privilege() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_superuser_that_is_demoted_on_another_node_creates_no_superuser() {
+async fn superuser_demoted_on_another_node_cannot_create_superusers() {
     let servers = cluster();
     let admin = connect(&servers[0]).await;
     run(&admin, "create role chief login").await;

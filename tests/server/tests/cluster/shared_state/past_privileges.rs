@@ -1,4 +1,4 @@
-//! Reads of the past and stale reads follow present privileges.
+//! `AS OF SYSTEM TIME` reads and stale reads are checked against current privileges.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -13,7 +13,7 @@ const SETUP: &str = "
     grant select on hr.pay, hr.v to staff; grant staff to visitor";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_of_losing_access_also_closes_the_past() {
+async fn all_revocations_apply_to_historical_reads() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     run(&admin, "create role staff; create role visitor login").await;
@@ -66,7 +66,8 @@ async fn every_way_of_losing_access_also_closes_the_past() {
     );
 }
 
-/// Ways to `staff` that lead through the view `listed` or the function `is_listed`.
+/// Views, functions and a policy that expose staff rows through the view `listed` or the function
+/// `is_listed`.
 pub(super) const LAYERS: &str = "
     drop schema if exists hr cascade; create schema hr; grant usage on schema hr to public;
     set search_path = hr;
@@ -120,7 +121,7 @@ pub(super) const GRANT_LAYERS: &str = "
     grant execute on function names, checked_names to visitor";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_grant_reaches_no_old_definition_at_any_depth() {
+async fn later_grant_does_not_expose_nested_historical_definitions() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
     run(&admin, "create role visitor login").await;
@@ -136,7 +137,8 @@ async fn a_later_grant_reaches_no_old_definition_at_any_depth() {
         assert_eq!(rows(&admin, &format!("{past}; commit")).await.len(), 2, "{query}");
     }
 
-    // What does not depend on the change stays readable, and so does a function with the caller's rights.
+    // An object that does not depend on the changed function stays readable, and a SECURITY INVOKER
+    // function stays callable.
     run(&admin, LAYERS).await;
     let then = value(&admin, "select clock_timestamp()").await;
     run(&admin, &format!("{TIGHTEN_FUNCTION}; {GRANT_LAYERS}")).await;
@@ -146,7 +148,7 @@ async fn a_later_grant_reaches_no_old_definition_at_any_depth() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stale_read_on_another_node_sees_an_acknowledged_revoke() {
+async fn stale_read_on_another_node_sees_an_acknowledged_revoke() {
     let servers = cluster();
     let admin = connect(&servers[0]).await;
     run(&admin, "create table t (a int); create role visitor login").await;

@@ -38,7 +38,8 @@ async fn state_survives(options: Options) {
     run(&client, "set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'").await;
     run(&client, "prepare opening as select timestamptz '01/03/2024 09:00'").await;
     run(&client, "set timezone = 'UTC'; reset datestyle").await;
-    // The first shape takes the number that a new process would give to the second.
+    // Registers another row shape first, so that the shape of `pairs` would get a different id in a
+    // new process.
     run(&client, "select to_json(s) from (select 1 as earlier) s").await;
     run(&client, "prepare pairs as select s, array[s] from (select 1 as a, 2 as b) s").await;
     let typed = client.prepare("select id from t where id = $1").await.expect("valid");
@@ -86,7 +87,7 @@ async fn session_state_survives_recycling_between_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_records_keep_their_field_names_within_the_node() {
+async fn held_cursor_records_keep_field_names_after_recycling() {
     let server = Server::start(Options::default().with(&["--qp-max-age", "1s"]));
     let client = connect(&server).await;
     run(

@@ -1,4 +1,4 @@
-//! A sequence is one counter, whichever nodes hold blocks of it.
+//! A sequence behaves as one counter, although each node caches a block of its values.
 
 use tests::connect::{connect, failure};
 use tests::{Options, Server};
@@ -6,7 +6,7 @@ use tests::{Options, Server};
 use super::{cluster, isolated, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn setval_restart_and_last_value_hold_on_all_nodes() {
+async fn setval_restart_and_last_value_apply_on_all_nodes() {
     let mut servers = cluster();
     let clients = futures::future::join_all(servers.iter().map(connect)).await;
     run(&clients[0], "create table t (id serial primary key)").await;
@@ -44,7 +44,7 @@ async fn setval_restart_and_last_value_hold_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restart_is_part_of_its_transaction() {
+async fn sequence_restart_is_transactional() {
     for options in [Options::default(), isolated()] {
         let server = Server::start(options);
         let (client, other) = (connect(&server).await, connect(&server).await);

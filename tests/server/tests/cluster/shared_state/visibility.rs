@@ -1,4 +1,4 @@
-//! What a role without privileges sees in system views and can name.
+//! The system view rows and schema objects that an unprivileged role can access.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -48,7 +48,7 @@ async fn system_views_hide_other_roles_and_databases() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn naming_an_object_needs_usage_on_its_schema_but_stored_definitions_do_not() {
+async fn schema_usage_is_required_for_names_but_not_stored_definitions() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(

@@ -1,4 +1,4 @@
-//! Copies of a data directory that start beside their original.
+//! Nodes started on a copy of a data directory, beside the original.
 
 use serde_json::Value;
 use tests::connect::{connect, failure};
@@ -11,7 +11,8 @@ fn single() -> Options {
     Options::adjudicators(1)
 }
 
-/// A node on other ports that does not run yet. The original must be stopped.
+/// Copies the stopped `original`'s data directory, and returns an unstarted node for it on other
+/// ports.
 fn copy_of(original: &Server, options: Options) -> Server {
     let copy = Server::prepare(options);
     let mut cp = std::process::Command::new("cp");
@@ -35,7 +36,7 @@ fn assert_unrelated(one: &Server, other: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_primary_serves_but_reaches_neither_standby_nor_archive_and_can_be_detached() {
+async fn copied_primary_is_isolated_from_standby_and_archive() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = |name: &str| folder.path().join(name).display().to_string();
     let options = single().with(&["--archive", &archive("original")]);
@@ -69,7 +70,7 @@ async fn a_copy_of_a_primary_serves_but_reaches_neither_standby_nor_archive_and_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_standby_cannot_replace_the_primary_and_is_writable_once_detached() {
+async fn copied_standby_cannot_fail_over_and_is_writable_after_detach() {
     let primary = Server::start(single());
     let mut standby = global::standby(&primary, single());
     catch_up(&primary, &standby).await;
@@ -88,7 +89,7 @@ async fn a_copy_of_a_standby_cannot_replace_the_primary_and_is_writable_once_det
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_whose_move_is_confirmed_keeps_its_standby() {
+async fn moved_primary_keeps_its_standby_after_confirm_move() {
     let mut primary = Server::start(single());
     let standby = global::standby(&primary, single());
     catch_up(&primary, &standby).await;
@@ -102,7 +103,7 @@ async fn a_primary_whose_move_is_confirmed_keeps_its_standby() {
 }
 
 #[test]
-fn a_copy_stores_nothing_that_outlasts_the_confirmation_of_its_move() {
+fn confirm_move_clears_the_copy_state_of_a_started_copy() {
     let mut original = Server::start(single());
     original.stop();
     let mut moved = copy_of(&original, single());
@@ -115,7 +116,7 @@ fn a_copy_stores_nothing_that_outlasts_the_confirmation_of_its_move() {
 }
 
 #[test]
-fn a_copy_of_a_member_is_not_taken_for_it() {
+fn copied_member_is_rejected_by_its_cluster() {
     let first = Server::start(single());
     let mut member = forming::join(&first, vec![Options::default()]).remove(0);
     let address = member.node_address().to_string();
@@ -132,7 +133,7 @@ fn a_copy_of_a_member_is_not_taken_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_detached_copy_of_a_member_is_a_database_of_one_node() {
+async fn detached_copy_of_a_member_is_a_single_node_cluster() {
     let first = Server::start(super::small());
     let reader = Options::default().with(&["--role", "reader"]);
     let mut members = forming::join(&first, vec![Options::default(), Options::default(), reader]);

@@ -1,4 +1,4 @@
-//! The loss of the primary, and its return.
+//! Failover after the loss of the primary, and the old primary's return as a standby.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn exported(server: &Server) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
+async fn failover_keeps_a_prefix_of_commits_and_exports_the_rest() {
     let mut old = Server::start(small());
     run(&old, "create type mood as enum ('good'); create table log (n int primary key, id serial unique, m mood default 'good');
          create table page (id int primary key, hits bigint default 0 with (merge = delta)); insert into page values (1), (2)").await;
@@ -62,7 +62,7 @@ async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
     run(&new, "insert into log select generate_series(1000, 1200); create table other (b text)")
         .await;
 
-    // It asks its standbys before it serves.
+    // The old primary contacts its standbys before it serves, and so learns of the failover.
     old.restart();
     assert_ne!(global::status(&old)["role"], "primary");
     let lines = exported(&old);
@@ -97,7 +97,7 @@ async fn the_new_primary_has_a_prefix_and_the_export_exactly_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_primary_is_fenced_and_every_acknowledged_write_is_kept_or_exported() {
+async fn failover_fences_a_live_primary_and_keeps_or_exports_every_commit() {
     let old = Server::start(small());
     run(&old, "create table log (n int primary key)").await;
     let new = global::standby(&old, small());
@@ -135,7 +135,7 @@ async fn a_live_primary_is_fenced_and_every_acknowledged_write_is_kept_or_export
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sequences_skip_the_values_of_lost_transactions_on_request() {
+async fn failover_skip_sequences_advances_past_lost_values() {
     let mut old = Server::start(small());
     run(&old, "create sequence up; create sequence down increment -2; select nextval('up')").await;
     let (mut new, mut other) = (global::standby(&old, small()), global::standby(&old, small()));
@@ -157,7 +157,7 @@ async fn sequences_skip_the_values_of_lost_transactions_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_transaction_arrives_whole_or_is_exported_whole() {
+async fn large_transaction_is_replicated_or_exported_atomically() {
     let mut old = Server::start(small().with(&["--transaction-memory", "48KiB"]));
     run(
         &old,

@@ -12,7 +12,7 @@ mod switchover;
 use tests::connect::connect;
 use tests::{Options, Server};
 
-/// Two shards keep multi-shard commits in play at half the cost of the default.
+/// Two shards still exercise multi-shard commits, at half the cost of the default.
 fn small() -> Options {
     Options::adjudicators(2)
 }
@@ -30,7 +30,8 @@ async fn run(server: &Server, sql: &str) {
     assert!(matches!(result, Some(Ok(()))), "{sql}: {result:?}");
 }
 
-/// The stream of a standby is in order, so this waits for everything that the primary has committed.
+/// Waits until the standby has applied everything that the primary has committed. Replication is
+/// ordered, so one marker row suffices.
 async fn catch_up(primary: &Server, standby: &Server) {
     run(primary, "create table if not exists ticks (n serial); insert into ticks default values")
         .await;

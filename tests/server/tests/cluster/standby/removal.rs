@@ -19,7 +19,7 @@ fn has_error(status: &Value, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removal_survives_a_restart_and_a_failover_starts_a_new_global_database() {
+async fn standby_removal_survives_restart_and_failover_starts_a_new_global_database() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     assert_eq!(global::run(&primary, &["remove-standby", &id]).1["outcome"], "done");
@@ -35,7 +35,7 @@ async fn a_removal_survives_a_restart_and_a_failover_starts_a_new_global_databas
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_that_is_promoted_before_it_hears_of_its_removal_leaves_when_it_does() {
+async fn promoted_standby_leaves_when_it_learns_of_its_earlier_removal() {
     let (mut primary, mut standby, id) = pair().await;
     let global_id = global::status(&primary)["global_id"].take();
     standby.kill();
@@ -52,7 +52,7 @@ async fn a_standby_that_is_promoted_before_it_hears_of_its_removal_leaves_when_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_keeps_serving_and_keeps_its_rows_when_its_primary_returns_empty() {
+async fn standby_keeps_its_rows_when_its_primary_returns_wiped() {
     let (mut primary, mut standby, _) = pair().await;
     primary.kill();
     standby.kill();
@@ -66,7 +66,7 @@ async fn a_standby_keeps_serving_and_keeps_its_rows_when_its_primary_returns_emp
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_primary_that_was_removed_while_it_was_down_is_fenced_when_it_returns() {
+async fn former_primary_removed_while_down_is_fenced_on_return() {
     let (mut primary, standby, _) = pair().await;
     let id = forming::status(&primary)["cluster_id"].as_str().expect("an id").to_owned();
     primary.kill();

@@ -1,4 +1,5 @@
-//! Replays the export of lost commits on the new primary, and compares that with the old one.
+//! Replays the export of lost commits on the new primary, and compares the result with the old
+//! primary.
 
 use std::path::Path;
 
@@ -44,7 +45,7 @@ const SCHEMA: &str = r#"
     create index blue_a on blue (a); insert into blue (a, b) values (1, 'it''s'), (2, null); insert into green (c) values ('g');
     alter default privileges grant select on tables to reader"#;
 
-/// One transaction each.
+/// The transactions that the standby misses, one per entry.
 const LOST: &[&str] = &[
     "insert into parent (code, note) values ('d', 'precious')",
     "update parent set code = 'swap' where id = 1; update parent set code = 'a' where id = 2; update parent set code = 'b' where id = 1",
@@ -137,12 +138,14 @@ async fn replay(server: &Server, script: &str) -> Option<String> {
     None
 }
 
-/// Lets the rewrites of a late export change values.
+/// Sets `replay.overwrite`, so that table rewrites exported after garbage collection may change
+/// existing values.
 fn overwriting(script: &str) -> String {
     script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
 }
 
-/// Waits until an export can no longer read the present rows. `write` is repeated meanwhile.
+/// Waits until the table's current row versions are garbage collected, so that an export cannot
+/// read them. Repeats `write` meanwhile.
 async fn collect_versions(server: &Server, table: &str, write: &str) {
     // A session that keeps reading one snapshot keeps it pinned.
     let end = rows(&connect(server).await, "select now()").await.remove(0);
@@ -157,7 +160,7 @@ async fn collect_versions(server: &Server, table: &str, write: &str) {
 
 /// Fails over to the stopped standby, and returns the script and the JSON lines.
 fn export(old: &mut Server, new: &mut Server) -> (String, String) {
-    // A clean stop keeps the collection of versions.
+    // A clean stop makes the garbage collection durable.
     old.stop();
     new.restart();
     global::failover(new);
@@ -170,7 +173,8 @@ fn export(old: &mut Server, new: &mut Server) -> (String, String) {
     (script, json)
 }
 
-/// Returns the changes of the export.
+/// Loses [`LOST`] in a failover, replays the export and returns its changes. With `is_late`, old
+/// row versions are garbage collected before the export.
 async fn lose_and_replay(is_late: bool) -> Vec<Value> {
     let options = small().with(&["--transaction-memory", "48KiB"]);
     let retention = if is_late { "1s" } else { "1h" };
@@ -220,19 +224,19 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replaying_an_export_gives_the_old_primarys_rows() {
+async fn replay_reproduces_the_old_primarys_rows() {
     let changes = lose_and_replay(false).await;
     assert!(changes.iter().any(|change| change["old"]["se lect"] == "single"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_export_after_the_version_retention_can_be_replayed_too() {
+async fn replay_works_for_an_export_after_version_retention() {
     let changes = lose_and_replay(true).await;
     assert!(changes.iter().any(|change| change["ctid"].is_string()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_replay_of_a_rewrite_stops_before_it_deletes_rows_of_the_new_primary() {
+async fn replay_of_a_rewrite_stops_before_deleting_newer_rows() {
     for retention in ["1h", "1s"] {
         let mut old = Server::start(small().with(&["--version-retention", retention]));
         run(
@@ -262,7 +266,7 @@ async fn the_replay_of_a_rewrite_stops_before_it_deletes_rows_of_the_new_primary
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_rewrite_stops_before_it_overwrites_values_of_the_new_primary() {
+async fn replay_of_a_late_rewrite_stops_before_overwriting_newer_values() {
     let mut old = Server::start(small().with(&["--version-retention", "1s"]));
     let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
                   create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
@@ -302,7 +306,7 @@ async fn a_late_rewrite_stops_before_it_overwrites_values_of_the_new_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_export_stops_at_a_read_committed_load_that_began_before_the_fork() {
+async fn replay_of_a_late_export_stops_at_a_load_begun_before_the_fork() {
     let options = ["--version-retention", "1s", "--concurrency", "locking"];
     let mut old = Server::start(small().with(&options));
     run(&old, "create table other (v int)").await;

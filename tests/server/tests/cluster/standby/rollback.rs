@@ -10,7 +10,7 @@ use super::{catch_up, run, small};
 const COUNT: &str = "select count(*) from ticks";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_rollback_that_lost_no_commit_a_standby_skips_nothing() {
+async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
     let mut primary = Server::start(small());
     let mut standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;
@@ -33,7 +33,8 @@ async fn after_a_rollback_that_lost_no_commit_a_standby_skips_nothing() {
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
-        // The standby remembers it without the primary.
+        // The divergence is durable: the standby still reports no lag after a restart without the
+        // primary.
         primary.kill();
         standby.kill();
         standby.restart();
@@ -46,7 +47,7 @@ async fn after_a_rollback_that_lost_no_commit_a_standby_skips_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_that_has_diverged_keeps_its_rows_when_the_journals_are_trimmed() {
+async fn diverged_standby_keeps_its_rows_after_journal_trimming() {
     let mut primary = Server::start(small().with(&["--max-journal-retention", "1MiB"]));
     run(&primary, "create table churn (id int primary key, v text)").await;
     let mut standby = global::standby(&primary, small());
@@ -61,7 +62,8 @@ async fn a_standby_that_has_diverged_keeps_its_rows_when_the_journals_are_trimme
     standby.kill();
 
     let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
-    // Each start begins a small segment, so the limit is passed without writing a large one.
+    // Each start begins a small WAL segment, so a restart lets the test exceed the retention
+    // without filling a large one.
     for round in 0..20 {
         run(&primary, rewrite).await;
         if round == 10 {

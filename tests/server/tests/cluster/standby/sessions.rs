@@ -1,4 +1,4 @@
-//! What a change of role does to sessions that listen or use advisory locks.
+//! A primary that becomes a standby terminates the sessions that use LISTEN or advisory locks.
 
 use tests::wait::poll;
 use tests::wire::{Wire, errors, frontend, values};
@@ -12,7 +12,7 @@ fn session(server: &Server, sql: &str) -> Wire {
     wire
 }
 
-/// Reads without sending anything.
+/// Asserts that the server terminates the session without a further request.
 #[track_caller]
 fn assert_ended(wire: &mut Wire) {
     let fields = wire.until('E').pop().expect("an error").fields();
@@ -21,7 +21,8 @@ fn assert_ended(wire: &mut Wire) {
     assert!(wire.receive().is_none());
 }
 
-/// The sessions are on `node`, which belongs to the primary.
+/// Opens sessions on `node`, a member of the primary cluster, then switches over and checks which
+/// are terminated.
 async fn switch_over(node: &Server, standby: &Server) {
     catch_up(node, standby).await;
     let mut on_standby = session(standby, "select pg_advisory_lock(9); unlisten *");
@@ -62,13 +63,13 @@ async fn switch_over(node: &Server, standby: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_ends_listeners_and_lock_holders_in_query_processor_processes() {
+async fn switchover_ends_listeners_and_lock_holders_with_process_isolation() {
     let primary = Server::start(small().with(&["--qp-isolation", "process"]));
     switch_over(&primary, &global::standby(&primary, small())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_ends_listeners_and_lock_holders_on_a_node_that_does_not_lead() {
+async fn switchover_ends_listeners_and_lock_holders_on_a_reader_node() {
     let options = || forming::stall_tolerant(Options::adjudicators(1));
     let primary = Server::start(options());
     let readers = forming::join(&primary, vec![options().with(&["--role", "reader"])]);
@@ -76,7 +77,7 @@ async fn a_switchover_ends_listeners_and_lock_holders_on_a_node_that_does_not_le
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failover_ends_listeners_and_lock_holders_that_have_changed_their_query_processor() {
+async fn failover_ends_listeners_and_lock_holders_after_recycling() {
     let primary = Server::start(small().with(&["--qp-max-age", "1s"]));
     let standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;

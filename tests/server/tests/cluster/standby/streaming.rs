@@ -1,4 +1,4 @@
-//! What a standby gets, what it refuses, and what happens when it falls behind.
+//! Replication to a standby: seeding, streaming, read-only checks, lag and trust between clusters.
 
 use rustix::process::Signal;
 use tests::connect::{connect, failure, rows};
@@ -9,7 +9,7 @@ use tokio_postgres::NoTls;
 use super::{catch_up, run, seeded_bytes, small};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_gets_rows_definitions_roles_and_counters_and_refuses_writes() {
+async fn standby_replicates_rows_ddl_roles_and_deltas_and_rejects_writes() {
     let primary = Server::start(small().with(&["--home-regions", "eu,us"]));
     assert_eq!(
         rows(
@@ -84,7 +84,7 @@ async fn a_standby_gets_rows_definitions_roles_and_counters_and_refuses_writes()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rpo_limit_pauses_commits_only_while_a_standby_lags() {
+async fn rpo_limit_pauses_commits_only_while_a_standby_lags() {
     let primary = Server::start(small());
     let standby = global::standby(&primary, small());
     catch_up(&primary, &standby).await;
@@ -126,7 +126,7 @@ async fn the_rpo_limit_pauses_commits_only_while_a_standby_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_that_the_journals_have_left_behind_copies_only_what_differs() {
+async fn standby_behind_the_trimmed_journals_reseeds_and_catches_up() {
     let mut primary = Server::start(small().with(&["--max-journal-retention", "1MiB"]));
     run(
         &primary,
@@ -137,7 +137,8 @@ async fn a_standby_that_the_journals_have_left_behind_copies_only_what_differs()
     let mut standby = global::standby(&primary, small());
     standby.kill();
     let rewrite = "insert into churn values (1, repeat('c', 1000000)) on conflict (id) do update set v = excluded.v";
-    // Each start begins a small segment, so the limit is passed without writing a large one.
+    // Each start begins a small WAL segment, so a restart lets the test exceed the retention
+    // without filling a large one.
     for round in 0..20 {
         run(&primary, rewrite).await;
         if round == 10 {
@@ -156,7 +157,7 @@ async fn a_standby_that_the_journals_have_left_behind_copies_only_what_differs()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_is_seeded_from_the_archive_and_backups_go_on_through_a_switchover() {
+async fn standby_seeds_from_the_archive_and_backups_survive_a_switchover() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = |name: &str| folder.path().join(name).display().to_string();
     let first = Server::start(small().with(&["--archive", &archive("first")]));
@@ -184,7 +185,7 @@ async fn a_standby_is_seeded_from_the_archive_and_backups_go_on_through_a_switch
     for server in [&first, &second] {
         backup(server, &["verify"]);
     }
-    // A restore of a standby's archive is a database of its own.
+    // Restoring a standby's archive creates an independent global database.
     let mut restored = Server::prepare(small());
     let finished =
         command::run(&restored.data_directory(), &["restore", "--archive", &archive("first")]);
@@ -213,7 +214,7 @@ fn refusal(mut server: Server) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_cluster_and_a_diverged_primary_are_refused() {
+async fn standby_rejects_a_wrong_cluster_and_a_diverged_primary() {
     let (mut primary, mut other) = (Server::start(small()), Server::start(small()));
     let mut standby = global::standby(&primary, small());
     let copy = |from: &std::path::Path, to: &std::path::Path| {
@@ -255,7 +256,7 @@ async fn a_wrong_cluster_and_a_diverged_primary_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_snapshot_shows_a_standby_while_it_copies_the_rows() {
+async fn standby_rejects_historical_reads_during_its_seeding_interval() {
     let primary = Server::start(small());
     run(&primary, "create table t as select 1 as n").await;
     let standby = global::standby(&primary, small().with(&["--qp-isolation", "process"]));
@@ -269,7 +270,8 @@ async fn no_snapshot_shows_a_standby_while_it_copies_the_rows() {
     tests::wait::poll(global::LIMIT, has_restarted).expect("it seeds");
     catch_up(&primary, &standby).await;
 
-    // Seeding takes two commits and a round trip, which is more than a step.
+    // Seeding takes two commits and a round trip, so it spans at least one of the 500 µs steps
+    // below.
     let (client, ended) = (connect(&standby).await, now().await);
     let read = async |micros| {
         client.batch_execute(&format!("select * from t as of system time {micros}000")).await
@@ -284,7 +286,7 @@ async fn no_snapshot_shows_a_standby_while_it_copies_the_rows() {
 }
 
 #[test]
-fn a_primary_at_cluster_version_1_is_refused() {
+fn standby_rejects_a_primary_at_cluster_version_1() {
     let mut primary = Server::start(small());
     primary.kill();
     let path = primary.data_directory().join("quorate.json");
@@ -300,7 +302,7 @@ fn a_primary_at_cluster_version_1_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clusters_trust_each_other_through_one_ca() {
+async fn standby_needs_a_certificate_from_the_primarys_ca() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let certified = |ca: &str, node: &str| {
         let certs = folder.path().join(ca);
@@ -337,7 +339,7 @@ async fn clusters_trust_each_other_through_one_ca() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_standbys_converge_and_follow_a_switchover_and_the_eleventh_is_refused() {
+async fn ten_standbys_follow_a_switchover_and_an_eleventh_is_rejected() {
     let primary = Server::start(Options::adjudicators(1));
     let mut standbys = Vec::new();
     for _ in 0..10 {

@@ -66,7 +66,7 @@ async fn open_sessions_drivers_and_transaction_outcomes_follow_a_switchover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_that_times_out_or_is_interrupted_leaves_one_primary() {
+async fn switchover_timeout_or_interruption_leaves_one_primary() {
     let first = Server::start(small());
     let mut second = global::standby(&first, small());
     catch_up(&first, &second).await;
@@ -91,7 +91,7 @@ async fn a_switchover_that_times_out_or_is_interrupted_leaves_one_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn clusters_of_several_nodes_switch_under_load_and_lose_nothing() {
+async fn switchover_of_multi_node_clusters_under_load_loses_nothing() {
     let first = forming::nodes(3, &small());
     bank::create(&first[0]).await.expect("created");
     let mut second = vec![global::standby(&first[1], small())];

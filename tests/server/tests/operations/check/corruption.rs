@@ -42,7 +42,7 @@ fn assert_reported(server: &Server) {
 }
 
 #[tokio::test]
-async fn a_corrupt_block_keeps_the_node_unready_until_its_file_is_restored() {
+async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
     let uncached = Options::default().with(&["--cache", "1MiB", "--row-cache", "0"]);
     let mut server = golden::open("format-3-objects", uncached);
     let table = largest_sstable(&server);
@@ -60,7 +60,7 @@ async fn a_corrupt_block_keeps_the_node_unready_until_its_file_is_restored() {
     server.restart();
     assert_intact(&server);
 
-    // This time no query has met the block.
+    // This time `quorate check` finds the corrupt block before any query reads it.
     flip_bit(&table, size(&table) / 2);
     let problems = &check(&server, &[])["problems"];
     assert_eq!(problems[0]["object"], "storage files", "{problems:#}");
@@ -69,7 +69,7 @@ async fn a_corrupt_block_keeps_the_node_unready_until_its_file_is_restored() {
 }
 
 #[tokio::test]
-async fn a_node_whose_storage_is_too_corrupt_to_open_exits_with_8() {
+async fn startup_exits_with_8_if_storage_is_too_corrupt_to_open() {
     const NEEDLE: &str = "needle";
     let mut server = Server::start(Options::default());
     rows(&connect(&server).await, &format!("create table t as select '{NEEDLE}' as v")).await;

@@ -22,12 +22,13 @@ fn summary(report: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn damage_done_by_the_first_release_is_found_and_repaired() {
+async fn check_finds_and_repairs_damage_from_the_first_release() {
     let server = golden::open("format-3-damage", Options::default());
     let report = check(&server, &[]);
     let mut found = summary(&report);
-    let homeless = found.iter().position(|line| line.starts_with("table lost_schema_"));
-    let homeless = found.remove(homeless.expect("the table without a schema is reported"));
+    let without_schema = found.iter().position(|line| line.starts_with("table lost_schema_"));
+    let without_schema =
+        found.remove(without_schema.expect("the table without a schema is reported"));
     let expected = [
         "constraint child_parent_fkey on public.child: foreign_key_violation 1",
         "constraint halves_a_b_fkey on public.halves: foreign_key_violation 1",
@@ -52,7 +53,7 @@ async fn damage_done_by_the_first_release_is_found_and_repaired() {
     let restored = check(&server, &["--restore-missing"]);
     assert_eq!(restored["restored"].as_array().map(Vec::len), Some(2), "{restored:#}");
     assert_intact(&server);
-    let (query, _) = homeless.split_once(':').expect("TABLE and a name come first");
+    let (query, _) = without_schema.split_once(':').expect("TABLE and a name come first");
     assert_eq!(rows(&client, query).await, ["kept"]);
 }
 
@@ -79,7 +80,7 @@ const DAMAGE: [&str; 2] = [
 ];
 
 #[tokio::test]
-async fn each_kind_of_index_and_constraint_is_checked_in_every_database() {
+async fn check_covers_all_index_and_constraint_kinds_in_every_database() {
     let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
     rows(&connect(&server).await, "create database other").await;
     let client = connect_as(&server, config(&server).dbname("other")).await.expect("connected");
@@ -116,7 +117,7 @@ async fn each_kind_of_index_and_constraint_is_checked_in_every_database() {
 }
 
 #[tokio::test]
-async fn expressions_run_as_the_owner_of_the_table() {
+async fn check_evaluates_expressions_as_the_table_owner() {
     let server = Server::start(Options::default());
     let setup = "create role tenant; create schema own authorization tenant; set role tenant;
         create function own.who(int) returns text immutable language plpgsql as 'begin return current_user; end';
@@ -127,7 +128,7 @@ async fn expressions_run_as_the_owner_of_the_table() {
 }
 
 #[tokio::test]
-async fn domain_constraints_are_checked_at_any_depth() {
+async fn check_covers_nested_domain_constraints() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create function f(int) returns int immutable language plpgsql as

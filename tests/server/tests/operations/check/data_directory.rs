@@ -22,11 +22,11 @@ fn assert_no_node(directory: &Path) {
 }
 
 #[test]
-fn a_missing_empty_or_abandoned_directory_leads_to_no_other_node() {
+fn commands_reach_no_node_from_a_missing_empty_or_stale_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     assert_no_node(&folder.path().join("missing"));
     assert_no_node(folder.path());
-    // What a crash leaves, after another node has taken over the ports.
+    // Imitates the files left by a crash, whose ports another node has since taken.
     let other = Server::start(Options::default());
     for file in ["lock", "running.json"] {
         std::fs::copy(other.data_directory().join(file), folder.path().join(file)).expect("copied");

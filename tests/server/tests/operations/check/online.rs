@@ -9,7 +9,7 @@ use tests::writers::{self, Writers};
 use tests::{Options, Server, forming};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_intact_table_passes_under_writers_and_ddl_on_every_kind_of_node() {
+async fn check_passes_under_writers_and_ddl_on_every_node_role() {
     let full = Server::start(Options::default());
     let role = |role| Options::default().with(&["--role", role]);
     let others = forming::join(&full, vec![role("gateway"), role("witness")]);
@@ -38,7 +38,7 @@ async fn an_intact_table_passes_under_writers_and_ddl_on_every_kind_of_node() {
 }
 
 #[test]
-fn the_route_needs_the_command_token() {
+fn check_route_requires_the_command_token() {
     let server = Server::start(Options::default());
     let mut stream = TcpStream::connect(server.http_address()).expect("connected");
     stream.write_all(b"POST /api/v1/check HTTP/1.0\r\n\r\n").expect("sent");

@@ -1,4 +1,4 @@
-//! The same queries on PostgreSQL 16: its answers, which of them grow there, and its times.
+//! Runs the same queries on PostgreSQL 16, to compare results, `[grows]` marks and times.
 #![expect(clippy::print_stdout, reason = "the times are a report")]
 
 use std::fs::{self, Permissions};
@@ -31,7 +31,7 @@ impl Postgres {
         let folder = TempDir::new().expect("a temporary directory");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o700)).expect("our directory");
         if rustix::process::geteuid().is_root() {
-            chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root gives it away");
+            chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root can change the owner");
         }
         let server = Server::prepare(Options::default());
         let (host, port) = (server.sql_address().ip(), server.sql_address().port());

@@ -27,13 +27,13 @@ const TYPES: &[(&str, u32)] = &[
 
 pub struct Query {
     pub name: String,
-    /// PostgreSQL reads more rows of larger tables.
+    /// On PostgreSQL too, the query reads more rows as the tables grow.
     pub grows: bool,
-    /// It runs as a role to which row-level security applies.
+    /// The query runs as a role to which row-level security applies.
     pub as_member: bool,
-    /// With the values as literals.
+    /// The SQL with the values as literals.
     pub simple: String,
-    /// With `$1`, `$2` and so on.
+    /// The SQL with parameters `$1`, `$2` and so on.
     pub prepared: String,
     pub types: Vec<u32>,
     pub values: Vec<String>,

@@ -100,7 +100,7 @@ impl Session {
         answer
     }
 
-    /// The median of so many runs.
+    /// The median time of `runs` executions.
     pub fn time(&mut self, query: &Query, form: Form, rows: u64, runs: usize) -> Duration {
         let mut times: Vec<Duration> = self.with_statement(query, form, rows, |session| {
             let timed = |session: &mut Session| {

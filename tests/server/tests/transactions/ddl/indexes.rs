@@ -6,7 +6,7 @@ use tests::{Options, Server};
 use super::run;
 
 #[tokio::test]
-async fn an_index_does_not_inherit_the_entries_of_a_rolled_back_one() {
+async fn new_index_does_not_inherit_entries_of_a_rolled_back_one() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create table t (id int primary key, v text); set enable_seqscan = off;
@@ -65,7 +65,7 @@ async fn deleting_a_duplicate_during_a_unique_backfill_keeps_the_other_entry() {
 }
 
 #[tokio::test]
-async fn a_new_match_full_foreign_key_rejects_partly_null_keys() {
+async fn new_match_full_foreign_key_rejects_partly_null_keys() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create table p (a int, b int, primary key (a, b)); create table c (a int, b int);

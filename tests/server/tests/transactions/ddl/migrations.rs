@@ -8,7 +8,8 @@ use tests::{Options, Server, forming};
 
 use super::run;
 
-/// Each keeps the columns `id` and `n` of `t`, and all values.
+/// Each migration keeps the columns `id` and `n` of `t`, and all values. `|` separates its
+/// requests.
 const MIGRATIONS: &[&str] = &[
     "begin| alter table t add m bigint| update t set m = n| alter table t drop n
      | alter table t rename m to n| commit",
@@ -19,7 +20,7 @@ const MIGRATIONS: &[&str] = &[
     "begin| lock table t| create temp table kept on commit drop as select * from t| truncate t
      | insert into t select * from kept| commit",
     "do 'begin alter table t alter n type bigint; update t set n = n + 0; end'",
-    // It reads before it locks, so only the retry can succeed.
+    // This migration reads before it locks, so only its retry can succeed.
     "begin| update t set n = n + 0| alter table t alter n set not null| commit",
     "alter table t alter n type int",
     "create index on t (n)| reindex table t",
@@ -84,7 +85,7 @@ async fn migrations_finish_and_lose_nothing_with_process_isolation() {
 }
 
 #[tokio::test]
-async fn an_idle_migration_loses_its_lease_and_then_conflicts_if_it_read_rows() {
+async fn idle_migration_loses_its_lease_and_conflicts_if_it_read_rows() {
     let insert = "insert into t values (2, 2)";
     let cases = [
         ("alter table t add m int; update t set m = n; alter table t drop n", insert, "40001"),
@@ -119,7 +120,7 @@ async fn an_idle_migration_loses_its_lease_and_then_conflicts_if_it_read_rows() 
 }
 
 #[tokio::test]
-async fn a_lease_stops_only_commits_on_its_tables_and_ends_at_rollback_to_savepoint() {
+async fn ddl_lease_blocks_only_commits_on_its_tables_until_rollback() {
     let server = Server::start(Options::default().with(&["--ddl-lease", "15s"]));
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create table t (n int); create table other (n int)").await;
@@ -134,7 +135,7 @@ async fn a_lease_stops_only_commits_on_its_tables_and_ends_at_rollback_to_savepo
 }
 
 #[tokio::test]
-async fn a_new_dependent_conflicts_with_drop_but_not_with_other_dependents() {
+async fn new_dependent_conflicts_with_drop_but_not_other_dependents() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create schema s; create table t (n int)").await;
@@ -161,7 +162,7 @@ async fn concurrent_grants_cannot_form_a_membership_cycle() {
 }
 
 #[tokio::test]
-async fn a_type_change_of_a_large_table_uses_the_time_zone_of_the_session() {
+async fn background_type_change_uses_the_sessions_time_zone() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     run(&client, "create table t (id int primary key, at timestamp)").await;

@@ -188,7 +188,7 @@ async fn run_races() {
 
 mod needs_setup {
     #[tokio::test]
-    async fn racing_transactions_leave_the_state_of_a_serial_order() {
+    async fn ddl_races_match_a_serial_order() {
         super::run_races().await;
     }
 }

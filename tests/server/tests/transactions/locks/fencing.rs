@@ -1,4 +1,5 @@
-//! A node that freezes cannot commit what the others have since ruled out.
+//! A frozen node cannot commit after its locks have expired or its transaction was reported as
+//! aborted.
 
 use rustix::process::Signal;
 use tests::connect::{connect, failure, rows};
@@ -10,7 +11,7 @@ use super::outcome::final_status;
 use super::{TIMEOUT, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_node_loses_its_locks_and_its_queried_transactions() {
+async fn frozen_node_cannot_commit_after_lock_expiry_or_an_aborted_status() {
     // The founder leads throughout, so that no change of leader refuses the old snapshots anyway.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
     let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
@@ -32,7 +33,7 @@ async fn a_frozen_node_loses_its_locks_and_its_queried_transactions() {
     frozen.signal(Signal::STOP);
     assert_eq!(final_status(&other, &status).await, "aborted");
     run(&other, "select pg_advisory_lock(1), pg_advisory_lock(3)").await;
-    // It races the node's discovery that its lease is over.
+    // This COMMIT races with the node's detection of its expired lease.
     committing.send(&frontend::query("commit"));
     frozen.signal(Signal::CONT);
 

@@ -26,7 +26,7 @@ async fn increment(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_connection_and_a_killed_query_processor_free_their_locks() {
+async fn disconnect_and_processor_crash_release_locks() {
     let server = Server::start(short_lease(in_processes()));
     let client = connect(&server).await;
     run(&client, SETUP).await;
@@ -49,7 +49,7 @@ async fn a_closed_connection_and_a_killed_query_processor_free_their_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_whose_node_was_paused_cannot_commit() {
+async fn lock_holder_on_a_paused_node_cannot_commit() {
     let servers = forming::nodes(3, &short_lease(Options::default()));
     let holder = connect(&servers[2]).await;
     run(&holder, SETUP).await;

@@ -1,4 +1,4 @@
-//! A transaction with more rows than it may lock.
+//! Transactions that exceed the row lock limit or spill their locks.
 
 use tests::connect::{connect, failure};
 use tests::server::metric;

@@ -133,18 +133,19 @@ async fn check(servers: &[Server], patterns: &[(&str, &str, usize)]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_pattern_needs_a_retry_on_one_node() {
+async fn locking_patterns_need_no_retry_on_one_node() {
     check(&[Server::start(locking(Options::adjudicators(4)))], &PATTERNS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nor_on_three() {
+async fn locking_patterns_need_no_retry_on_three_nodes() {
     check(&stable_cluster(locking(Options::default())), &PATTERNS).await;
 }
 
-/// Each new leader refuses the snapshot once, and none accepts a commit before it is elected.
+/// Each new leader rejects the old snapshot once, and a shard accepts no commit until it has a
+/// leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_outlasts_the_elections_of_all_shards() {
+async fn commit_survives_leader_elections_on_all_shards() {
     let mut servers = forming::nodes(3, &locking(Options::adjudicators(8)));
     let leader = forming::leaders(&servers[0])[0] as usize - 1;
     let client = connect(&servers[(leader + 1) % 3]).await;

@@ -1,4 +1,5 @@
-//! A transaction runs in the modes and the role that were asked for, and SHOW agrees.
+//! A transaction runs with the requested isolation level, access mode and role, and SHOW reports
+//! them.
 
 use tests::connect::{connect, failure};
 use tests::script::Script;

@@ -19,7 +19,7 @@ pub async fn final_status(client: &Client, sql: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_status_follows_the_transaction_and_survives_a_crash() {
+async fn transaction_status_is_accurate_and_survives_a_crash() {
     for options in [Options::adjudicators(3), in_processes()] {
         let mut server = Server::start(options);
         let (client, asker) = (connect(&server).await, connect(&server).await);
@@ -58,7 +58,7 @@ async fn the_status_follows_the_transaction_and_survives_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_resolves_lost_commits() {
+async fn every_node_resolves_in_doubt_commits() {
     let mut servers = forming::nodes(3, &Options::adjudicators(2));
     let client = connect(&servers[2]).await;
     run(&client, "create table t (a int primary key)").await;

@@ -59,7 +59,7 @@ const REFUSED: [(&str, &str); 10] = [
 ];
 
 #[tokio::test]
-async fn a_locking_clause_conflicts_with_updates_of_exactly_its_rows() {
+async fn locking_clause_conflicts_with_updates_of_exactly_its_rows() {
     let mut wrong = Vec::new();
     for table in [PLAIN, PARTITIONED] {
         let server = Server::start(Options::default());

@@ -16,7 +16,7 @@ async fn next(client: &Client) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_have_no_gaps_and_rise_across_nodes() {
+async fn sequence_values_are_gapless_and_ordered_across_nodes() {
     for options in [Options::default(), in_processes()] {
         let servers = stable_cluster(locking(options));
         let clients = clients(&servers).await;
@@ -24,7 +24,8 @@ async fn values_have_no_gaps_and_rise_across_nodes() {
         for (expected, client) in (1..=100).zip(clients.iter().cycle()) {
             assert_eq!(next(client).await, expected);
         }
-        // The session's next request returns what its batches had left over.
+        // A session's next request gives back the unused values of its last batch, so there is no
+        // gap.
         let bulk = "select max(nextval('s')) from generate_series(1, 1000)";
         for (round, client) in (0..).zip(&clients) {
             assert_eq!(value(client, bulk).await, (1_100 + round * 1_001).to_string());
@@ -43,7 +44,7 @@ async fn values_have_no_gaps_and_rise_across_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_rise_after_the_loss_of_any_node() {
+async fn sequence_values_stay_ordered_after_any_node_loss() {
     let mut servers = forming::nodes(3, &locking(Options::default()));
     run(&connect(&servers[0]).await, "create sequence s").await;
     let mut last = 0;

@@ -35,7 +35,7 @@ const BOOKINGS: [&str; 7] = [
 ];
 
 /// Lets `waiter` wait for lock 1 while `holder` commits `work` under it.
-async fn behind(holder: &Client, work: &str, waiter: impl Future<Output = ()>) {
+async fn run_after_holder(holder: &Client, work: &str, waiter: impl Future<Output = ()>) {
     run(holder, "select pg_advisory_lock(1)").await;
     let hold = async {
         let waiting =
@@ -50,10 +50,10 @@ async fn behind(holder: &Client, work: &str, waiter: impl Future<Output = ()>) {
 async fn waiters_see_the_holders_work(holder: &Client, waiter: &Client) {
     run(holder, SETUP).await;
     for sql in BOOKINGS {
-        behind(holder, "select book(7)", run(waiter, sql)).await;
+        run_after_holder(holder, "select book(7)", run(waiter, sql)).await;
         assert_eq!(rows(holder, "delete from seat returning n").await, ["7"], "{sql}");
         let extended = async { waiter.execute(sql, &[]).await.map(drop).expect(sql) };
-        behind(holder, "select book(7)", extended).await;
+        run_after_holder(holder, "select book(7)", extended).await;
         assert_eq!(rows(holder, "delete from seat returning n").await, ["7"], "{sql}");
     }
     let migrate = "do $$ begin
@@ -61,24 +61,24 @@ async fn waiters_see_the_holders_work(holder: &Client, waiter: &Client) {
         if to_regclass('version') is null then create table version (n int); end if;
         insert into version select count(*) from version;
     end $$";
-    behind(holder, migrate, run(waiter, migrate)).await;
+    run_after_holder(holder, migrate, run(waiter, migrate)).await;
     assert_eq!(value(holder, "select array_agg(n order by n) from version").await, "{0,1}");
 }
 
 #[tokio::test]
-async fn functions_and_triggers_see_the_work_of_earlier_holders() {
+async fn functions_and_triggers_see_earlier_lock_holders_writes() {
     let server = Server::start(Options::default());
     waiters_see_the_holders_work(&connect(&server).await, &connect(&server).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_see_it_across_nodes_and_processes() {
+async fn earlier_lock_holders_writes_are_visible_across_nodes() {
     let servers = stable_cluster(in_processes());
     waiters_see_the_holders_work(&connect(&servers[1]).await, &connect(&servers[2]).await).await;
 }
 
 #[tokio::test]
-async fn the_snapshot_moves_or_stale_reads_fail() {
+async fn advisory_lock_advances_the_snapshot_or_stale_reads_fail() {
     check(&[
         Script {
             name: "unchanged reads, writes and an open cursor let the snapshot move",

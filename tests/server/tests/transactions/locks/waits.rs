@@ -1,4 +1,4 @@
-//! Who waits for whom, and with what result, on one node and across three.
+//! Lock waits and their results, on one node and across three.
 
 use tests::connect::connect;
 use tests::script::Protocol;
@@ -17,12 +17,12 @@ async fn check(servers: &[Server], cases: &'static str, protocol: Protocol) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_committed_is_as_in_postgres() {
+async fn read_committed_matches_postgresql() {
     check(&[Server::start(locking(Options::default()))], READ_COMMITTED, Protocol::Simple).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn so_it_is_across_nodes_and_processes() {
+async fn read_committed_and_mixed_modes_work_across_nodes() {
     let servers = stable_cluster(locking(in_processes()));
     check(&servers, READ_COMMITTED, Protocol::Extended).await;
     check(&servers, MIXED_MODES, Protocol::Simple).await;
@@ -44,7 +44,7 @@ async fn table_locks_order_ddl_and_writers_across_nodes() {
 }
 
 #[tokio::test]
-async fn the_setting_changes_the_default_isolation_level() {
+async fn locking_mode_changes_the_default_isolation_level() {
     let server = Server::start(Options::default());
     let first = connect(&server).await;
     assert_eq!(value(&first, "show transaction_isolation").await, "repeatable read");
@@ -57,7 +57,7 @@ async fn the_setting_changes_the_default_isolation_level() {
 
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plain_read_of_an_undone_change_under_a_lock_fails_the_commit() {
+async fn commit_fails_after_reading_a_reverted_delta_on_a_locked_row() {
     const CASE: &str = "
 # the holder writes what it read while the counter was raised
 1 create table room (id int primary key, guests bigint with (merge = delta))
@@ -78,7 +78,7 @@ async fn a_plain_read_of_an_undone_change_under_a_lock_fails_the_commit() {
 
 /// Checks: I1
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_validates_each_claim_without_the_versions_of_rows() {
+async fn gateway_node_validates_claims_without_local_row_versions() {
     let options = locking(forming::stall_tolerant(Options::default()));
     let first = Server::start(options.clone());
     let gateways = forming::join(&first, vec![options.with(&["--role", "gateway"])]);

@@ -16,7 +16,8 @@ async fn sorted_builds_spill_and_name_the_duplicate_key() {
     let server = Server::start(spilling());
     let client = connect(&server).await;
     run(&client, &format!("{LOAD}; insert into t values (20001, 19998, 1)")).await;
-    // Alone it is a job; with a second statement it runs in the transaction.
+    // A single statement runs as a background job; with a second statement it runs in the
+    // transaction.
     for (change, key) in [
         ("create unique index on t (n)", "(n)=(19998)"),
         ("alter table t add primary key (n)", "(n)=(19998)"),
@@ -52,9 +53,10 @@ async fn sorted_builds_spill_and_name_the_duplicate_key() {
     assert_intact(&server);
 }
 
-/// The writer begins at a different point of each build, and the sorted build gives way to the one that goes row by row.
+/// The writer starts at a different point of each build, which then falls back from the sorted path
+/// to row-by-row backfill.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_index_is_complete_whenever_a_writer_interrupts_its_sorted_build() {
+async fn sorted_index_build_is_complete_when_a_writer_interrupts() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));
     let (builder, writer) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
     run(&builder, &LOAD.replace("20000)", "6000)")).await;
@@ -72,7 +74,7 @@ async fn an_index_is_complete_whenever_a_writer_interrupts_its_sorted_build() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_table_leaves_the_disks_of_a_primary_and_its_standby() {
+async fn truncate_frees_disk_space_on_primary_and_standby() {
     let options = || Options::default().with(&["--version-retention", "3s"]);
     let mut primary = Server::start(options());
     let standby = global::standby(&primary, options());

@@ -14,7 +14,8 @@ use tests::{Options, Server, command, forming, global};
 use super::{LIMIT, run, spilling};
 
 const DEFAULT_ROWS: u64 = 1_000;
-/// Outcomes, the catalog, the padding of the rows, and garbage that is too little to start a compaction.
+/// Space allowed for transaction outcomes, the catalog, the rows' padding, and garbage too small to
+/// trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
 /// A row and its index entry compress to three quarters of this. One more version of each row exceeds it.
 const BYTES_PER_ROW: u64 = 30;
@@ -31,7 +32,8 @@ fn limit() -> Duration {
     LIMIT + Duration::from_millis(row_count() / 4)
 }
 
-/// A real size spills with the default options.
+/// The default `LARGE_ROWS` needs a small memory limit to spill; a very large one spills with the
+/// default options.
 fn options() -> Options {
     let options = if row_count() > 500 * DEFAULT_ROWS { Options::default() } else { spilling() };
     options.with(&["--version-retention", "3s"])
@@ -46,7 +48,8 @@ fn data_bytes(node: &Server) -> u64 {
     folder_bytes(&node.data_directory().join("storage/keyspaces/1/tables"))
 }
 
-/// Waits until the node serves, checks that its table and index hold one round, and returns that.
+/// Waits until the node serves, asserts that all rows and index entries are from one update round,
+/// and returns that round.
 async fn only_round(node: &Server, replay: &str) -> String {
     let query = "select count(*), count(distinct round), min(round),
                    (select count(*) from t where round = (select round from t where id = 1)) from t";
@@ -87,14 +90,14 @@ fn restore(archive: &str, time: &str) -> Server {
     restored
 }
 
-/// Copies of the cluster, which must be atomic too.
+/// A standby and a backup archive, in which a large commit must be atomic too.
 #[derive(Default)]
 struct Copies<'a> {
     standby: Option<Server>,
     archive: Option<&'a str>,
 }
 
-/// Kills the first node during its commits; the last one checks.
+/// Kills the first node during large commits, and checks atomicity on the last node.
 async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
     let (count, seed) = (row_count(), setting("SEED", 1));
     let replay = format!(
@@ -119,7 +122,8 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         let client = connect(&nodes[0]).await;
         run(&client, &format!("begin; update t set round = {round}")).await;
         let committing = tokio::spawn(async move { client.batch_execute("commit").await.is_ok() });
-        // Each kill is at a random point of its part of the commit. The parts grow, because the commit point comes early.
+        // The commit's duration is divided into one interval per kill, and each kill is at a random
+        // point of its interval. Early intervals are shorter, because the commit point comes early.
         let jitter = (seed + round).wrapping_mul(0x9E37_79B9_7F4A_7C15) as f64 / u64::MAX as f64;
         let delay = commit_time.mul_f64(1.2 * ((round as f64 - jitter) / kills as f64).powi(2));
         tokio::time::sleep(delay).await;
@@ -162,7 +166,7 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
         wait_until_no_blocks_are_staged(node, &replay).await;
         command::assert_intact(node);
     }
-    // Garbage is collected while something is committed.
+    // Garbage collection advances only while there are commits.
     let client = connect(nodes.last().expect("a node")).await;
     run(&client, "create table ticks (n int)").await;
     for node in nodes.iter().chain(&copies.standby) {
@@ -181,13 +185,13 @@ async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_node_has_all_or_nothing_of_its_large_commit() {
+async fn large_commit_is_atomic_across_a_crash() {
     campaign(vec![Server::start(options())], Copies::default(), setting("LARGE_KILLS", 5)).await;
 }
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn other_nodes_finish_the_large_commit_of_a_dead_one() {
+async fn other_nodes_finish_a_crashed_nodes_large_commit() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = folder.path().join("archive").display().to_string();
     let lease = format!("{}s", 4 + row_count() / 200_000);

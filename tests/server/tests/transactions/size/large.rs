@@ -78,7 +78,7 @@ async fn commit_after(one: &Client, two: &Client, large: &str, other: &str) -> S
 
 /// Checks: I1
 #[tokio::test]
-async fn a_large_transaction_conflicts_only_on_its_own_keys() {
+async fn large_transaction_conflicts_only_on_its_own_keys() {
     let server = Server::start(isolated(spilling()));
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, &format!("{TABLES} {}", insert(1, 600))).await;
@@ -134,7 +134,7 @@ async fn commit(client: &Client, sql: &str) {
 
 /// Checks: D2, I1
 #[tokio::test(flavor = "multi_thread")]
-async fn other_nodes_see_all_or_nothing_and_lose_no_update() {
+async fn large_commit_is_atomic_on_other_nodes_and_loses_no_update() {
     let gateway = isolated(spilling()).with(&["--role", "gateway"]);
     let mut nodes = forming::nodes_of(vec![spilling(); 3], None);
     nodes.extend(forming::join(&nodes[0], vec![gateway]));
@@ -219,7 +219,7 @@ async fn temporary_rows_are_not_staged_but_commit_and_abort_with_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_transaction_outlasts_a_new_standby_but_not_a_change_of_role() {
+async fn large_transaction_survives_a_new_standby_but_not_a_switchover() {
     let primary = Server::start(spilling());
     let (standby, client) = (global::standby(&primary, spilling()), connect(&primary).await);
     run(&client, TABLES).await;

@@ -11,11 +11,12 @@ use super::{LIMIT, isolated, run, value, wait_for_metric};
 const COLLECTED: &str = "quorate_storage_collected_versions_total";
 const SNAPSHOT: &str = "begin isolation level repeatable read";
 
-fn forgetful() -> Options {
+fn short_retention() -> Options {
     Options::default().with(&["--version-retention", "3s"])
 }
 
-/// Writes for twice the retention of [`forgetful`], so that every version that nobody pins is collected.
+/// Writes for twice the retention of [`short_retention`], so that every unpinned old version is
+/// collected.
 async fn outlast_retention(client: &Client) {
     let until = value(client, "select now() + interval '6 seconds'").await;
     let write = format!("update clock set n = n + 1 returning now() > '{until}'");
@@ -29,9 +30,9 @@ const TABLES: &str = "create table clock as select 0 n; create table gone as sel
 
 /// Checks: I2, S2
 #[tokio::test]
-async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
-    let mut nodes = vec![Server::start(forgetful())];
-    let gateway = isolated(forgetful()).with(&["--role", "gateway", "--qp-max-age", "2s"]);
+async fn imported_snapshot_survives_exporter_commit_recycling_and_drop() {
+    let mut nodes = vec![Server::start(short_retention())];
+    let gateway = isolated(short_retention()).with(&["--role", "gateway", "--qp-max-age", "2s"]);
     nodes.extend(forming::join(&nodes[0], vec![gateway]));
     let (writer, exporter, importer) =
         (connect(&nodes[0]).await, connect(&nodes[0]).await, connect(&nodes[1]).await);
@@ -51,7 +52,8 @@ async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // Meanwhile the other node's heartbeats learn of the import. One recycle could come at once.
+    // The wait lets heartbeats carry the imported snapshot's pin to the other node. It spans
+    // several recycles, because the first could come at once.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;
@@ -61,7 +63,7 @@ async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
     );
     let collected = metric(&nodes[0], COLLECTED).unwrap_or_default();
     run(&importer, "commit").await;
-    // The dropped rows and their tombstones go although nobody writes any more.
+    // The dropped rows and their tombstones are collected even without further writes.
     wait_for_metric(&nodes[0], COLLECTED, collected + 1_000.0).await;
     assert_eq!(
         failure(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await,
@@ -71,7 +73,7 @@ async fn an_imported_snapshot_outlives_its_exporter_recycles_and_a_drop() {
 
 /// Checks: I1
 #[tokio::test]
-async fn writers_commit_after_their_adjudicators_have_forgotten_unless_they_conflict() {
+async fn old_transactions_are_revalidated_after_a_leader_crash() {
     let mut nodes = forming::nodes(3, &Options::default());
     let leader = forming::leaders(&nodes[0])[0] as usize - 1;
     let server = &nodes[(leader + 1) % 3];
@@ -105,7 +107,7 @@ async fn writers_commit_after_their_adjudicators_have_forgotten_unless_they_conf
         run(&other, beside).await;
         open.push(client);
     }
-    // Every shard that it led gets a new adjudicator.
+    // Killing the leader gives every shard that it led a new adjudicator, without conflict history.
     let survivor = (leader + 1) % 3;
     nodes[leader].kill();
     let all_shards =
@@ -123,7 +125,7 @@ async fn writers_commit_after_their_adjudicators_have_forgotten_unless_they_conf
 
 #[tokio::test]
 async fn rows_committed_ahead_are_not_reclaimed_by_a_node_that_starts_meanwhile() {
-    let mut nodes = vec![Server::start(forgetful())];
+    let mut nodes = vec![Server::start(short_retention())];
     let (loader, writer) = (connect(&nodes[0]).await, connect(&nodes[0]).await);
     run(&writer, TABLES).await;
     run(
@@ -131,7 +133,7 @@ async fn rows_committed_ahead_are_not_reclaimed_by_a_node_that_starts_meanwhile(
         "begin; create table loaded as select repeat('x', 100000) from generate_series(1, 100)",
     )
     .await;
-    nodes.extend(forming::join(&nodes[0], vec![forgetful()]));
+    nodes.extend(forming::join(&nodes[0], vec![short_retention()]));
     outlast_retention(&writer).await;
     outlast_retention(&writer).await;
     run(&loader, "commit").await;
@@ -139,7 +141,7 @@ async fn rows_committed_ahead_are_not_reclaimed_by_a_node_that_starts_meanwhile(
 }
 
 #[tokio::test]
-async fn a_transaction_above_the_age_limit_is_refused() {
+async fn max_transaction_age_aborts_older_transactions() {
     let server = Server::start(Options::default().with(&["--max-transaction-age", "1s"]));
     let client = connect(&server).await;
     assert_eq!(failure(&client, "select pg_sleep(60)").await, "54000");

@@ -1,11 +1,11 @@
 //! Large and long transactions, with thresholds and time limits that are small enough to reach.
 
-mod ahead;
 mod bulk;
+mod committed_ahead;
 mod crashes;
-mod forgotten;
 mod large;
 mod long;
+mod old_snapshots;
 mod scale_out;
 
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What gateways and storage shards do with many rows.
+//! Large data on gateway nodes and storage shards: placement, batching, filter pushdown and
+//! snapshot transfer.
 
 use std::time::Duration;
 
@@ -91,7 +92,7 @@ async fn storage_replicas_filter_rows_for_a_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_killed_while_it_joins_resumes_its_snapshot() {
+async fn joining_node_resumes_its_snapshot_after_a_crash() {
     const SENT: &str = "quorate_snapshot_sent_bytes_total";
     const TABLE_BYTES: f64 = 100_000_000.0;
     let first = Server::start(Options::default());
@@ -100,7 +101,8 @@ async fn a_node_that_is_killed_while_it_joins_resumes_its_snapshot() {
     let join = Options::default().with(&["--join", &first.node_address().to_string()]);
     let mut second = Server::prepare(join);
     second.spawn();
-    // The receiver runs in short turns, so that the transfer cannot end unnoticed.
+    // The receiver runs for only 20 ms at a time, so that the transfer cannot finish between two
+    // checks.
     let sent = || metric(&first, SENT).unwrap_or_default();
     let is_halfway = || {
         second.signal(Signal::CONT);

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use super::list;
 
 /// Uninterrupted, the statements here run for much longer, or end without an error.
-const PATIENCE: Duration = Duration::from_secs(20);
+const LOOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// An interrupt takes under a second; the rest allows for a busy machine.
-const PROMPT: Duration = Duration::from_secs(3);
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn long_loops_time_out() {
         "select count(*) from generate_series(1, 10000000000)",
         &format!("select count(*) from {}", list(200, ",", |n| format!("pg_class t{n}"))),
     ] {
-        let ended = timeout(PATIENCE, failure(&client, sql)).await;
+        let ended = timeout(LOOP_TIMEOUT, failure(&client, sql)).await;
         assert_eq!(ended.as_deref(), Ok("57014"), "{sql:.80}");
     }
 }
@@ -66,18 +66,18 @@ async fn single_passes_over_a_large_value_time_out_or_are_refused() {
         let sql = format!(
             "do $$ declare v text := repeat('é', {length}); begin loop perform {pass}; end loop; end $$"
         );
-        let ended = timeout(PROMPT, failure(&client, &sql)).await;
+        let ended = timeout(INTERRUPT_TIMEOUT, failure(&client, &sql)).await;
         assert_eq!(ended.as_deref(), Ok(state), "{pass}");
     }
 }
 
 #[tokio::test]
-async fn other_connections_are_served_during_a_long_statement_and_can_cancel_it() {
+async fn long_statement_does_not_block_other_sessions_and_is_cancellable() {
     for isolation in [&[][..], &["--qp-isolation", "process"]] {
         let server = Server::start(Options::default().with(isolation));
         let slow = connect(&server).await;
         let pid = rows(&slow, "select pg_backend_pid()").await.concat();
-        // Some of them share its thread.
+        // Opens enough sessions that some share a worker thread with the slow one.
         let mut others = Vec::new();
         for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
             others.push(connect(&server).await);
@@ -85,7 +85,8 @@ async fn other_connections_are_served_during_a_long_statement_and_can_cancel_it(
         let meanwhile = async {
             let active =
                 format!("select 1 from pg_stat_activity where pid = {pid} and state = 'active'");
-            let running = poll_async(PATIENCE, || async { rows(&others[0], &active).await.pop() });
+            let running =
+                poll_async(LOOP_TIMEOUT, || async { rows(&others[0], &active).await.pop() });
             running.await.expect("the statement starts");
             for other in &others {
                 assert_eq!(rows(other, "select 1").await, ["1"]);
@@ -93,13 +94,13 @@ async fn other_connections_are_served_during_a_long_statement_and_can_cancel_it(
             rows(&others[0], &format!("select pg_cancel_backend({pid})")).await
         };
         let both = async { tokio::join!(failure(&slow, SLOW_MATCH), meanwhile) };
-        assert_eq!(timeout(PATIENCE, both).await.expect("nobody is blocked").0, "57014");
+        assert_eq!(timeout(LOOP_TIMEOUT, both).await.expect("nobody is blocked").0, "57014");
         assert_eq!(rows(&slow, "select 1").await, ["1"]);
     }
 }
 
 #[tokio::test]
-async fn a_join_that_was_short_before_blocks_nobody_when_it_is_long() {
+async fn previously_fast_prepared_join_does_not_block_other_sessions() {
     let server = Server::start(Options::default());
     let slow = connect(&server).await;
     let setup = "create table t as select n from generate_series(1, 2000) n; analyze t";
@@ -110,7 +111,7 @@ async fn a_join_that_was_short_before_blocks_nobody_when_it_is_long() {
     for _ in 0..5 {
         assert_eq!(slow.query_one(&join, &[&false]).await.expect("a row").get::<_, i64>(0), 0);
     }
-    // Some of them share its thread.
+    // Opens enough sessions that some share a worker thread with the slow one.
     let mut others = Vec::new();
     for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
         others.push(connect(&server).await);
@@ -118,7 +119,7 @@ async fn a_join_that_was_short_before_blocks_nobody_when_it_is_long() {
     let meanwhile = async {
         let active =
             format!("select 1 from pg_stat_activity where pid = {pid} and state = 'active'");
-        let running = poll_async(PATIENCE, || async { rows(&others[0], &active).await.pop() });
+        let running = poll_async(LOOP_TIMEOUT, || async { rows(&others[0], &active).await.pop() });
         running.await.expect("the statement starts");
         for other in &others {
             assert_eq!(rows(other, "select 1").await, ["1"]);
@@ -126,6 +127,7 @@ async fn a_join_that_was_short_before_blocks_nobody_when_it_is_long() {
         rows(&others[0], &format!("select pg_cancel_backend({pid})")).await
     };
     let both = async { tokio::join!(slow.query_one(&join, &[&true]), meanwhile) };
-    let error = timeout(PATIENCE, both).await.expect("nobody is blocked").0.expect_err("cancelled");
+    let error =
+        timeout(LOOP_TIMEOUT, both).await.expect("nobody is blocked").0.expect_err("cancelled");
     assert_eq!(error.code().map(|code| code.code()), Some("57014"));
 }

@@ -44,9 +44,9 @@ async fn oversized_keys_are_refused_and_can_be_searched_for() {
     }
 }
 
-/// The archive is what `golden/oversized-key.sql` leaves behind.
+/// `golden/oversized-key.sql` produced the archived data directory.
 #[tokio::test]
-async fn a_directory_stuck_on_an_oversized_key_opens_with_its_rows() {
+async fn golden_directory_with_an_oversized_key_opens_with_its_rows() {
     let mut server = Server::start(Options::default());
     server.kill();
     let data = server.data_directory();

@@ -9,7 +9,7 @@ use tests::{Options, Server};
 use super::{list, nested};
 
 #[tokio::test]
-async fn a_statement_over_its_budget_is_53200() {
+async fn statement_over_its_memory_budget_fails_with_53200() {
     let server = Server::start(Options::default().with(&["--max-statement-memory", "32MiB"]));
     let client = connect(&server).await;
     let wide = format!("select {} from repeat('x', 4000000) s", list(500, ",", |_| "s".into()));

@@ -1,4 +1,5 @@
-//! No statement ends a node: long keys, deep recursion, large allocations and long loops end in an answer or an error.
+//! No statement can crash a node: long keys, deep recursion, large allocations and long loops give
+//! a result or an error.
 
 mod interrupts;
 mod keys;

@@ -46,9 +46,9 @@ async fn nesting_beyond_the_limits_is_54001() {
     assert_eq!(rows(&client, "select d from t").await, ["7"]);
 }
 
-/// How long a chain fits the stack depends on the build.
+/// The longest chain that fits on the stack depends on the build, so both outcomes pass.
 #[tokio::test]
-async fn a_long_chain_of_common_tables_is_answered_or_refused() {
+async fn long_cte_chain_succeeds_or_fails_with_54001() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     for how in ["", "materialized"] {

@@ -4,7 +4,7 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn a_foreign_locale_is_refused_only_where_it_would_change_a_result() {
+async fn unsupported_locale_is_rejected_only_where_it_affects_results() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     for (setting, dependent) in [

@@ -1,6 +1,6 @@
-//! Functions, procedures and DO: whose rights they have, how they end, what of them stays.
+//! Functions, procedures, triggers and DO blocks: privileges, termination and transaction control.
 //!
-//! What their statements answer is compared with PostgreSQL by the corpus in `tests/differential/corpus/programs`.
+//! The corpus in `tests/differential/corpus/programs` compares their results with PostgreSQL's.
 
 use std::io::Cursor;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ async fn start(setup: &str) -> (Server, Client) {
 }
 
 #[tokio::test]
-async fn a_function_is_called_with_execute_and_reads_with_its_callers_rights() {
+async fn functions_need_execute_and_run_with_invoker_or_definer_rights() {
     let (_server, client) = start(
         "create table secret (v int); insert into secret values (1), (2);
          create role reader;
@@ -68,7 +68,7 @@ async fn a_function_is_called_with_execute_and_reads_with_its_callers_rights() {
 }
 
 #[tokio::test]
-async fn a_settings_clause_holds_inside_of_the_function_only() {
+async fn function_set_clause_applies_only_inside_the_function() {
     let (_server, client) = start(
         "create schema trap; create table trap.t (v text); insert into trap.t values ('trap');
          create table public.t (v text); insert into public.t values ('public');
@@ -86,7 +86,7 @@ async fn a_settings_clause_holds_inside_of_the_function_only() {
 }
 
 #[tokio::test]
-async fn an_endless_loop_ends_by_timeout_or_cancel_whatever_it_catches() {
+async fn endless_loop_cannot_catch_timeout_or_cancel() {
     let (server, client) = start(
         "create function forever() returns void language plpgsql
              as $$ begin loop begin perform 1; exception when others then null; end; end loop; end $$",
@@ -119,7 +119,7 @@ async fn an_endless_loop_ends_by_timeout_or_cancel_whatever_it_catches() {
 }
 
 #[tokio::test]
-async fn recursion_is_bounded_and_deep_enough() {
+async fn function_recursion_allows_200_levels_and_is_bounded() {
     let (_server, client) = start(
         "create function down(n int) returns int language plpgsql
              as $$ begin if n = 0 then return 0; end if; return 1 + down(n - 1); end $$;
@@ -135,7 +135,7 @@ async fn recursion_is_bounded_and_deep_enough() {
 }
 
 #[tokio::test]
-async fn a_procedure_ends_transactions_only_where_no_client_began_one() {
+async fn procedure_commits_only_outside_a_transaction_block() {
     let (_server, client) = start(
         "create table log (n int primary key);
          create procedure every_second() language plpgsql as $$ begin
@@ -165,7 +165,7 @@ async fn a_procedure_ends_transactions_only_where_no_client_began_one() {
 }
 
 #[tokio::test]
-async fn definitions_of_a_function_go_with_its_exception_and_its_transaction() {
+async fn ddl_in_a_do_block_rolls_back_with_exceptions_and_transactions() {
     let (_server, client) = start("create table kept (a int); insert into kept values (1)").await;
     run(
         &client,
@@ -180,7 +180,11 @@ async fn definitions_of_a_function_go_with_its_exception_and_its_transaction() {
     )
     .await;
     assert_eq!(rows(&client, "select * from made order by 1").await, ["1", "2"]);
-    assert_eq!(rows(&client, "select * from kept").await, ["1"], "its rows are no garbage");
+    assert_eq!(
+        rows(&client, "select * from kept").await,
+        ["1"],
+        "the rolled-back DROP keeps the rows"
+    );
     assert_eq!(failure(&client, "select * from never").await, "42P01");
     run(&client, "begin; do $$ begin drop table kept; end $$; rollback").await;
     assert_eq!(rows(&client, "select * from kept").await, ["1"]);
@@ -190,7 +194,7 @@ async fn definitions_of_a_function_go_with_its_exception_and_its_transaction() {
 }
 
 #[tokio::test]
-async fn a_read_only_transaction_stays_so_inside_of_functions() {
+async fn read_only_transaction_applies_inside_functions() {
     let (_server, client) = start(
         "create table t (a int);
          create function writes() returns void language sql as 'insert into t values (1)';
@@ -211,7 +215,7 @@ async fn a_read_only_transaction_stays_so_inside_of_functions() {
 }
 
 #[tokio::test]
-async fn what_uses_a_function_keeps_it() {
+async fn function_dependents_block_drop_and_follow_rename() {
     let (_server, client) = start(
         "create table t (a int primary key);
          create function twice(x int) returns int immutable language sql as 'select x * 2';
@@ -238,7 +242,7 @@ async fn what_uses_a_function_keeps_it() {
 }
 
 #[tokio::test]
-async fn prepared_calls_take_parameters_and_see_the_function_of_now() {
+async fn prepared_calls_take_parameters_and_see_replaced_functions() {
     let (_server, client) = start(
         "create function add(a int, b int default 10) returns int language sql as 'select a + b';
          create procedure add_both(a int, inout b int, out c text) language plpgsql
@@ -293,7 +297,7 @@ async fn triggers_fire_around_every_kind_of_change() {
     ];
     assert_eq!(rows(&client, "select line from log order by k").await, fired);
     assert_eq!(rows(&client, "select id, v from t").await, ["1|UNO"]);
-    // Prepared point statements take the short way only where nothing else happens.
+    // A prepared point update must not take the fast path when the table has triggers.
     run(&client, "delete from log").await;
     let update = client.prepare("update t set v = $1 where id = $2").await.expect("prepared");
     client.execute(&update, &[&"due", &1]).await.expect("updated");
@@ -335,7 +339,7 @@ async fn copy_and_cascades_fire_triggers_too() {
 }
 
 #[tokio::test]
-async fn a_trigger_that_fails_or_refuses_keeps_the_row_out() {
+async fn before_trigger_can_reject_or_skip_a_row() {
     let (_server, client) = start(
         "create table t (id int primary key);
          create function guard() returns trigger language plpgsql as $$ begin
@@ -355,11 +359,11 @@ async fn a_trigger_that_fails_or_refuses_keeps_the_row_out() {
     run(&client, "drop function guard() cascade").await;
     run(&client, "insert into t values (-5)").await;
     let instead = "create trigger x instead of insert on t for each row execute function note()";
-    assert_eq!(failure(&client, instead).await, "42809", "a table has rows of its own");
+    assert_eq!(failure(&client, instead).await, "42809", "INSTEAD OF triggers need a view");
 }
 
 #[tokio::test]
-async fn endless_triggers_end() {
+async fn recursive_triggers_hit_the_depth_limit() {
     let (_server, client) = start(
         "create table t (id int);
          create function again() returns trigger language plpgsql
@@ -372,7 +376,7 @@ async fn endless_triggers_end() {
 }
 
 #[tokio::test]
-async fn a_function_that_needs_the_session_during_type_input_fails_instead_of_hanging() {
+async fn cursor_in_a_domain_check_during_type_input_fails_without_hanging() {
     let (_server, client) = start(
         "set statement_timeout = '30s';
          create function with_cursor() returns bool language plpgsql as $$

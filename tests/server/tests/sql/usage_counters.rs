@@ -1,4 +1,4 @@
-//! `pg_stat_statements`, `pg_stat_user_tables` and `pg_stat_user_indexes` say what sessions have used.
+//! The counters of `pg_stat_statements`, `pg_stat_user_tables` and `pg_stat_user_indexes`.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-/// What a process of its own has counted is at the node soon after.
+/// Query processor processes report their counters to the node with a delay.
 const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 
-async fn comes_to(client: &Client, sql: &str, expected: &[&str]) {
+async fn wait_for_rows(client: &Client, sql: &str, expected: &[&str]) {
     let began = std::time::Instant::now();
     loop {
         let found = rows(client, sql).await;
@@ -22,7 +22,7 @@ async fn comes_to(client: &Client, sql: &str, expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn statements_and_tables_are_counted_wherever_query_processors_run() {
+async fn statement_and_table_counters_work_in_both_isolation_modes() {
     for isolation in ["thread", "process"] {
         let server = Server::start(Options::default().with(&["--qp-isolation", isolation]));
         let client = connect(&server).await;
@@ -48,16 +48,16 @@ async fn statements_and_tables_are_counted_wherever_query_processors_run() {
         assert_eq!(failure(&client, "select 1 / 0 from t").await, "22012");
         let statements = "select calls, rows, total_exec_time >= max_exec_time, wal_bytes
                           from pg_stat_statements where query = 'select b from t where a = $1'";
-        comes_to(&client, statements, &["8|8|t|0"]).await;
+        wait_for_rows(&client, statements, &["8|8|t|0"]).await;
         let tables = "select seq_scan, n_tup_ins, n_tup_upd, n_tup_del, idx_scan > 8
                       from pg_stat_user_tables where relname = 't'";
-        comes_to(&client, tables, &["1|0|20|10|t"]).await;
+        wait_for_rows(&client, tables, &["1|0|20|10|t"]).await;
         let indexes = "select idx_scan, idx_tup_read from pg_stat_user_indexes
                        where indexrelname = 't_b'";
-        comes_to(&client, indexes, &["1|100"]).await;
+        wait_for_rows(&client, indexes, &["1|100"]).await;
         let secret = "create role canary password 'canary-4711'";
         client.batch_execute(secret).await.expect("a role");
-        comes_to(
+        wait_for_rows(
             &client,
             "select query from pg_stat_statements where query like 'create role%'",
             &["create role canary password $1"],

@@ -1,9 +1,9 @@
-//! How long a node that was away needs until it serves again: three nodes on this machine, clients write on two of them all the
-//! time, and the third is dead for so many minutes of it.
+//! Measures how long a restarted node takes to serve again. Three nodes run on this machine;
+//! clients write on two of them while the third is down for the given number of minutes.
 //!
 //! ```sh
 //! cargo build --release --package node
-//! QUORATE_BIN=$PWD/target/release/quorate cargo run --package tests --example away -- 10
+//! QUORATE_BIN=$PWD/target/release/quorate cargo run --package tests --example catch_up -- 10
 //! ```
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
@@ -18,9 +18,9 @@ use tests::{Options, forming};
 #[tokio::main]
 async fn main() {
     let minutes = std::env::args().nth(1).map(|minutes| minutes.parse());
-    let minutes: u64 = minutes.and_then(Result::ok).expect("for how many minutes is it away?");
+    let minutes: u64 = minutes.and_then(Result::ok).expect("usage: catch_up MINUTES");
     let mut servers = forming::nodes(3, &Options::adjudicators(4));
-    bank::create(&servers[0]).await.expect("the bank is made");
+    bank::create(&servers[0]).await.expect("the bank tables are created");
     let next = Arc::new(AtomicU64::new(1));
     let load = Load::start(&[&servers[0], &servers[1]], &next).await;
     servers[2].kill();
@@ -31,9 +31,10 @@ async fn main() {
     let begun = Instant::now();
     servers[2].restart();
     println!("ready after {:.1} s", begun.elapsed().as_secs_f64());
-    // Its clients see what the others wrote before they asked.
+    // Clients of the restarted node must see every earlier commit, so their progress shows that it
+    // has caught up.
     let own = Load::start(&[&servers[2]], &next).await;
-    own.progress("on the node that was away", &[&servers[2]]).await;
+    own.progress("on the restarted node", &[&servers[2]]).await;
     println!("thirty transfers on it after {:.1} s", begun.elapsed().as_secs_f64());
     let mut acknowledged = load.end_without_errors().await;
     acknowledged.extend(own.end_without_errors().await);

@@ -1,4 +1,5 @@
-//! Rows that are committed ahead of their transaction: who sees them, what rolls them back, and their deletion as garbage.
+//! Bulk rows that are committed ahead of their transaction: visibility, rollback and garbage
+//! collection.
 
 use rustix::process::Signal;
 use tests::command::assert_intact;
@@ -47,7 +48,7 @@ async fn rows_committed_ahead_are_hidden_from_their_statement_and_older_cursors(
 }
 
 #[tokio::test]
-async fn a_statement_changes_a_row_of_a_new_table_only_once() {
+async fn statement_changes_a_row_of_a_fresh_table_only_once() {
     let server = Server::start(Options::default());
     let source = "(select g id, v from generate_series(0, 1) v, generate_series(1, 100) g order by v, g) source";
     for mode in MODES {
@@ -78,7 +79,7 @@ async fn a_statement_changes_a_row_of_a_new_table_only_once() {
 }
 
 #[tokio::test]
-async fn an_exception_handler_rolls_back_the_loads_of_its_block() {
+async fn exception_handler_rolls_back_bulk_loads_of_its_block() {
     let server = Server::start(Options::default().with(&["--version-retention", "1s"]));
     let client = connect(&server).await;
     let block = format!(
@@ -98,7 +99,7 @@ async fn an_exception_handler_rolls_back_the_loads_of_its_block() {
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn commit_fails_if_rows_committed_ahead_were_reclaimed_before_the_snapshot_moved() {
+async fn commit_fails_if_its_rows_committed_ahead_were_reclaimed() {
     let mut nodes = forming::nodes(3, &Options::default().with(&["--version-retention", "1s"]));
     let observer = connect(&nodes[0]).await;
     let tables = "create table old (n int);
@@ -128,7 +129,8 @@ async fn commit_fails_if_rows_committed_ahead_were_reclaimed_before_the_snapshot
         run(&client, &format!("begin; {first}")).await;
         clients.push(client);
     }
-    // The restarted node never hears of the paused node's snapshots. It looks for leftovers as soon as it has started.
+    // The restarted node never learns of the paused node's snapshot pins, and reclaims orphaned
+    // rows as soon as it starts.
     run(&connect(&nodes[1]).await, "select count(*) from old").await;
     nodes[1].stop();
     nodes[2].signal(Signal::STOP);

@@ -1,8 +1,9 @@
 //! A node is paused beyond every lease during loads, rewrites and index builds, while another node restarts.
 //!
-//! Each change must be whole if it was acknowledged, absent if it was refused, and one of the two otherwise. The nodes run
-//! with tiny thresholds, so a few rows are committed ahead or staged, and leases are short. `SILENCE_ROUNDS` sets the number
-//! of pauses, and `SEED` chooses the thresholds, the nodes and the statements that each pause interrupts.
+//! Each change must be fully applied if it was acknowledged, absent if it was rejected, and one of
+//! the two otherwise. The nodes run with tiny thresholds, so even a few rows are committed ahead or
+//! staged, and leases are short. `SILENCE_ROUNDS` sets the number of pauses, and `SEED` chooses the
+//! thresholds, the nodes and the statements that each pause interrupts.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use tokio_postgres::Client;
 use super::{LIMIT, retry};
 
 /// Longer than every lease, and than the delay before leftovers are deleted.
-const SILENCE: Duration = Duration::from_secs(9);
+const PAUSE: Duration = Duration::from_secs(9);
 const MODES: [&str; 2] = ["optimistic", "locking"];
 
 /// In statements, `@` stands for the name of the table.
@@ -173,7 +174,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // A node that stops in order finds these rows when it starts, and takes them for leftovers.
+    // This read makes the node apply the rows committed ahead. After a clean stop it finds them at
+    // startup and treats them as orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {
@@ -198,7 +200,7 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     if !starts_before_pause {
         nodes[restarted].restart();
     }
-    let end = Instant::now() + SILENCE;
+    let end = Instant::now() + PAUSE;
     if round == 0 {
         let reclaimed = || metric(&nodes[restarted], "quorate_reclaimed_ranges_total");
         let has_reclaimed = poll(LIMIT, || reclaimed().filter(|ranges| *ranges > 0.0));
@@ -211,7 +213,7 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     for node in nodes.iter() {
         observers.push(recovered(node).await);
     }
-    // An open transaction can make others wait, so all of them end at the same time.
+    // An open transaction can block the others, so they are all finished concurrently.
     let finish = |task: tokio::task::JoinHandle<Change>| async move {
         let mut change = task.await.expect("no statement fails unexpectedly");
         change.run_to(change.statements.len()).await;
@@ -225,7 +227,7 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         }
     }
 
-    // What was refused has left nothing that keeps it from succeeding.
+    // A rejected change must succeed when it is retried.
     for change in &mut changes {
         let deadline = Instant::now() + LIMIT;
         while change.outcome == Outcome::Refused && !change.client.is_closed() {
@@ -243,11 +245,11 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
 
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_is_whole_or_absent_after_its_node_was_silent_beyond_every_lease() {
+async fn bulk_changes_are_atomic_when_a_node_pauses_beyond_all_leases() {
     let setting = |name| std::env::var(name).map_or(1, |text| text.parse().expect("a number"));
     let (seed, rounds): (u64, u64) = (setting("SEED"), setting("SILENCE_ROUNDS"));
     eprintln!(
-        "replay: SEED={seed} SILENCE_ROUNDS={rounds} cargo test -p tests --test cluster silences"
+        "replay: SEED={seed} SILENCE_ROUNDS={rounds} cargo test -p tests --test cluster long_pauses"
     );
     let tiny = format!("--tiny-thresholds={}", seed.max(1));
     let mut nodes = forming::nodes(3, &Options::default().with(&[&tiny, "--version-retention=1s"]));

@@ -18,8 +18,8 @@ fn cluster() -> Vec<Server> {
     forming::nodes_of(REGIONS.map(node).to_vec(), None)
 }
 
-/// Waits until each home's journal is led from there.
-async fn until_at_home(client: &Client) {
+/// Waits until each home region's journal has its leader in that region.
+async fn wait_for_home_leaders(client: &Client) {
     let query = "select home_region, substring(locality from 'region=([^,]*)')
                  from sys.shards join sys.nodes on node_id = leader
                  where home_region is not null order by shard_id";
@@ -32,7 +32,7 @@ async fn until_at_home(client: &Client) {
     panic!("the journals are not led from their homes: {:?}", rows(client, query).await);
 }
 
-/// A conflict is no failure: a journal may just have got another leader.
+/// Retries after 40001, which a leader change can cause.
 async fn retried(client: &Client, sql: &str) {
     for _ in 0..20 {
         match client.batch_execute(sql).await {
@@ -44,13 +44,13 @@ async fn retried(client: &Client, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_table_moves_to_another_region_while_it_is_written() {
+async fn home_region_change_under_writers_loses_no_update() {
     let servers = cluster();
     let mut clients = Vec::new();
     for server in &servers {
         clients.push(connect(server).await);
     }
-    until_at_home(&clients[0]).await;
+    wait_for_home_leaders(&clients[0]).await;
     retried(
         &clients[0],
         "create table t (id int primary key, n bigint not null default 0) with (home_region = 'eu');
@@ -99,14 +99,14 @@ async fn a_table_moves_to_another_region_while_it_is_written() {
 }
 
 #[tokio::test]
-async fn homes_are_named_when_a_cluster_is_founded() {
+async fn home_region_must_be_declared_and_applies_to_partitions() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let error = client.batch_execute("create table t (a int) with (home_region = 'eu')").await;
     let error = error.expect_err("there are no homes");
-    let told = error.as_db_error().expect("an answer");
-    assert_eq!(told.code().code(), "22023");
-    assert!(told.hint().is_some_and(|hint| hint.contains("--home-regions")), "{told:?}");
+    let db_error = error.as_db_error().expect("an answer");
+    assert_eq!(db_error.code().code(), "22023");
+    assert!(db_error.hint().is_some_and(|hint| hint.contains("--home-regions")), "{db_error:?}");
     drop(server);
     let server = Server::start(Options::default().with(&["--home-regions", "eu,us"]));
     let client = connect(&server).await;

@@ -1,4 +1,5 @@
-//! DDL commits after the adjudicators have forgotten its snapshot, unless it has a real conflict.
+//! DDL whose snapshot is older than the adjudicators' conflict history still commits, unless it has
+//! a real conflict.
 
 use tests::connect::{connect, failure};
 use tests::{Options, Server};
@@ -7,11 +8,11 @@ use tokio_postgres::Client;
 use super::{run, value, wait_for_metric};
 
 const REVALIDATIONS: &str = "quorate_txn_revalidations_total";
-/// Each is on one shard, which its id determines.
+/// The number of filler tables. Each is on one shard, which its table id determines.
 const FILLERS: usize = 4;
 
-/// Its adjudicators remember at most 512 keys each.
-async fn forgetful_server() -> (Server, Client, Client) {
+/// Starts a node whose adjudicators keep at most 512 keys of conflict history each.
+async fn server_with_short_history() -> (Server, Client, Client) {
     let options = ["--tiny-thresholds=3", "--large-commit-lease=1min", "--lock-lease=1min"];
     let server = Server::start(Options::default().with(&options));
     let (migration, other) = (connect(&server).await, connect(&server).await);
@@ -21,8 +22,9 @@ async fn forgetful_server() -> (Server, Client, Client) {
     (server, migration, other)
 }
 
-/// Makes the shard of one table forget all earlier commits.
-async fn overflow(client: &Client, filler: usize) {
+/// Writes enough keys to one filler table to evict all earlier commits from its shard's conflict
+/// history.
+async fn evict_history(client: &Client, filler: usize) {
     for first in (0..600).step_by(10) {
         let ids = format!("generate_series({first}, {first} + 9)");
         run(client, &format!("insert into filler_{filler} select {ids}")).await;
@@ -30,46 +32,46 @@ async fn overflow(client: &Client, filler: usize) {
 }
 
 #[tokio::test]
-async fn values_drawn_from_a_sequence_do_not_abort_its_ddl() {
-    let (server, migration, other) = forgetful_server().await;
+async fn concurrent_nextval_does_not_abort_sequence_ddl() {
+    let (server, migration, other) = server_with_short_history().await;
     run(&other, "create sequence dropped; create sequence restarted").await;
     run(&other, "create table t as select 1 n").await;
     run(&migration, "begin; alter table t add s serial; alter table t drop s").await;
     run(&migration, "drop sequence dropped; alter sequence restarted restart 1000").await;
     assert_eq!(value(&other, "select nextval('dropped'), nextval('restarted')").await, "1|1");
     for filler in 0..FILLERS {
-        overflow(&other, filler).await;
+        evict_history(&other, filler).await;
     }
     run(&migration, "commit").await;
     wait_for_metric(&server, REVALIDATIONS, 1.0).await;
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
 }
 
-/// The second DROP validates the first, and is refused as too old by only one shard.
+/// The second DROP's barrier validates the first DROP, and only one shard rejects it as too old.
 #[tokio::test]
-async fn a_refused_barrier_does_not_abort_its_transaction() {
-    let (server, migration, other) = forgetful_server().await;
-    // Enough for their catalog rows to be on several shards.
+async fn barrier_rejected_as_too_old_does_not_abort_ddl() {
+    let (server, migration, other) = server_with_short_history().await;
+    // Enough tables for their catalog rows to be on several shards.
     let tables = ["a0", "a1", "a2", "a3", "a4", "a5", "a6", "a7"];
     for filler in 0..FILLERS {
         for table in tables.into_iter().chain(["b"]) {
             run(&migration, &format!("create table {table} (id int primary key)")).await;
         }
         run(&migration, &format!("begin; drop table {}", tables.join(", "))).await;
-        overflow(&other, filler).await;
+        evict_history(&other, filler).await;
         run(&migration, "drop table b; commit").await;
     }
     wait_for_metric(&server, REVALIDATIONS, 1.0).await;
 }
 
 #[tokio::test]
-async fn a_refused_barrier_hides_no_conflict() {
-    let (_server, migration, other) = forgetful_server().await;
+async fn barrier_rejected_as_too_old_still_detects_conflicts() {
+    let (_server, migration, other) = server_with_short_history().await;
     run(&other, "create table a (id int primary key); create table b (n int)").await;
     run(&migration, "begin; drop table a").await;
     run(&other, "insert into b values (null)").await;
     for filler in 0..FILLERS {
-        overflow(&other, filler).await;
+        evict_history(&other, filler).await;
     }
     assert_eq!(failure(&migration, "alter table b alter n set not null; commit").await, "40001");
     assert_eq!(value(&other, "select (select count(*) from a), count(*) from b").await, "0|1");

@@ -1,4 +1,4 @@
-//! Who is let in by `pg_hba.conf`, and how the file is read again.
+//! Client authentication by `pg_hba.conf`, and reloads of the file.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -25,7 +25,7 @@ fn write_rules(server: &Server, rules: &str) {
     std::fs::write(server.data_directory().join("pg_hba.conf"), rules).expect("a writable file");
 }
 
-/// How a log-in ends: the current user and database, or the error.
+/// Logs in, and returns the current user and database, or the error.
 async fn attempt(
     server: &Server,
     user: &str,
@@ -45,13 +45,13 @@ async fn attempt(
     match connect_through(tls, &wanted).await {
         Ok(client) => rows(&client, "select current_user, current_database()").await.remove(0),
         Err(error) => match error.as_db_error() {
-            Some(told) => format!("{} {}", sqlstate(&error), told.message()),
+            Some(reported) => format!("{} {}", sqlstate(&error), reported.message()),
             None => error.to_string(),
         },
     }
 }
 
-/// Signed by the authority that the node has made for itself.
+/// Issues a client certificate from the node's generated CA, and returns its folder.
 fn client_certificate(server: &Server, user: &str) -> PathBuf {
     let authority = server.data_directory().join("certs");
     let mut command = Command::new(program());
@@ -61,7 +61,7 @@ fn client_certificate(server: &Server, user: &str) -> PathBuf {
 }
 
 #[tokio::test]
-async fn rules_decide_who_is_let_in_and_are_read_again_while_sessions_go_on() {
+async fn hba_rules_control_logins_and_reload_online() {
     let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
     let admin = connect(&server).await;
     admin
@@ -86,7 +86,8 @@ async fn rules_decide_who_is_let_in_and_are_read_again_while_sessions_go_on() {
              database \"postgres\", SSL encryption",
         ),
         ("bob", Some("shop"), None, "bob|shop"),
-        // There is no database bob: it would be let into postgres.
+        // There is no database `bob`, so the login falls back to `postgres`, where the rules reject
+        // it.
         (
             "bob",
             None,
@@ -118,7 +119,7 @@ async fn rules_decide_who_is_let_in_and_are_read_again_while_sessions_go_on() {
     assert_eq!(sqlstate(&error.expect_err("refused")), "28P01");
     connect(&server).await;
 
-    // A file with a mistake changes nothing, and the view tells where it is.
+    // An invalid file leaves the old rules in force, and `pg_hba_file_rules` shows the bad line.
     write_rules(&server, "host all all all trust\nhost all all nowhere trust\n");
     assert_eq!(rows(&admin, "select pg_reload_conf()").await, ["f"]);
     let shown =
@@ -153,7 +154,7 @@ async fn rules_decide_who_is_let_in_and_are_read_again_while_sessions_go_on() {
 }
 
 #[test]
-fn a_node_does_not_start_with_rules_that_it_cannot_follow() {
+fn startup_fails_on_an_unsupported_hba_method() {
     let mut server = Server::start(Options::secure());
     assert!(server.stop().success());
     write_rules(&server, "# all\nhost all all all ldap\n");
@@ -162,8 +163,8 @@ fn a_node_does_not_start_with_rules_that_it_cannot_follow() {
         .args(["--node-addr", "127.0.0.1:0"])
         .output()
         .expect("the program runs");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{told}");
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{reported}");
     let expected = "pg_hba.conf, line 2: authentication method \"ldap\" is not supported";
-    assert!(told.contains(expected), "{told}");
+    assert!(reported.contains(expected), "{reported}");
 }

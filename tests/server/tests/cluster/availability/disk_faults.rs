@@ -1,4 +1,5 @@
-//! A leader whose disk hangs, is slow or is full steps down, and leads again once it is well.
+//! A leader whose disk hangs, is slow or is full steps down, and leads again once the disk
+//! recovers.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use tokio_postgres::Client;
 
 use super::{LIMIT, retry, until};
 
-const FOR_EVER_MS: u64 = 3_600_000;
+const HANG_MS: u64 = 3_600_000;
 
 /// Delays the fsyncs of the nodes that are started with its options.
 struct DelayedSyncs(TempDir);
@@ -43,7 +44,7 @@ impl DelayedSyncs {
     }
 }
 
-fn order(server: &Server, arguments: &[&str]) {
+fn run_command(server: &Server, arguments: &[&str]) {
     let mut command = Command::new(program());
     command.args(arguments).arg("--data-dir").arg(server.data_directory());
     let output = command.output().expect("the program runs");
@@ -59,14 +60,15 @@ async fn cluster_with(first: Options, others: Options) -> (Vec<Server>, Client) 
     let first = Options { adjudicators: Some(2), ..first };
     let first = first.with(&["--locality", "region=preferred,zone=a"]);
     let servers = forming::nodes_of(vec![first, others.clone(), others], None);
-    order(&servers[0], &["cluster", "set", "--leader-region", "preferred"]);
+    run_command(&servers[0], &["cluster", "set", "--leader-region", "preferred"]);
     let client = connect(&servers[1]).await;
     retry(&client, "create table if not exists t (id int primary key)").await;
     until("the first node leads", || forming::leaders(&servers[1]) == [1, 1]);
     (servers, client)
 }
 
-/// Inserts rows until the second node's view of the leaders is the wanted one, and one more.
+/// Inserts rows until the second node reports only leaders that satisfy `is_wanted`, then inserts
+/// one more.
 async fn write_until(servers: &[Server], client: &Client, is_wanted: impl Fn(u64) -> bool) {
     let insert = "insert into t select coalesce(max(id), 0) + 1 from t on conflict do nothing";
     let write = || async {
@@ -98,17 +100,17 @@ async fn steps_down_and_returns(folder: &str, delay_ms: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_wal_hangs_steps_down_and_returns() {
-    steps_down_and_returns("journal", FOR_EVER_MS).await;
+async fn leader_steps_down_while_its_wal_sync_hangs() {
+    steps_down_and_returns("journal", HANG_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_storage_hangs_steps_down_and_returns() {
-    steps_down_and_returns("storage", FOR_EVER_MS).await;
+async fn leader_steps_down_while_its_storage_sync_hangs() {
+    steps_down_and_returns("storage", HANG_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_wal_is_slow_steps_down_and_returns() {
+async fn leader_steps_down_while_its_wal_sync_is_slow() {
     steps_down_and_returns("journal", 1_500).await;
 }
 
@@ -147,28 +149,28 @@ mod needs_setup {
         let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
         let (servers, client) = cluster(options.with(&["--disk-reserve", "128MiB"])).await;
         let filler = disk.fill(0);
-        // The node's log is on the same disk, and its last block still has room.
+        // The node's output log is on the same disk; this fills the rest of its last block.
         let log = servers[0].data_directory().with_file_name("log");
         let mut log = std::fs::File::options().append(true).open(log).expect("the log exists");
         while log.write_all(&[b'\n'; 4096]).is_ok() {}
         write_until(&servers, &client, |leader| leader > 1).await;
-        // Storage looks at the free space only after it has written a good deal.
+        // Storage checks the free space only after it has written several megabytes.
         retry(&client, "create table if not exists pad (id int primary key, body text)").await;
         for id in 0..12 {
             let row = format!("values ({id}, repeat('x', 1000000)) on conflict do nothing");
             retry(&client, &format!("insert into pad {row}")).await;
         }
         let is_open = || std::net::TcpStream::connect(servers[0].sql_address()).is_ok();
-        order(&servers[0], &["node", "drain", "1"]);
+        run_command(&servers[0], &["node", "drain", "1"]);
         until("the full node closes its SQL port", || !is_open());
-        order(&servers[0], &["node", "undrain", "1"]);
+        run_command(&servers[0], &["node", "undrain", "1"]);
         until("the full node opens its SQL port", is_open);
         std::fs::remove_file(filler).expect("space is given back");
         assert_first_recovers(&servers, &client).await;
     }
 
     #[test]
-    fn a_leader_whose_disk_is_full_steps_down_is_drained_and_returns() {
+    fn leader_with_a_full_disk_steps_down_and_can_be_drained() {
         as_root(fill_drain_and_free);
     }
 
@@ -194,7 +196,7 @@ mod needs_setup {
     }
 
     #[test]
-    fn a_leader_whose_disk_is_full_hands_over_its_locks() {
+    fn leader_with_a_full_disk_hands_over_its_locks() {
         as_root(fill_under_a_lock);
     }
 }
