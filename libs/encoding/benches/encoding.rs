@@ -1,4 +1,4 @@
-//! How long a key and a row of four columns take.
+//! Benchmarks of encoding and decoding a four-column key and row.
 
 use std::hint::black_box;
 

@@ -1,11 +1,12 @@
-//! Amounts added to columns of a stored row, without knowing its table.
+//! Applies deltas to the columns of an encoded row, without the table's schema.
 //!
-//! A `bigint` has eight bytes whatever its value, so that a sum takes the place of the value and the row keeps its layout.
+//! A `bigint` always takes eight bytes, so the sum overwrites the old value and the row's layout is
+//! unchanged.
 
 use crate::{EncodingError, RowView};
 
-/// The row with each amount added to its column: a `bigint` that is there and not null. A sum beyond the type wraps; who
-/// adds keeps amounts and values so far below it that this cannot happen.
+/// Returns the row with each delta added to its column, which must be a non-null `bigint`. A sum
+/// that overflows would wrap; callers keep deltas and values small enough to rule that out.
 pub fn add_to_columns(
     row: &[u8],
     deltas: impl IntoIterator<Item = (u16, i64)>,
@@ -38,14 +39,14 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_those_of_a_row_written_anew() {
+    fn applied_deltas_equal_the_reencoded_row() {
         let sum = add_to_columns(&row(40, Datum::Int8(-1)), [(1, 2), (2, -5)]).expect("counters");
         assert_eq!(sum, row(42, Datum::Int8(-6)));
         assert!(matches!(decode_row(&sum, &TYPES).expect("a row")[3], Datum::Int4(7)));
     }
 
     #[test]
-    fn what_is_no_counter_is_refused() {
+    fn deltas_reject_null_absent_and_non_bigint_columns() {
         for column in [0, 3, 9] {
             assert!(add_to_columns(&row(1, Datum::Int8(1)), [(column, 1)]).is_err(), "{column}");
         }

@@ -1,11 +1,11 @@
-//! What makes bytes or values unfit.
+//! Errors of encoding and decoding.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
     /// The bytes end too early.
     #[error("encoded value is truncated")]
     Truncated,
-    /// The bytes are not what this crate writes.
+    /// The bytes are not a valid encoding.
     #[error("encoded value is corrupt: {0}")]
     Corrupt(&'static str),
     /// The row was written by a newer version.

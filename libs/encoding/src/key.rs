@@ -1,8 +1,9 @@
-//! Keys whose byte order is the order of their values.
+//! Order-preserving key encoding: keys compare bytewise as their values compare in SQL.
 //!
-//! A column is one tag byte and the value. The tag says null or value, so that nulls sort before or after everything; the
-//! value's bytes are inverted if the column is descending. Every value ends by itself: fixed length or a terminator, so
-//! columns follow each other without separators, and equal values (by the type's btree operator class) have equal bytes.
+//! Each column is a tag byte followed by the value. The tag distinguishes null from non-null and
+//! places nulls first or last. The value's bytes are inverted in a descending column. Every value
+//! is self-delimiting (it has a fixed length or a terminator), so columns need no separators.
+//! Values that are equal under the type's btree operator class have equal bytes.
 //!
 //! | type | bytes after the tag |
 //! |---|---|
@@ -13,20 +14,21 @@
 //! | bool, "char" | 1 |
 //! | oid, date | 4 · time, timestamp: 8 · timetz: instant (8), zone (4) · uuid: 16 |
 //! | interval | its length by PostgreSQL's 30-day month, 16 |
-//! | array, record | 01 value or 02 (null) for each, 00; then an array's shape |
+//! | array, record | 01 value or 02 (null) for each member, 00; then an array's dimensions |
 //! | xid8, pg_lsn, macaddr | 8 · money: 8, sign flipped · enum: its position as a float |
-//! | bit | bytes as of bytea, length (4) |
+//! | bit | the bytes, as bytea; then the length (4) |
 //! | inet | family, the network's bits in pairs, address |
-//! | range | type of the values, 0 if empty, else 1 and the bounds |
+//! | range | subtype, 0 if empty, else 1 and the bounds |
 //! | citext | the folded text, as text |
 //! | ltree | as text, with 01 between labels · hstore: its sort key, as bytea |
 //! | vector | 01 and a float for each, 00 |
-//! | multirange | type of the values, 01 range for each, 00 |
-//! | a user's type | the kind of its values, then the value |
+//! | multirange | subtype, 01 range for each, 00 |
+//! | user-defined | the datum's kind, then the value |
 //! | jsonb | see `key_json` |
 //!
-//! What equal values differ in cannot be restored from a key ([`decodes_exactly`]): a numeric's scale, the split of an
-//! interval into months and days, trailing blanks of `char(n)`, the sign of zero. Rows keep all of it.
+//! A key loses the differences between equal values (see [`decodes_exactly`]): a numeric's scale,
+//! the split of an interval into months and days, the trailing blanks of `char(n)` and the sign of
+//! zero. The row encoding keeps them.
 
 use std::sync::Arc;
 
@@ -44,7 +46,7 @@ use crate::reader::{take_array, take_byte, text};
 
 /// Tag of a null that sorts before values.
 pub const NULL_FIRST_TAG: u8 = 0x00;
-/// Tag of every value.
+/// Tag of a non-null value.
 pub const VALUE_TAG: u8 = 0x01;
 /// Tag of a null that sorts after values.
 pub const NULL_LAST_TAG: u8 = 0xff;
@@ -52,7 +54,7 @@ pub const NULL_LAST_TAG: u8 = 0xff;
 const MEMBERS_END: u8 = 0;
 const MEMBER_VALUE: u8 = 1;
 const MEMBER_NULL: u8 = 2;
-/// Arrays and records may contain each other this deep.
+/// The maximum nesting depth of arrays and records.
 const MAX_NESTING: usize = 64;
 
 /// One column of a key.
@@ -75,7 +77,7 @@ impl KeyColumn {
     }
 }
 
-/// Whether a key gives back every value of the type as it was.
+/// Whether decoding a key restores every value of the type exactly.
 pub fn decodes_exactly(type_oid: Oid) -> bool {
     let element = builtin::element_of(type_oid).unwrap_or(type_oid);
     !matches!(
@@ -106,7 +108,7 @@ pub fn encode_key(
     encode_key_prefix(values, columns, out)
 }
 
-/// Appends the key of the first columns only: all keys with these values start with it.
+/// Appends the encoding of the leading columns, which is a prefix of every key with these values.
 pub fn encode_key_prefix(
     values: &[Datum],
     columns: &[KeyColumn],
@@ -140,7 +142,7 @@ pub fn encode_column(
     Ok(())
 }
 
-/// The columns of a key, after the table and index prefix was cut off.
+/// Decodes the columns of a key whose table and index prefix has been removed.
 pub fn decode_key(mut bytes: &[u8], columns: &[KeyColumn]) -> Result<Vec<Datum>, EncodingError> {
     let values = columns
         .iter()
@@ -149,7 +151,7 @@ pub fn decode_key(mut bytes: &[u8], columns: &[KeyColumn]) -> Result<Vec<Datum>,
     if bytes.is_empty() { Ok(values) } else { Err(EncodingError::Corrupt("end of a key")) }
 }
 
-/// Reads one column and moves `bytes` behind it.
+/// Decodes one column and advances `bytes` past it.
 pub fn decode_column(bytes: &mut &[u8], column: &KeyColumn) -> Result<Datum, EncodingError> {
     match take_byte(bytes)? {
         NULL_FIRST_TAG | NULL_LAST_TAG => return Ok(Datum::Null),
@@ -166,7 +168,7 @@ pub fn decode_column(bytes: &mut &[u8], column: &KeyColumn) -> Result<Datum, Enc
     Ok(datum)
 }
 
-/// The first key after all that start with `prefix`; `None` if there is none.
+/// The smallest key above all keys that start with `prefix`; `None` if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.last_mut() {
@@ -195,7 +197,8 @@ fn unflip64(bytes: &mut &[u8]) -> Result<i64, EncodingError> {
     Ok((u64::from_be_bytes(take_array(bytes)?) ^ 1 << 63) as i64)
 }
 
-/// Bytes with 00 as 00 FF, then 00 01: shorter sorts first, and what follows never matters.
+/// Writes the bytes with 00 escaped as 00 FF, then the terminator 00 01. A prefix therefore sorts
+/// first, whatever columns follow.
 pub(crate) fn put_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     for part in bytes.split_inclusive(|&byte| byte == 0) {
         out.extend_from_slice(part);
@@ -233,8 +236,8 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
                 return Err(EncodingError::WrongType);
             }
         }
-        // Only the catalog knows types made by users, so their values say what they are; one type's values all say the
-        // same, and the order stays.
+        // Only the catalog knows a user-defined type's representation, so the kind is stored with
+        // the value. All values of one type have the same kind, so the order is unaffected.
         None => {
             out.push(own as u8);
             if let Datum::Array(array) = value {
@@ -255,7 +258,7 @@ fn encode_value(value: &Datum, type_oid: Oid, out: &mut Vec<u8>) -> Result<(), E
         Datum::Float8(value) => encode_float(*value, out),
         Datum::Numeric(value) => encode_numeric(value, out),
         Datum::Text(value) => {
-            // `json`, `xml` have no order in SQL; where a key of them is made it is that of their text.
+            // `json` and `xml` have no order in SQL. In a key they are ordered by their text.
             let value: &str =
                 if type_oid == oid::BPCHAR { value.trim_end_matches(' ') } else { value };
             put_escaped(value.as_bytes(), out);
@@ -433,7 +436,7 @@ fn decode_value(bytes: &mut &[u8], type_oid: Oid, depth: usize) -> Result<Datum,
     })
 }
 
-/// An interval of days and microseconds, and months only for what days cannot hold.
+/// Converts a span to days and microseconds. Months are used only if the days would overflow.
 fn interval_of_span(span: i128) -> Result<Interval, EncodingError> {
     let day = i128::from(datetime::DAY_MICROSECONDS);
     let bounded = |count: i128| count.clamp(i32::MIN.into(), i32::MAX.into());
@@ -486,7 +489,8 @@ fn decode_array(
     Ok(Datum::Array(Arc::new(Array { element, dimensions, elements })))
 }
 
-/// Family; the bits of the network as 01 and 10, 00 behind the last; the whole address.
+/// Writes the family, then two bits per network bit (01 for 0, 10 for 1) terminated by 00, then the
+/// whole address.
 fn encode_inet(value: &Inet, out: &mut Vec<u8>) {
     out.push(value.is_v6.into());
     let mut pairs = vec![0u8; usize::from(value.bits) / 4 + 1];
@@ -518,8 +522,9 @@ fn decode_inet(bytes: &mut &[u8]) -> Result<Inet, EncodingError> {
     Ok(inet)
 }
 
-/// The type of the values; 0 for the empty range, 1 for others. A lower bound is 0 (infinite) or 1, the value, and 1 if
-/// the value itself is out; an upper bound is 1, the value, and 1 if the value is in, or 2 (infinite).
+/// Writes the subtype, then 0 for the empty range, or 1 and both bounds. The lower bound is 0 if
+/// infinite; otherwise 1, the value, and 1 if it is exclusive. The upper bound is 2 if infinite;
+/// otherwise 1, the value, and 1 if it is inclusive.
 fn encode_range(range: &Range, out: &mut Vec<u8>) -> Result<(), EncodingError> {
     out.extend_from_slice(&oid::to_stored(range.element).to_be_bytes());
     if range.is_empty {

@@ -1,8 +1,9 @@
-//! Ordered bytes of `jsonb`.
+//! Order-preserving encoding of `jsonb`.
 //!
-//! One byte is 0 for the empty array at the top, which is before everything, and 1 otherwise. Then each value is its kind in
-//! the order of `jsonb_cmp` and: a string escaped, a number as a numeric, a boolean as a byte, an array as its length (4) and
-//! elements, an object as its length and each key, escaped, with its value.
+//! The first byte is 0 for a top-level empty array, which sorts before everything, and 1 otherwise.
+//! Each value is then a kind byte, in the order of `jsonb_cmp`, and a payload: an escaped string, a
+//! numeric, a boolean byte, an array's length (4 bytes) and elements, or an object's length and its
+//! escaped keys with their values.
 
 use types::json::{self, Json};
 

@@ -1,11 +1,11 @@
-//! Ordered bytes of floats and exact numbers.
+//! Order-preserving encoding of floats and `numeric`.
 
 use types::numeric::Numeric;
 
 use crate::EncodingError;
 use crate::reader::{take_array, take_byte};
 
-/// Classes of numbers, in their order.
+/// The first byte of an encoded `numeric`, in sort order.
 const NEGATIVE_INFINITY: u8 = 0;
 const NEGATIVE: u8 = 1;
 const ZERO: u8 = 2;
@@ -24,7 +24,7 @@ pub(crate) fn encode_float(value: f64, out: &mut Vec<u8>) {
         value
     };
     let bits = value.to_bits();
-    // Negative numbers sort the other way round.
+    // The bits of negative numbers are inverted, so that a larger magnitude sorts first.
     let ordered = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };
     out.extend_from_slice(&ordered.to_be_bytes());
 }

@@ -1,4 +1,4 @@
-//! The kinds of datums, by number in the stored formats.
+//! The number that identifies each [`Datum`] variant in the stored formats.
 
 use types::{Datum, Oid, builtin, oid};
 
@@ -65,7 +65,7 @@ impl Kind {
         }
     }
 
-    /// The kind a built-in type's values have; `None` for types made by users.
+    /// The kind of a built-in type's values; `None` for user-defined types.
     pub fn of_type(type_oid: Oid) -> Option<Kind> {
         Some(match type_oid {
             oid::BOOL => Kind::Bool,

@@ -1,13 +1,14 @@
 //! Order-preserving keys and compact rows.
 //!
-//! - [`key`]: the columns of a key, so that the order of bytes is the order of the values, ascending or descending. Equal
-//!   values have equal bytes, which makes a unique index a matter of equal keys.
-//! - [`row`]: a row whose columns can be read one by one without looking at the others.
-//! - [`deltas`]: amounts added to counters of a row.
-//! - [`spill`]: any datum with its kind, for spill files and descriptors.
+//! - [`key`]: keys whose byte order is the order of their values, ascending or descending. Equal
+//!   values have equal bytes, so a unique index only has to compare keys.
+//! - [`row`]: rows with random access to their columns.
+//! - [`deltas`]: increments applied to the counter columns of an encoded row.
+//! - [`spill`]: a self-describing encoding of any datum, for spill files and descriptors.
 //!
-//! Formats are stable: the golden vectors of the tests are a promise to data on disk. Decoders trust nothing: hostile bytes
-//! give an [`EncodingError`], never a panic and never more memory than the bytes can stand for.
+//! These formats are on disk and must not change; golden vectors in the tests pin them. Decoders
+//! validate their input: corrupt bytes give an [`EncodingError`], never a panic or an allocation
+//! out of proportion to the input.
 
 pub mod deltas;
 pub mod error;

@@ -1,8 +1,8 @@
-//! Bytes read from the front, and variable-length integers.
+//! Helpers that consume a byte slice from the front, and variable-length integers.
 
 use crate::EncodingError;
 
-/// Cuts `count` bytes off the front.
+/// Consumes and returns the first `count` bytes.
 pub(crate) fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], EncodingError> {
     let (taken, rest) = bytes.split_at_checked(count).ok_or(EncodingError::Truncated)?;
     *bytes = rest;
@@ -17,7 +17,7 @@ pub(crate) fn take_byte(bytes: &mut &[u8]) -> Result<u8, EncodingError> {
     take_array::<1>(bytes).map(|[byte]| byte)
 }
 
-/// Seven bits a byte, the lowest first.
+/// Writes seven bits per byte, least significant first.
 pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -42,7 +42,7 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Result<u64, EncodingError> {
     Err(EncodingError::Corrupt("variable-length integer"))
 }
 
-/// A length that cannot be more than the bytes that follow.
+/// Reads a length or count, and checks that it does not exceed the remaining bytes.
 pub(crate) fn take_length(bytes: &mut &[u8]) -> Result<usize, EncodingError> {
     let length = usize::try_from(take_varint(bytes)?).map_err(|_| EncodingError::Truncated)?;
     if length > bytes.len() {

@@ -4,8 +4,9 @@
 //! version (1 byte) · width of an offset: 1, 2 or 4 (1 byte) · column count (2 bytes)
 //! null bitmap, one bit a column · for each column the end of its value (width bytes) · values
 //! ```
-//! Numbers are little-endian; offsets count from the first value. One column is found with two look-ups whatever the others
-//! are. A row may have fewer columns than its table: those added since have their default.
+//! Numbers are little-endian, and offsets are relative to the first value. Locating a column takes
+//! two offset reads, regardless of the other columns. A row may have fewer columns than its table:
+//! columns added later take their default.
 //!
 //! A table row may end in a version stamp of 4 bytes, after its last value. Readers that do not know the stamp ignore it.
 
@@ -22,7 +23,8 @@ use crate::value::{read_value, write_value};
 pub const ROW_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 4;
 
-/// Whether a column of this kind takes the value; integers and floats of other widths are brought to the column's.
+/// Converts an integer to the width of its column. Returns `None` if the value already has the
+/// column's kind, and an error for any other mismatch.
 fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     let own = Kind::of(datum);
     if own == kind {
@@ -43,15 +45,16 @@ fn fit(datum: &Datum, kind: Kind) -> Result<Option<Datum>, EncodingError> {
     fitted.map(Some).ok_or(EncodingError::WrongType)
 }
 
-/// Appends the row. `types` are the columns' types, as long as `values`. Values of types made by users carry their kind with
-/// them, as only the catalog knows it.
+/// Appends the encoded row. `types` has one entry per value. A value of a user-defined type is
+/// stored with its kind, which only the catalog could supply otherwise.
 pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<(), EncodingError> {
     if values.len() != types.len() {
         return Err(EncodingError::WrongType);
     }
     let count = u16::try_from(values.len()).map_err(|_| EncodingError::WrongType)?;
     let start = out.len();
-    // Two bytes an offset are right for most rows; the header is rewritten for the others.
+    // Assume two-byte offsets, which suit most rows. For other widths the values are moved
+    // afterwards.
     let bitmap = start + HEADER_BYTES;
     let offsets = bitmap + values.len().div_ceil(8);
     let body = offsets + values.len() * 2;
@@ -99,7 +102,8 @@ pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-/// All columns; columns the row does not have yet are null, columns it has beyond `types` are left out.
+/// Decodes one value per entry of `types`. Columns missing from the row are null, and extra columns
+/// are ignored.
 pub fn decode_row(bytes: &[u8], types: &[Oid]) -> Result<Vec<Datum>, EncodingError> {
     let view = RowView::new(bytes)?;
     types.iter().enumerate().map(|(index, &type_oid)| view.get(index, type_oid)).collect()
@@ -187,7 +191,7 @@ impl<'a> RowView<'a> {
         self.values.get(self.extent(column)).map(Some).ok_or(EncodingError::Truncated)
     }
 
-    /// Where in the row the column's bytes are; `None` if null or absent.
+    /// The byte range of the column within the whole row; `None` if null or absent.
     pub fn place(&self, column: usize) -> Result<Option<Range<usize>>, EncodingError> {
         if self.raw(column)?.is_none() {
             return Ok(None);
@@ -208,7 +212,7 @@ impl<'a> RowView<'a> {
         [self.bitmap, self.offsets, self.values]
     }
 
-    /// Where in the values the column's bytes are.
+    /// The byte range of the column within `values`.
     fn extent(&self, column: usize) -> Range<usize> {
         let start = if column == 0 { 0 } else { self.end(column - 1) };
         start..self.end(column)

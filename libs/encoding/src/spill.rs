@@ -1,5 +1,5 @@
-//! A self-describing form of any datum, for spill files and descriptors: a byte that says which kind, and the value, with its
-//! length before it if that varies.
+//! A self-describing encoding of any datum, for spill files and descriptors: a kind byte, a length
+//! if the kind has no fixed one, and the value.
 
 use types::Datum;
 
@@ -8,7 +8,7 @@ use crate::kind::Kind;
 use crate::reader::{put_varint, take, take_byte, take_length};
 use crate::value::{read_value, write_value};
 
-/// Arrays and records may contain each other this deep.
+/// The maximum nesting depth of arrays and records.
 const MAX_NESTING: usize = 64;
 
 /// The length of values of a kind, if it never varies.
@@ -71,7 +71,7 @@ pub fn write_datum(datum: &Datum, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads one datum and moves `bytes` behind it.
+/// Decodes one datum and advances `bytes` past it.
 pub fn read_datum(bytes: &mut &[u8]) -> Result<Datum, EncodingError> {
     read_nested(bytes, 0)
 }

@@ -1,4 +1,5 @@
-//! The bytes of one value whose kind is known. Compact and little-endian; not ordered.
+//! The encoding of one value of known kind. It is compact and little-endian, and does not preserve
+//! order.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::kind::Kind;
 use crate::reader::{put_varint, take, take_array, take_byte, take_length, take_varint, text};
 use crate::spill::{read_nested, write_datum};
 
-/// First byte of a number that fits 128 bits, and of one in PostgreSQL's binary form.
+/// The first byte of a `numeric`: a mantissa of up to 128 bits follows, or PostgreSQL's binary
+/// form.
 const SMALL_NUMBER: u8 = 0;
 const LARGE_NUMBER: u8 = 1;
 
@@ -100,7 +102,8 @@ fn write_numeric(value: &Numeric, out: &mut Vec<u8>) {
     out.push(SMALL_NUMBER);
     put_varint(scale.into(), out);
     let bytes = mantissa.to_le_bytes();
-    // Bytes that only repeat the sign are left out; the sign bit of the last one kept must say the same.
+    // Omit high bytes that only extend the sign, as long as the last remaining byte keeps the right
+    // sign bit.
     let sign = if mantissa < 0 { 0xff } else { 0 };
     let mut kept = bytes.len();
     while kept > 0 && bytes[kept - 1] == sign {
@@ -211,14 +214,15 @@ fn read_json(bytes: &mut &[u8], depth: usize) -> Result<Json, EncodingError> {
                 let key = read_text(bytes)?;
                 pairs.push((key, read_json(bytes, depth + 1)?));
             }
-            // Sorted as written; sorting again makes it true of hostile bytes too.
+            // Valid input is already sorted. Sorting again keeps that invariant for corrupt input
+            // too.
             Json::object(pairs)
         }
         _ => return Err(EncodingError::Corrupt("kind of a JSON value")),
     })
 }
 
-/// Reads a value that is all of `bytes`.
+/// Decodes a value that occupies all of `bytes`.
 pub(crate) fn read_value(
     kind: Kind,
     mut bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Keys keep the order of values, every form survives, and no bytes make a decoder panic.
+//! Keys preserve the order of values, all encodings round-trip, and no input makes a decoder panic.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ fn two_of_a_type() -> impl Strategy<Value = (Oid, Datum, Datum, i64, i64)> {
     })
 }
 
-/// The order a column of a key has.
+/// The expected order of two values in a key column.
 fn order(left: &Datum, right: &Datum, column: &KeyColumn) -> Ordering {
     match (left.is_null(), right.is_null()) {
         (true, true) => Ordering::Equal,
@@ -143,7 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn keys_order_as_values(
+    fn key_order_matches_value_order(
         (type_oid, left, right, left_next, right_next) in two_of_a_type(),
         descending: bool,
         nulls_first: bool,
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn rows_and_datums_survive((type_oid, left, right, _, _) in two_of_a_type()) {
+    fn rows_and_datums_round_trip((type_oid, left, right, _, _) in two_of_a_type()) {
         let types = [type_oid, oid::INT4, type_oid];
         let values = [left.clone(), Datum::Int4(7), right.clone()];
         let mut row = Vec::new();
@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_are_errors(
+    fn decoders_never_panic_on_random_bytes(
         type_oid in prop::sample::select(TYPES.as_slice()),
         descending: bool,
         start in prop::sample::select(vec![vec![], vec![1u8], vec![1, 1], vec![1, 1, 1, 0]]),

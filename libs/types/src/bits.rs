@@ -9,7 +9,8 @@ use crate::sqlstate;
 /// Longest bit string, in bits.
 const MAX_BITS: usize = i32::MAX as usize - 7;
 
-/// A string of bits, the first in the highest bit of the first byte. Bits behind the end are zero.
+/// A bit string. The first bit is the highest bit of the first byte, and unused bits of the last
+/// byte are zero.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct BitString {
     length: usize,
@@ -40,14 +41,14 @@ impl BitString {
         Ok(BitString { length, bytes: vec![0; length.div_ceil(8)] })
     }
 
-    /// From bytes of which the first `length` bits count; `None` if there are too few or too many.
+    /// Takes the first `length` bits of `bytes`; `None` if the number of bytes does not match.
     pub fn from_bytes(length: usize, bytes: &[u8]) -> Option<BitString> {
         if length > MAX_BITS || bytes.len() != length.div_ceil(8) {
             return None;
         }
-        let mut made = BitString { length, bytes: bytes.to_vec() };
-        made.clear_tail();
-        Some(made)
+        let mut result = BitString { length, bytes: bytes.to_vec() };
+        result.clear_tail();
+        Some(result)
     }
 
     fn clear_tail(&mut self) {
@@ -84,7 +85,7 @@ impl BitString {
             Some(b'x' | b'X') => (&text[1..], 4),
             _ => (text, 1),
         };
-        let mut made = BitString::zeros(body.len().saturating_mul(width))?;
+        let mut result = BitString::zeros(body.len().saturating_mul(width))?;
         let mut position = 0;
         for character in body.chars() {
             limits::check();
@@ -93,25 +94,25 @@ impl BitString {
                 _ => character.to_digit(16).ok_or_else(|| wrong(character, "hexadecimal"))?,
             };
             for bit in (0..width).rev() {
-                made.set(position, value >> bit & 1 == 1);
+                result.set(position, value >> bit & 1 == 1);
                 position += 1;
             }
         }
-        Ok(made)
+        Ok(result)
     }
 
-    /// The lowest `length` bits of a number, its sign repeated to the left.
+    /// The lowest `length` bits of an integer, sign-extended.
     pub fn from_integer(value: i64, length: usize) -> SqlResult<BitString> {
-        let mut made = BitString::zeros(length)?;
+        let mut result = BitString::zeros(length)?;
         for position in 0..length {
             limits::check();
             let shift = (length - 1 - position).min(63);
-            made.set(position, value >> shift & 1 == 1);
+            result.set(position, value >> shift & 1 == 1);
         }
-        Ok(made)
+        Ok(result)
     }
 
-    /// The number whose lowest bits these are; `None` if there are more than `width`.
+    /// The bits as the low bits of an integer; `None` if there are more than `width`.
     pub fn to_integer(&self, width: usize) -> Option<i64> {
         if self.length > width {
             return None;
@@ -125,7 +126,7 @@ impl BitString {
         self.bytes.get(position / 8).is_some_and(|byte| byte >> (7 - position % 8) & 1 == 1)
     }
 
-    /// Sets a bit inside the string.
+    /// Sets one bit. A position past the end is ignored.
     pub fn set(&mut self, position: usize, value: bool) {
         let mask = 0x80 >> (position % 8);
         if position < self.length
@@ -139,22 +140,22 @@ impl BitString {
         self.bytes.iter().map(|byte| i64::from(byte.count_ones())).sum()
     }
 
-    /// Bits from `start` (0 is the first), as many as there are.
+    /// Up to `length` bits from the 0-based position `start`.
     pub fn slice(&self, start: usize, length: usize) -> BitString {
         let start = start.min(self.length);
         let length = length.min(self.length - start);
         if start.is_multiple_of(8) {
             let bytes = self.bytes[start / 8..start / 8 + length.div_ceil(8)].to_vec();
-            let mut made = BitString { length, bytes };
-            made.clear_tail();
-            return made;
+            let mut result = BitString { length, bytes };
+            result.clear_tail();
+            return result;
         }
-        let mut made = BitString { length, bytes: vec![0; length.div_ceil(8)] };
+        let mut result = BitString { length, bytes: vec![0; length.div_ceil(8)] };
         for position in 0..length {
             limits::check();
-            made.set(position, self.get(start + position));
+            result.set(position, self.get(start + position));
         }
-        made
+        result
     }
 
     /// SQL's `substring`: positions from 1, a negative length is an error.
@@ -188,12 +189,12 @@ impl BitString {
             return Ok(BitString { length, bytes });
         }
         bytes.resize(length.div_ceil(8), 0);
-        let mut made = BitString { length, bytes };
+        let mut result = BitString { length, bytes };
         for position in 0..other.length {
             limits::check();
-            made.set(self.length + position, other.get(position));
+            result.set(self.length + position, other.get(position));
         }
-        Ok(made)
+        Ok(result)
     }
 
     /// `overlay(self placing other from start for length)`.
@@ -212,7 +213,7 @@ impl BitString {
         head.concat(other)?.concat(&tail)
     }
 
-    /// Where `needle` is, from 1; 0 if nowhere.
+    /// The 1-based position of `needle`; 0 if it does not occur.
     pub fn position(&self, needle: &BitString) -> usize {
         if needle.length == 0 {
             return usize::from(self.length > 0);
@@ -225,7 +226,7 @@ impl BitString {
             .map_or(0, |start| start + 1)
     }
 
-    /// Bit by bit, of strings as long as each other.
+    /// Applies a bitwise operator to two strings of equal length.
     pub fn combine(
         &self,
         other: &BitString,
@@ -241,32 +242,33 @@ impl BitString {
 
     pub fn complement(&self) -> BitString {
         let bytes = self.bytes.iter().map(|byte| !byte).collect();
-        let mut made = BitString { length: self.length, bytes };
-        made.clear_tail();
-        made
+        let mut result = BitString { length: self.length, bytes };
+        result.clear_tail();
+        result
     }
 
-    /// To the left by `count`, to the right if negative; the length stays, zeros come in.
+    /// Shifts left by `count`, or right if it is negative. The length is unchanged, and vacated
+    /// bits are zero.
     pub fn shift_left(&self, count: i64) -> BitString {
-        let mut made = BitString { length: self.length, bytes: vec![0; self.bytes.len()] };
+        let mut result = BitString { length: self.length, bytes: vec![0; self.bytes.len()] };
         for position in 0..self.length {
             limits::check();
             let from = (position as i64).saturating_add(count);
             if (0..self.length as i64).contains(&from) {
-                made.set(position, self.get(from as usize));
+                result.set(position, self.get(from as usize));
             }
         }
-        made
+        result
     }
 
-    /// Cut or filled with zeros at the right.
+    /// Truncates, or pads with zeros on the right.
     pub fn resized(&self, length: usize) -> SqlResult<BitString> {
         if length <= self.length {
             return Ok(self.slice(0, length));
         }
-        let mut made = BitString::zeros(length)?;
-        made.bytes[..self.bytes.len()].copy_from_slice(&self.bytes);
-        Ok(made)
+        let mut result = BitString::zeros(length)?;
+        result.bytes[..self.bytes.len()].copy_from_slice(&self.bytes);
+        Ok(result)
     }
 }
 
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_numbers_are_read_and_written() {
+    fn bit_strings_convert_from_text_and_integers() {
         assert_eq!(bits("x1F").to_string(), "00011111");
         assert_eq!(bits("101").to_string(), "101");
         assert_eq!(BitString::from_integer(-3, 4).expect("short").to_string(), "1101");
@@ -312,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_and_shifts_are_as_in_postgres() {
+    fn bit_string_operators_match_postgresql() {
         let long = bits("1100110011");
         assert_eq!(long.substring(2, Some(4)).expect("fits").to_string(), "1001");
         assert_eq!(long.substring(-2, Some(5)).expect("fits").to_string(), "11");

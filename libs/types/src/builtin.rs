@@ -1,4 +1,4 @@
-//! The built-in types: PostgreSQL's `pg_type` as a table, and the names SQL has for them.
+//! The built-in types: their `pg_type` rows and their SQL names.
 
 mod table;
 
@@ -7,12 +7,12 @@ use crate::numeric::precision_and_scale;
 use crate::oid::{self, Oid};
 pub use table::TYPE_INFO;
 
-/// One built-in type, with the columns of `pg_type` that mean something here.
+/// One built-in type, with the `pg_type` columns that Quorate uses.
 #[derive(Clone, Copy, Debug)]
 pub struct TypeInfo {
     pub oid: Oid,
     pub name: &'static str,
-    /// 0 if there is no array of it.
+    /// The array type over this type; 0 if there is none.
     pub array: Oid,
     /// The element of an array; 0 otherwise.
     pub element: Oid,
@@ -29,7 +29,7 @@ pub struct TypeInfo {
     pub typtype: char,
 }
 
-/// SQL's spellings of types whose `pg_type` name is another.
+/// SQL spellings that differ from the type's name in `pg_type`.
 const SQL_NAMES: &[(&str, Oid)] = &[
     ("boolean", oid::BOOL),
     ("smallint", oid::INT2),
@@ -97,14 +97,15 @@ pub fn array_of(element: Oid) -> Option<Oid> {
     type_info(element).map(|info| info.array).filter(|&array| array != 0)
 }
 
-/// The element type of a true built-in array type.
+/// The element type of a built-in array type. Types such as `oidvector` and `name` have a `typelem`
+/// but are not arrays.
 pub fn element_of(array: Oid) -> Option<Oid> {
     let info = type_info(array)?;
     let element = info.element;
     (element != 0 && type_info(element).is_some_and(|info| info.array == array)).then_some(element)
 }
 
-/// `pg_range`: a range type, the type of its values, its multirange type.
+/// The rows of `pg_range`: range type, subtype and multirange type.
 pub const RANGES: [(Oid, Oid, Oid); 6] = [
     (oid::INT4RANGE, oid::INT4, oid::INT4MULTIRANGE),
     (oid::NUMRANGE, oid::NUMERIC, oid::NUMMULTIRANGE),
@@ -114,12 +115,12 @@ pub const RANGES: [(Oid, Oid, Oid); 6] = [
     (oid::INT8RANGE, oid::INT8, oid::INT8MULTIRANGE),
 ];
 
-/// The type of the values of a range type.
+/// The subtype of a built-in range type.
 pub fn range_of(range: Oid) -> Option<Oid> {
     RANGES.iter().find(|row| row.0 == range).map(|row| row.1)
 }
 
-/// The type of the values of a multirange type.
+/// The subtype of a built-in multirange type.
 pub fn multirange_of(multirange: Oid) -> Option<Oid> {
     RANGES.iter().find(|row| row.2 == multirange).map(|row| row.1)
 }
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_arrays_point_back() {
+    fn type_table_is_sorted_and_links_arrays_to_elements() {
         assert!(TYPE_INFO.windows(2).all(|pair| pair[0].oid < pair[1].oid));
         for info in TYPE_INFO {
             if let Some(array) = type_info(info.array) {
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_as_format_type_prints() {
+    fn type_names_match_postgresql_format_type() {
         for (type_oid, modifier, expected) in [
             (oid::INT4, -1, "integer"),
             (oid::INT4_ARRAY, -1, "integer[]"),

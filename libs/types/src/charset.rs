@@ -72,7 +72,7 @@ static CHARSETS: [(&str, &str, u8, Codec); COUNT] = [
     ("SHIFT_JIS_2004", "", 2, Unsupported),
 ];
 
-/// One of PostgreSQL's encodings. In all of them, bytes below 0x30 stand only for ASCII characters.
+/// One of PostgreSQL's encodings. In all of them, a byte below 0x30 is always an ASCII character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Charset(u8);
 
@@ -236,7 +236,8 @@ impl Charset {
             }
             MultiByte(encoding) => {
                 let (encoded, _, is_missing) = encoding.encode(text);
-                // GBK and UHC stand in for the EUC encodings that they extend.
+                // EUC_CN and EUC_KR use the codecs of their supersets GBK and UHC, whose extra
+                // characters must be rejected.
                 let is_extension = matches!(self.name(), "EUC_CN" | "EUC_KR")
                     && encoded.iter().any(|byte| *byte < 0xA1);
                 // The yen sign must not become a backslash, which is an escape in COPY and in arrays.

@@ -1,4 +1,5 @@
-//! `citext`: text that keeps its letters and compares without regard to their case, as the extension of that name has it.
+//! `citext`: text that preserves case but compares case-insensitively, as in PostgreSQL's
+//! extension.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -7,7 +8,7 @@ fn folded(value: &str) -> impl Iterator<Item = char> {
     limits::Checked::checked(value.chars()).flat_map(char::to_lowercase)
 }
 
-/// What is compared in place of the value. Letter by letter, so that it is one with [`compare`].
+/// The lower-case comparison key. It is folded per character, so that it agrees with [`compare`].
 pub fn fold(value: &str) -> String {
     folded(value).collect()
 }
@@ -25,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn case_is_ignored_and_the_order_is_that_of_folded_bytes() {
+    fn citext_orders_by_case_folded_bytes() {
         for (left, right, expected) in [
             ("abc", "ABC", Ordering::Equal),
             ("É", "é", Ordering::Equal),

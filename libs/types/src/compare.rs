@@ -7,9 +7,9 @@ use crate::datetime::interval_span;
 use crate::range::Range;
 use crate::{Array, Datum, Oid, oid};
 
-/// Compares two values of one type (integers of any width compare with each other). Null is equal to null and after
-/// everything; callers that need NULLS FIRST look at nulls themselves. Values of different kinds have an arbitrary but
-/// total order.
+/// Compares two values of one type; integers of different widths also compare. NULL equals NULL and
+/// sorts last, so callers that need NULLS FIRST must handle nulls themselves. Values of different
+/// kinds have an arbitrary but total order.
 pub fn compare(left: &Datum, right: &Datum) -> Ordering {
     limits::check();
     match (left, right) {
@@ -167,7 +167,7 @@ pub fn compare_bpchar(left: &str, right: &str) -> Ordering {
     left.trim_end_matches(' ').as_bytes().cmp(right.trim_end_matches(' ').as_bytes())
 }
 
-/// NaN equals itself and is after everything; both zeros are equal.
+/// NaN equals itself and sorts last. Both zeros are equal.
 pub fn compare_float8(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
@@ -226,14 +226,14 @@ pub fn hash<H: Hasher>(datum: &Datum, state: &mut H) {
             multirange.ranges.iter().for_each(|range| hash_range(range, state));
         }
         Datum::Citext(value) => crate::citext::hash(value, state),
-        // Both zeros are equal.
+        // Adding 0.0 turns −0 into 0, so that both zeros hash alike.
         Datum::Vector(values) => {
             values.iter().for_each(|value| (value + 0.0).to_bits().hash(state))
         }
     }
 }
 
-/// A member may be a `char(n)`, so trailing spaces are left out.
+/// An array element or record field may be a `char(n)`, so trailing spaces are not hashed.
 fn hash_member<H: Hasher>(member: &Datum, state: &mut H) {
     match member {
         Datum::Text(text) => hash_bytes(text.trim_end_matches(' ').as_bytes(), state),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_equal_hash_alike() {
+    fn equal_values_have_equal_hashes() {
         for (left, right) in [
             (Datum::Int2(5), Datum::Int8(5)),
             (Datum::Float8(0.0), Datum::Float8(-0.0)),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_that_of_the_operator_classes() {
+    fn compare_matches_btree_operator_classes() {
         let array = |elements: Vec<Datum>| {
             Datum::Array(Arc::new(Array::from_elements(oid::INT4, elements)))
         };

@@ -1,8 +1,8 @@
 //! Dates, times, timestamps and intervals.
 //!
-//! Values are the numbers PostgreSQL stores: days and microseconds since 2000-01-01. The calendar is the Gregorian one
-//! extended into the past; year 0 is 1 BC. The first and the last number of a type are its infinities. Rules of time zones
-//! come from the bundled IANA database.
+//! Values are stored as in PostgreSQL: days or microseconds since 2000-01-01. The calendar is the
+//! proleptic Gregorian one, in which year 0 is 1 BC. The minimum and maximum integer stand for the
+//! infinities. Time zone rules come from the bundled IANA database.
 
 mod abbreviations;
 mod arithmetic;

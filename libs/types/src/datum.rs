@@ -9,9 +9,9 @@ use crate::oid::Oid;
 /// One row of values.
 pub type Row = Vec<Datum>;
 
-/// A value of any SQL type; 24 bytes, cheap to clone. Which SQL type it has is said by the expression that computed it:
-/// `text`, `varchar`, `bpchar`, `name`, `json`, `xml` and `unknown` all are [`Datum::Text`], `oid` and the
-/// `reg*` types all are [`Datum::Oid`].
+/// A value of any SQL type. It takes 24 bytes and is cheap to clone. The SQL type comes from the
+/// expression that computed the value: `text`, `varchar`, `bpchar`, `name`, `json`, `xml` and
+/// `unknown` are all [`Datum::Text`], and `oid` and the `reg*` types are all [`Datum::Oid`].
 #[derive(Clone, Debug, Default)]
 pub enum Datum {
     #[default]
@@ -41,7 +41,7 @@ pub enum Datum {
     /// Microseconds since 2000-01-01 00:00 UTC; infinities as above.
     TimestampTz(i64),
     Interval(Arc<Interval>),
-    /// `json` keeps its text: it is [`Datum::Text`]. This is `jsonb`.
+    /// `jsonb`. The type `json` keeps its input text and is [`Datum::Text`].
     Jsonb(Arc<crate::json::Json>),
     Array(Arc<Array>),
     /// A composite value, with the type of each field.
@@ -58,16 +58,16 @@ pub enum Datum {
     Inet(Arc<crate::network::Inet>),
     Range(Arc<crate::range::Range>),
     Multirange(Arc<crate::range::Multirange>),
-    /// `vector` of pgvector: finite numbers, at least one.
+    /// pgvector's `vector`: at least one number, all finite.
     Vector(Arc<[f32]>),
-    /// `citext`: equal to whatever differs in the case of letters only.
+    /// `citext`: text that compares case-insensitively.
     Citext(Arc<str>),
     /// Labels joined by dots. Not [`Datum::Text`], because it orders label by label.
     Ltree(Arc<str>),
     Hstore(Arc<crate::hstore::Hstore>),
 }
 
-/// `interval`: months, days and microseconds are kept apart, as PostgreSQL does.
+/// `interval`: separate months, days and microseconds, as in PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Interval {
     pub months: i32,
@@ -75,7 +75,7 @@ pub struct Interval {
     pub microseconds: i64,
 }
 
-/// An array of any number of dimensions; no dimensions is the empty array.
+/// An array of any number of dimensions. The empty array has none.
 #[derive(Clone, Debug)]
 pub struct Array {
     pub element: Oid,

@@ -1,4 +1,4 @@
-//! What a statement fails with: PostgreSQL's error fields.
+//! SQL errors and notices, with PostgreSQL's error fields.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -10,7 +10,7 @@ use crate::sqlstate;
 
 pub type SqlResult<T> = Result<T, SqlError>;
 
-/// How loud a message is.
+/// The severity field of an error or notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Severity {
     #[default]
@@ -39,7 +39,7 @@ impl Severity {
     }
 }
 
-/// All that a client may be told about an error. Small to move: one pointer.
+/// An error or notice for the client. The fields are boxed, so the type is one pointer wide.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SqlError(Box<ErrorFields>);
 
@@ -65,7 +65,7 @@ pub struct ErrorFields {
 }
 
 impl SqlError {
-    /// Cold, so that what leads to an error stands apart from what runs each time.
+    /// Marked cold, so that the compiler moves error paths out of hot code.
     #[cold]
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> SqlError {
         SqlError(Box::new(ErrorFields {
@@ -114,7 +114,7 @@ impl SqlError {
         self
     }
 
-    /// Points at a byte of the statement unless the error already points somewhere.
+    /// Sets the byte offset in the statement, unless the error already has one.
     pub fn at(mut self, location: u32) -> SqlError {
         self.0.location.get_or_insert(location);
         self

@@ -77,7 +77,8 @@ pub struct Formats {
     pub date_order: DateOrder,
     pub interval_format: IntervalFormat,
     pub bytea_format: ByteaFormat,
-    /// 1 and above is the shortest exact form; 0 and below PostgreSQL's old rounding.
+    /// From 1 up, floats print in the shortest exact form. From 0 down, they are rounded as before
+    /// PostgreSQL 12.
     pub extra_float_digits: i32,
     /// The zone as named by `TimeZone`: an IANA name or a POSIX form.
     pub time_zone: String,

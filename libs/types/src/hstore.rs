@@ -17,7 +17,7 @@ fn compare_keys(left: &str, right: &str) -> Ordering {
     (left.len(), left).cmp(&(right.len(), right))
 }
 
-/// Of equal keys, the first one stays.
+/// If a key occurs more than once, its first pair is kept.
 impl FromIterator<Pair> for Hstore {
     fn from_iter<I: IntoIterator<Item = Pair>>(pairs: I) -> Hstore {
         let mut pairs: Vec<Pair> = pairs.into_iter().checked().collect();

@@ -1,7 +1,8 @@
 //! Text and binary forms of every type.
 //!
-//! [`input`] and [`output`] are the text forms, [`receive`] and [`send`] the binary ones; each is one `match` over the type
-//! whose arms live in the modules below. Messages and SQLSTATEs are PostgreSQL's, because drivers look at them.
+//! [`input`] and [`output`] handle the text forms, [`receive`] and [`send`] the binary ones. Each
+//! is one `match` over the type. Messages and SQLSTATEs are PostgreSQL's, because drivers depend on
+//! them.
 
 mod array;
 mod binary;
@@ -27,7 +28,7 @@ use crate::formats::Formats;
 use crate::oid::Oid;
 use crate::sqlstate;
 
-/// What reading a value depends on besides its text.
+/// The session state that an input function depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct InputContext<'a> {
     pub formats: &'a Formats,
@@ -50,7 +51,7 @@ pub(crate) fn out_of_range(type_name: &str, text: &str) -> SqlError {
     )
 }
 
-/// A type whose values cannot be read or written here.
+/// The error for a type that has no input or receive function.
 fn unsupported(type_oid: Oid, verb: &str) -> SqlError {
     SqlError::new(
         sqlstate::FEATURE_NOT_SUPPORTED,

@@ -16,7 +16,8 @@ pub use write::write_string;
 use crate::error::SqlResult;
 use crate::numeric::Numeric;
 
-/// How deeply a document that functions build may nest. Only [`MAX_DEPTH`] levels can be parsed or stored.
+/// The maximum nesting depth of a document built by functions. Only [`MAX_DEPTH`] levels can be
+/// parsed or stored.
 pub const MAX_BUILT_DEPTH: usize = 5_000;
 
 /// A `jsonb` value. Objects are sorted by key length, then key bytes, without duplicates: build them with
@@ -43,9 +44,9 @@ impl Json {
         parse::parse(text)
     }
 
-    /// Sorts the pairs; of equal keys the last wins.
+    /// Builds an object from unsorted pairs. If a key repeats, its last value is kept.
     pub fn object(mut pairs: Vec<(String, Json)>) -> Json {
-        // The sort is stable: of equal keys the last written comes last.
+        // The sort is stable, so repeated keys stay in input order.
         pairs.sort_by(|(left, _), (right, _)| compare_keys(left, right));
         let mut kept: Vec<(String, Json)> = Vec::with_capacity(pairs.len());
         for pair in pairs {
@@ -86,7 +87,7 @@ impl Json {
     /// `@>`.
     pub fn contains(&self, other: &Json) -> bool {
         match (self, other) {
-            // An array may contain a primitive value, at the top only.
+            // Only a top-level array can contain a bare scalar.
             (
                 Json::Array(elements),
                 Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_),
@@ -121,7 +122,7 @@ impl Json {
         }
     }
 
-    /// `->>`: strings unquoted, JSON null none.
+    /// The result of `->>`: a string without its quotes, and `None` for JSON null.
     pub fn to_text(&self) -> Option<String> {
         match self {
             Json::Null => None,

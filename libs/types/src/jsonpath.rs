@@ -1,7 +1,8 @@
 //! `jsonpath`: the tree, its parser and its canonical text.
 //!
-//! A datum of type `jsonpath` is [`crate::Datum::Text`] in canonical form, as PostgreSQL prints it; whoever evaluates it
-//! parses it again and may keep the tree. Evaluation is not here: it needs regular expressions and a session.
+//! A `jsonpath` datum is [`crate::Datum::Text`] in PostgreSQL's canonical form. The evaluator
+//! parses it again and may cache the tree. The evaluator is in another crate, because it needs
+//! regular expressions and a session.
 
 mod lexer;
 mod parse;
@@ -15,12 +16,12 @@ use crate::numeric::Numeric;
 /// A whole path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath {
-    /// Structural errors are forgiven, and arrays are unwrapped and made as needed.
+    /// Lax mode: structural errors are suppressed, and arrays are wrapped and unwrapped as needed.
     pub lax: bool,
     pub root: Node,
 }
 
-/// What a path is made of: an expression or a predicate.
+/// An expression or a predicate.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node {
     Null,
@@ -34,7 +35,7 @@ pub enum Node {
     Current,
     /// `last`
     Last,
-    /// A start and what is applied to it, one after the other.
+    /// A primary expression followed by accessors.
     Path(Box<Node>, Vec<Accessor>),
     Arithmetic(Arithmetic, Box<Node>, Box<Node>),
     Plus(Box<Node>),
@@ -154,14 +155,14 @@ impl Comparison {
 }
 
 impl JsonPath {
-    /// 42601 with PostgreSQL's messages, 22P02 for the empty text.
+    /// Fails with 42601 and PostgreSQL's messages, or with 22P02 for empty input.
     pub fn parse(text: &str) -> SqlResult<JsonPath> {
         parse::parse(text)
     }
 }
 
 impl Node {
-    /// Whether this is true, false or unknown, not an item.
+    /// Whether the node evaluates to true, false or unknown rather than to JSON items.
     pub fn is_predicate(&self) -> bool {
         matches!(
             self,

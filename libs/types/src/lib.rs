@@ -1,8 +1,8 @@
 //! SQL values and types as PostgreSQL defines them.
 //!
-//! [`Datum`] is a value, [`SqlType`] the type an expression has before it is computed, [`SqlError`] what a statement
-//! fails with. The modules below hold one type's arithmetic, text and binary form each. This crate knows nothing of
-//! tables, plans or sessions.
+//! [`Datum`] is a value, [`SqlType`] the static type of an expression, and [`SqlError`] the error
+//! of a statement. Each type's module holds its arithmetic and its text and binary forms. This
+//! crate does not depend on tables, plans or sessions.
 
 pub mod bits;
 pub mod builtin;

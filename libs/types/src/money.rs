@@ -19,7 +19,7 @@ fn too_large(text: &str) -> SqlError {
     )
 }
 
-/// Reads `$1,234.567` (rounded to cents), `-1`, `(12)` and their mixtures.
+/// Parses forms such as `$1,234.567` (rounded to cents), `-1` and `(12)`, and combinations of them.
 pub fn parse_money(text: &str) -> SqlResult<i64> {
     let mut rest = text.trim_start();
     let mut negative = false;
@@ -45,7 +45,7 @@ pub fn parse_money(text: &str) -> SqlResult<i64> {
             .ok_or_else(|| too_large(text))
     };
     let mut used = 0;
-    // Kept negative, because there is one more negative number than positive ones.
+    // The value is accumulated as a negative number, so that `i64::MIN` does not overflow.
     for (at, character) in rest.char_indices() {
         used = at;
         match character {
@@ -54,7 +54,7 @@ pub fn parse_money(text: &str) -> SqlResult<i64> {
                 decimals = decimals.map(|count| count + 1);
             }
             '0'..='9' => {
-                // The third decimal rounds; later ones do not count.
+                // The third decimal digit determines the rounding, and later digits are ignored.
                 if character >= '5' {
                     value = value.checked_sub(1).ok_or_else(|| too_large(text))?;
                 }
@@ -135,7 +135,7 @@ const SMALL: [&str; 28] = [
     "ninety",
 ];
 
-/// A number below 1,000 in words, as `cash_words` says it.
+/// A number below 1,000 in English words, for `cash_words`.
 fn small_words(value: u64) -> String {
     let word = |index: u64| SMALL[index as usize];
     let below = |value: u64| match value {
@@ -146,9 +146,6 @@ fn small_words(value: u64) -> String {
     match (value / 100, value % 100) {
         (0, rest) => below(rest),
         (hundreds, 0) => format!("{} hundred", word(hundreds)),
-        (hundreds, rest) if value % 100 < 10 || rest <= 20 || rest % 10 == 0 => {
-            format!("{} hundred {}", word(hundreds), below(rest))
-        }
         (hundreds, rest) => format!("{} hundred {}", word(hundreds), below(rest)),
     }
 }
@@ -192,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_read_and_written() {
+    fn money_parses_and_formats_amounts() {
         for (text, cents, shown) in [
             ("1", 100, "$1.00"),
             ("$1,234.567", 123_457, "$1,234.57"),

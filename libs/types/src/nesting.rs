@@ -1,4 +1,5 @@
-//! Bounds on how deeply values nest. A loop can wrap a value once per iteration, and dropping it recurses.
+//! Limits on the nesting depth of values. A loop can wrap a value once per iteration, and dropping
+//! a value is recursive, so unlimited nesting would overflow the stack.
 
 use std::sync::Arc;
 
@@ -75,7 +76,8 @@ impl Json {
     }
 }
 
-/// Every function that wraps a document copies it first, so this bounds the depth of all documents.
+/// Every function that wraps a document clones it first, so the depth check here bounds all
+/// documents.
 impl Clone for Json {
     fn clone(&self) -> Json {
         self.clone_at(0)

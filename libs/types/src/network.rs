@@ -7,7 +7,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// A network address with the length of its network's prefix. Whether it is an `inet` or a `cidr` its type says.
+/// A network address with its prefix length. The SQL type determines whether it is an `inet` or a
+/// `cidr`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Inet {
     /// The address in the first 4 or all 16 bytes; the others are zero.
@@ -28,7 +29,7 @@ impl Inet {
         if self.is_v6 { 128 } else { 32 }
     }
 
-    /// The bytes that the family has.
+    /// The address: 4 bytes for IPv4, 16 for IPv6.
     pub fn bytes(&self) -> &[u8] {
         if self.is_v6 { &self.address } else { &self.address[..4] }
     }
@@ -49,21 +50,21 @@ impl Inet {
     /// The address with bits outside of the prefix set to zero.
     pub fn network(&self) -> Inet {
         let mask = self.mask(self.bits);
-        let mut made = *self;
-        made.address.iter_mut().zip(mask).for_each(|(byte, mask)| *byte &= mask);
-        made
+        let mut result = *self;
+        result.address.iter_mut().zip(mask).for_each(|(byte, mask)| *byte &= mask);
+        result
     }
 
     /// The address with bits outside of the prefix set to one.
     pub fn broadcast(&self) -> Inet {
         let mask = self.mask(self.bits);
         let count = self.bytes().len();
-        let mut made = *self;
-        made.address[..count].iter_mut().zip(mask).for_each(|(byte, mask)| *byte |= !mask);
-        made
+        let mut result = *self;
+        result.address[..count].iter_mut().zip(mask).for_each(|(byte, mask)| *byte |= !mask);
+        result
     }
 
-    /// Whether nothing is set right of the prefix, as `cidr` demands.
+    /// Whether all host bits are zero, as `cidr` requires.
     pub fn is_network(&self) -> bool {
         self.network() == *self
     }
@@ -75,7 +76,7 @@ impl Inet {
             && (0..16).all(|at| (self.address[at] ^ other.address[at]) & mask[at] == 0)
     }
 
-    /// `>>=`: the other is this network or inside of it.
+    /// `>>=`: whether this network contains or equals `other`.
     pub fn contains_or_equals(&self, other: &Inet) -> bool {
         self.is_v6 == other.is_v6 && self.bits <= other.bits && self.shares_prefix(other, self.bits)
     }
@@ -86,20 +87,20 @@ impl Inet {
         if self.is_v6 { number } else { number >> 96 }
     }
 
-    /// The address plus a number; `None` if it leaves the family.
+    /// The address plus an offset; `None` if the result is outside the address family's range.
     pub fn plus(&self, offset: i64) -> Option<Inet> {
         let number = self.number().checked_add_signed(offset.into())?;
-        let mut made = *self;
+        let mut result = *self;
         if self.is_v6 {
-            made.address = number.to_be_bytes();
+            result.address = number.to_be_bytes();
         } else {
             let octets = u32::try_from(number).ok()?.to_be_bytes();
-            made.address[..4].copy_from_slice(&octets);
+            result.address[..4].copy_from_slice(&octets);
         }
-        Some(made)
+        Some(result)
     }
 
-    /// `192.168.1.5/24`; without the prefix if it is the whole address and not demanded.
+    /// Writes `192.168.1.5/24`. A full-length prefix is omitted unless `always_bits` is set.
     pub fn write(&self, always_bits: bool, out: &mut String) {
         self.write_address(out);
         if always_bits || self.bits != self.max_bits() {
@@ -140,7 +141,7 @@ impl Inet {
             Some(bits) => parse_bits(bits, 32)?,
             None if count == 4 => 32,
             None if !is_cidr => return None,
-            // The old classes, widened to what is written.
+            // Without a prefix length, use the address class, widened to cover all written octets.
             None => {
                 let class = match octets[0] {
                     240.. => 32,
@@ -245,7 +246,7 @@ pub fn parse_macaddr(text: &str, is_long: bool) -> SqlResult<u64> {
     let digits: String = parts.concat();
     let regular = match parts.len() {
         1 => true,
-        // Bytes one by one; `macaddr` takes single digits.
+        // One byte per group. Only `macaddr` accepts a group of one digit.
         6 | 8 if parts.iter().all(|part| part.len() <= 2) => {
             let mut value: u64 = 0;
             for part in &parts {
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_and_written() {
+    fn inet_and_cidr_parse_and_format() {
         for (text, expected) in [
             ("192.168.1.5", "192.168.1.5"),
             ("192.168.1.5/24", "192.168.1.5/24"),
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_by_network_first() {
+    fn inet_orders_by_network_first() {
         let inet = |text: &str| Inet::parse(text, false).expect("valid");
         let sorted = ["10.0.0.0/8", "10.0.0.1/8", "10.0.0.0/16", "10.1.0.0/16", "11.0.0.0", "::1"];
         assert!(sorted.windows(2).all(|pair| inet(pair[0]) < inet(pair[1])));
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn hardware_addresses_have_many_forms() {
+    fn macaddr_accepts_several_notations() {
         for text in ["08:00:2b:01:02:03", "08-00-2b-01-02-03", "08002b:010203", "0800.2b01.0203"] {
             assert_eq!(parse_macaddr(text, false).expect("valid"), 0x0800_2b01_0203, "{text}");
         }

@@ -5,7 +5,8 @@
 //! first and falls back to groups when it does not fit. The form is chosen by size alone, so equal values with equal
 //! scales always have the same form. Result scales follow PostgreSQL's rules exactly: they are visible to users.
 //!
-//! A number takes 16 bytes; one whose mantissa fits into 64 bits, which again are nearly all, has nothing on the heap.
+//! A value takes 16 bytes. It needs no heap allocation if its mantissa fits 64 bits, which is the
+//! usual case.
 
 mod convert;
 mod digits;
@@ -26,30 +27,32 @@ use crate::sqlstate;
 pub use digits::GroupVec;
 use digits::{Digits, GROUP_DIGITS};
 
-/// Most digits after the point that a value can carry.
+/// The maximum number of digits after the decimal point.
 pub const MAX_SCALE: i32 = 16_383;
 /// Highest exponent, in groups of four digits, of the first digit.
 pub(crate) const MAX_WEIGHT: i32 = 32_767;
-/// Significant digits that division and the irrational functions give at least.
+/// The minimum number of significant digits in the result of division, roots, powers and
+/// logarithms.
 pub(crate) const MIN_SIGNIFICANT_DIGITS: i32 = 16;
-/// Most digits after the point that division and the irrational functions give.
+/// The maximum scale of the result of division, roots, powers and logarithms.
 pub(crate) const MAX_DISPLAY_SCALE: i32 = 1_000;
-/// Mantissas from here on are large: three more digits must fit into 128 bits when groups are formed.
+/// Mantissas of this size and above use the large form. The margin leaves room in 128 bits for the
+/// three padding digits that conversion to groups may add.
 const SMALL_LIMIT: i128 = 10_i128.pow(35);
 
 /// An exact number.
 #[derive(Clone, Debug)]
 pub struct Numeric(Stored);
 
-/// How a number lies in memory.
+/// The in-memory representation.
 #[derive(Clone, Debug)]
 enum Stored {
-    /// A small one whose mantissa has 64 bits.
+    /// The small form, with a mantissa that fits 64 bits.
     Short {
         mantissa: i64,
         scale: u16,
     },
-    /// Any other small one.
+    /// The small form, with a longer mantissa.
     Long(Box<(i128, u16)>),
     Large(Box<Digits>),
     NaN,
@@ -57,7 +60,7 @@ enum Stored {
     NegativeInfinity,
 }
 
-/// A number as arithmetic looks at it.
+/// The view that arithmetic matches on, in which `Short` and `Long` are both `Small`.
 #[derive(Clone, Copy, Debug)]
 enum Form<'a> {
     /// `mantissa / 10^scale`, with `|mantissa| < SMALL_LIMIT`.
@@ -84,7 +87,7 @@ fn division_by_zero() -> SqlError {
     SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// The scale limits that apply to every computed scale.
+/// Raises a computed scale to 0 and to each of `at_least`, then caps it at [`MAX_DISPLAY_SCALE`].
 fn clamp_scale(scale: i32, at_least: &[i32]) -> i32 {
     let scale = at_least.iter().fold(scale.max(0), |scale, &other| scale.max(other));
     scale.min(MAX_DISPLAY_SCALE)
@@ -136,7 +139,7 @@ impl Numeric {
         }
     }
 
-    /// A small value if it is one.
+    /// The value in the small form, if it fits.
     fn try_small(mantissa: i128, scale: u32) -> Option<Numeric> {
         (mantissa.unsigned_abs() < SMALL_LIMIT.unsigned_abs() && scale <= MAX_SCALE as u32)
             .then(|| Numeric::small(mantissa, scale as u16))
@@ -172,7 +175,7 @@ impl Numeric {
         Ok(Numeric::from_digits(digits))
     }
 
-    /// The digits of a finite value; none of NaN and the infinities.
+    /// The digits of a finite value; `None` for NaN and the infinities.
     fn digits(&self) -> Option<Digits> {
         match self.form() {
             Form::Small { mantissa, scale } => Some(Digits::from_mantissa(mantissa, scale)),
@@ -188,8 +191,8 @@ impl Numeric {
         Some((digits.negative, digits.weight, digits.groups))
     }
 
-    /// The inverse of [`Numeric::groups`]; the scale is the least that shows the value. `None` if the groups are not
-    /// digits or beyond the limits.
+    /// The inverse of [`Numeric::groups`], with the smallest scale that represents the value
+    /// exactly. `None` if a group is 10,000 or more, or the value is out of range.
     pub fn from_groups(negative: bool, weight: i32, groups: &[u16]) -> Option<Numeric> {
         let in_range = (-(MAX_SCALE + 4) / 4..=MAX_WEIGHT).contains(&weight);
         if groups.iter().any(|&group| group >= digits::GROUP_BASE as u16)
@@ -302,7 +305,7 @@ impl Numeric {
         }
     }
 
-    /// Two short mantissas of one scale.
+    /// Both mantissas and their scale, if both values are `Short` and have the same scale.
     fn short_pair(&self, other: &Numeric) -> Option<(i64, i64, u16)> {
         match (&self.0, &other.0) {
             (
@@ -367,7 +370,7 @@ impl Numeric {
         Numeric::checked(left.mul(&right, scale.min(MAX_SCALE)))
     }
 
-    /// `/`: 22012 by zero.
+    /// `/`. Division by zero fails with 22012.
     #[allow(clippy::should_implement_trait)]
     pub fn div(&self, other: &Numeric) -> SqlResult<Numeric> {
         if !self.is_finite() || !other.is_finite() {
@@ -401,7 +404,7 @@ impl Numeric {
         Numeric::try_small(if away { quotient + step } else { quotient }, scale as u32)
     }
 
-    /// `div(a, b)`: the quotient cut to an integer.
+    /// `div(a, b)`: the quotient truncated to an integer.
     pub fn div_trunc(&self, other: &Numeric) -> SqlResult<Numeric> {
         if !self.is_finite() || !other.is_finite() {
             return div_special(self, other);
@@ -415,7 +418,7 @@ impl Numeric {
             return Ok(value);
         }
         match (self.digits(), other.digits()) {
-            (Some(left), Some(right)) => Numeric::checked(left.div_cut(&right, 0)),
+            (Some(left), Some(right)) => Numeric::checked(left.div_truncated(&right, 0)),
             _ => div_special(self, other),
         }
     }
@@ -482,7 +485,7 @@ impl Numeric {
         }
     }
 
-    /// Exponent of the first group and the group, of a finite value; zero is 0 and 0.
+    /// The weight and value of the first group of a finite value; `(0, 0)` for zero.
     fn leading_group(&self) -> (i32, u128) {
         match self.form() {
             Form::Small { mantissa: 0, .. } => (0, 0),
@@ -610,7 +613,8 @@ impl Eq for Numeric {}
 
 impl Hash for Numeric {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // Equal values of different scales have the same mantissa without trailing zeros, if that is short in any of them.
+        // Equal values must hash alike whatever their scale, so trailing zeros are removed first. A
+        // long mantissa may become short that way.
         let trimmed;
         let short = match &self.0 {
             Stored::Short { mantissa, scale } => Some((*mantissa, *scale)),

@@ -1,4 +1,4 @@
-//! PostgreSQL's object identifiers of types, and the type an expression has.
+//! Type OIDs, and the static type of an expression.
 
 /// PostgreSQL's object identifier.
 pub type Oid = u32;
@@ -8,25 +8,25 @@ pub type Oid = u32;
 pub struct SqlType {
     pub oid: Oid,
     pub modifier: i32,
-    /// How values of a string type are ordered; it is no part of what the type is called.
+    /// The collation of a string type. It is not part of the type's name.
     pub collation: Collation,
 }
 
 /// The collation of an expression, as PostgreSQL derives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Collation {
-    /// None, or the database's own.
+    /// No collation, or the database's default.
     Default,
-    /// That of a column below it: the number of a row of `pg_collation`.
+    /// Derived from an input column. The OID is that of a `pg_collation` row.
     Implicit(Oid),
-    /// Asked for with COLLATE: overrides what is implicit.
+    /// Given with COLLATE, which overrides implicit collations.
     Explicit(Oid),
-    /// Two columns below it have different ones.
+    /// Two inputs have different implicit collations.
     Conflict,
 }
 
 impl Collation {
-    /// The collation that applies, 0 for the database's own; `None` after a conflict.
+    /// The collation's OID, or 0 for the database's default; `None` for a conflict.
     pub const fn applied(self) -> Option<Oid> {
         match self {
             Collation::Default => Some(0),
@@ -35,7 +35,8 @@ impl Collation {
         }
     }
 
-    /// What a column has whose values come from an expression with this collation.
+    /// The collation of a column defined by an expression with this collation: an explicit one
+    /// becomes implicit.
     pub const fn of_column(self) -> Collation {
         match self {
             Collation::Explicit(collation) => Collation::Implicit(collation),
@@ -58,7 +59,7 @@ impl SqlType {
         SqlType { collation, ..self }
     }
 
-    /// The same type and modifier, whatever the collations.
+    /// Whether the type and modifier are equal, ignoring collation.
     pub fn is_like(self, other: SqlType) -> bool {
         self.oid == other.oid && self.modifier == other.modifier
     }
@@ -95,20 +96,22 @@ oids! {
     INT4MULTIRANGE = 4451, NUMMULTIRANGE = 4532, TSMULTIRANGE = 4533, TSTZMULTIRANGE = 4534,
     DATEMULTIRANGE = 4535, INT8MULTIRANGE = 4536, ANYMULTIRANGE = 4537, ANYCOMPATIBLEMULTIRANGE = 4538,
     PG_SNAPSHOT = 5038, REGDICTIONARY_ARRAY = 3770,
-    // Drivers take OIDs below 10,000 for core types, so types of extensions lie above.
+    // Drivers treat OIDs below 10,000 as core types, so extension types get higher ones.
     VECTOR = 15_000, VECTOR_ARRAY = 15_001, CITEXT = 15_002, CITEXT_ARRAY = 15_003,
     HSTORE = 15_004, HSTORE_ARRAY = 15_005, LTREE = 15_006, LTREE_ARRAY = 15_007,
     LQUERY = 15_008, LQUERY_ARRAY = 15_009, LTXTQUERY = 15_010, LTXTQUERY_ARRAY = 15_011,
     REGPROCEDURE_ARRAY = 2207, REGOPER_ARRAY = 2208, REGOPERATOR_ARRAY = 2209,
 }
 
-/// From here on identifiers stand for `record` with names of its fields, inside of one process only.
+/// OIDs from here on identify `record` types with known field names. They are valid only within one
+/// process.
 pub const FIRST_RECORD_SHAPE: Oid = 0xE000_0000;
 
-/// The first identifier given to an object that a user made.
+/// The first OID assigned to a user-defined object.
 pub const FIRST_USER_OID: Oid = 16_384;
 
-/// Types that rows, keys and descriptors identify by another number than clients see: (OID, stored number).
+/// Types whose number in rows, keys and descriptors differs from the OID that clients see: (OID,
+/// stored number).
 pub const STORED_AS: [(Oid, Oid); 4] =
     [(VECTOR, 9800), (VECTOR_ARRAY, 9801), (CITEXT, 9870), (CITEXT_ARRAY, 9871)];
 

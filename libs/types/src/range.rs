@@ -1,7 +1,7 @@
 //! Ranges and multiranges.
 //!
-//! A range over whole numbers or days is always kept as `[lower, upper)`, so that equal ranges look alike. A multirange
-//! is a sorted list of ranges with a gap between any two of them.
+//! A range of integers or dates is always canonicalized to `[lower, upper)`, so equal ranges have
+//! equal bounds. A multirange is a sorted list of ranges that neither overlap nor touch.
 
 mod text;
 
@@ -15,17 +15,17 @@ use crate::error::{SqlError, SqlResult};
 use crate::oid::{self, Oid};
 use crate::{Datum, sqlstate};
 
-/// One end of a range; no value is infinity.
+/// One end of a range. A bound without a value is infinite.
 #[derive(Clone, Debug, Default)]
 pub struct Bound {
     pub value: Option<Datum>,
     pub inclusive: bool,
 }
 
-/// Values of one type between two ends.
+/// A range of values between two bounds.
 #[derive(Clone, Debug)]
 pub struct Range {
-    /// The type of the values.
+    /// The subtype.
     pub element: Oid,
     pub is_empty: bool,
     pub lower: Bound,
@@ -50,7 +50,7 @@ fn data_error(message: &str) -> SqlError {
     SqlError::new(sqlstate::DATA_EXCEPTION, message)
 }
 
-/// Orders two bounds as places on the line of values.
+/// Compares two bounds, taking into account their sides and whether they are inclusive.
 pub fn compare_bounds(left: &Bound, left_side: Side, right: &Bound, right_side: Side) -> Ordering {
     let outward = |side: Side| if side == Side::Lower { Ordering::Less } else { Ordering::Greater };
     match (&left.value, &right.value) {
@@ -66,7 +66,7 @@ pub fn compare_bounds(left: &Bound, left_side: Side, right: &Bound, right_side: 
     }
 }
 
-/// The next value of a type whose values can be counted.
+/// The next value of a discrete type; `None` for other types and for infinite dates.
 fn successor(value: &Datum) -> SqlResult<Option<Datum>> {
     let overflow = |what: &str| {
         SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, format!("{what} out of range"))
@@ -94,7 +94,7 @@ impl Range {
         Range { element, is_empty: true, lower: Bound::default(), upper: Bound::default() }
     }
 
-    /// Checks the order of the bounds and brings the range into its one form.
+    /// Validates the order of the bounds and canonicalizes the range.
     pub fn new(element: Oid, lower: Bound, upper: Bound) -> SqlResult<Range> {
         if let (Some(low), Some(high)) = (&lower.value, &upper.value) {
             match compare(low, high) {
@@ -122,13 +122,13 @@ impl Range {
                 range.upper = Bound { value: Some(next), inclusive: false };
             }
         }
-        // Infinity belongs to no range.
+        // An infinite bound is never inclusive.
         range.lower.inclusive &= range.lower.value.is_some();
         range.upper.inclusive &= range.upper.value.is_some();
         Ok(range.checked())
     }
 
-    /// Bounds that have no value between them make the empty range.
+    /// Returns the empty range if the bounds enclose no value.
     fn checked(self) -> Range {
         if let (Some(low), Some(high)) = (&self.lower.value, &self.upper.value) {
             let order = compare(low, high);
@@ -253,7 +253,7 @@ impl Range {
         Range { element: self.element, is_empty: false, lower, upper }
     }
 
-    /// What is left of and right of the other.
+    /// The parts of this range below and above `other`.
     pub fn remainders(&self, other: &Range) -> [Range; 2] {
         let none = || Range::empty(self.element);
         if self.is_empty || other.is_empty || !self.overlaps(other) {
@@ -282,7 +282,7 @@ impl Range {
 }
 
 impl Multirange {
-    /// Sorts, joins what touches and drops what is empty.
+    /// Sorts the ranges, merges overlapping and adjacent ones, and drops empty ones.
     pub fn new(element: Oid, mut ranges: Vec<Range>) -> Multirange {
         ranges.retain(|range| !range.is_empty);
         ranges.sort_by(Range::order);
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_numbers_have_one_form() {
+    fn integer_ranges_are_canonicalized() {
         for (text, expected) in [
             ("[1,5]", "[1,6)"),
             ("(1,5)", "[2,5)"),
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_sets() {
+    fn range_operators_follow_set_semantics() {
         assert!(range("[1,5)").contains(&range("[2,3)")));
         assert!(range("[1,5)").contains(&range("empty")));
         assert!(range("[1,5)").is_adjacent(&range("[5,6)")));
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn multiranges_join_what_touches() {
+    fn multiranges_merge_adjacent_ranges() {
         let ranges = vec![range("[5,7)"), range("[1,3)"), range("[3,5)"), range("empty")];
         let joined = Multirange::new(oid::INT4, ranges);
         assert_eq!(joined.ranges.len(), 1);

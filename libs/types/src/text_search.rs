@@ -1,7 +1,7 @@
-//! `tsvector` and `tsquery`: the values of full text search, their text forms and how one matches the other.
+//! `tsvector` and `tsquery`: the full text search types, their text forms, and matching.
 //!
-//! A datum of these types is [`crate::Datum::Text`] in canonical form. How text becomes lexemes is not here: that takes
-//! dictionaries.
+//! A datum of these types is [`crate::Datum::Text`] in canonical form. Converting documents to
+//! lexemes needs dictionaries, and is not part of this crate.
 
 mod matching;
 mod order;
@@ -26,7 +26,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_canonical() {
+    fn tsvector_and_tsquery_print_in_canonical_form() {
         assert_eq!(vector("b:3A,1 a 'x y':2C b:1"), "'a' 'b':1,3A 'x y':2C");
         assert_eq!(vector("a:0"), "42601: wrong position info in tsvector: \"a:0\"");
         assert_eq!(query("a & b | !c"), "'a' & 'b' | !'c'");

@@ -1,4 +1,4 @@
-//! The type `tid`, which `ctid` has.
+//! `tid`, the type of the system column `ctid`.
 //!
 //! Inside the server a row's `ctid` is its storage key, held in a [`Datum::Bytea`], so comparisons are exact. Clients expect
 //! `(block,offset)`, 48 bits, and get a *handle*: a hash of the key. A value read from a client is a *literal* until the
@@ -22,13 +22,14 @@ const HIGH: [u8; 6] = [0xFF; 6];
 /// The size of each of the cache's two generations.
 const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// Evicted handles that one transaction remembers. Beyond them, every handle takes a scan.
+/// The maximum number of evicted handles tracked per transaction. Beyond it, resolving a new handle
+/// needs a scan.
 const MAXIMUM_EVICTED: usize = 2 << 20;
 
-/// The handles that one session was sent.
+/// A cache of the handles sent to one session, with their row keys.
 ///
-/// It answers only while it can tell that a handle was sent for no other key. A session that outgrows the cache is known
-/// for one transaction at a time from then on.
+/// A lookup succeeds only if the handle is known to have been sent for exactly one key. Once a
+/// session has overflowed the cache, the cache is cleared at the end of each transaction.
 #[derive(Debug, Default)]
 pub struct SentHandles(Mutex<Cache>);
 
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_that_was_sent_for_two_keys_is_unknown_even_after_eviction() {
+    fn colliding_tid_handle_stays_unresolved_after_eviction() {
         let (first, second): (Arc<[u8]>, Arc<[u8]>) = ([1].into(), [2].into());
         let large: Arc<[u8]> = vec![0; GENERATION_BYTES].into();
         for generations_between in 0..4 {

@@ -1,4 +1,4 @@
-//! `vector`: numbers of single precision in a fixed order, as the extension pgvector has them.
+//! `vector`: an array of single-precision floats, compatible with the pgvector extension.
 
 use std::cmp::Ordering;
 
@@ -6,15 +6,14 @@ use crate::error::{SqlError, SqlResult};
 use crate::io::write_float4;
 use crate::sqlstate;
 
-/// The most numbers of one vector.
 pub const MAXIMUM_DIMENSIONS: usize = 16_000;
 
-/// 22000 with this message, as all complaints about the contents of vectors.
+/// An error with SQLSTATE 22000, which pgvector uses for invalid vector contents.
 pub fn data_error(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::DATA_EXCEPTION, message.into())
 }
 
-/// Refuses too few and too many numbers, infinities and NaN.
+/// Rejects an invalid number of dimensions, infinities and NaN.
 pub fn checked(values: Vec<f32>) -> SqlResult<Vec<f32>> {
     check_dimensions(values.len())?;
     if values.iter().any(|value| value.is_nan()) {
@@ -39,7 +38,7 @@ pub fn check_dimensions(count: usize) -> SqlResult<()> {
     Ok(())
 }
 
-/// Whether a vector has as many numbers as its column says.
+/// Checks that a vector has the number of dimensions in its type modifier.
 pub fn check_modifier(values: &[f32], modifier: i32) -> SqlResult<()> {
     if usize::try_from(modifier).is_ok_and(|wanted| wanted != values.len()) {
         return Err(data_error(format!("expected {modifier} dimensions, not {}", values.len())));
@@ -47,7 +46,7 @@ pub fn check_modifier(values: &[f32], modifier: i32) -> SqlResult<()> {
     Ok(())
 }
 
-/// The modifier of `vector(n)`, or why there is no such type.
+/// The modifier of `vector(n)`, or an error message if `n` is out of range.
 pub fn modifier(dimensions: i32) -> Result<i32, String> {
     if dimensions < 1 {
         return Err("dimensions for type vector must be at least 1".to_owned());
@@ -107,7 +106,7 @@ pub fn write(values: &[f32], out: &mut String) {
     out.push(']');
 }
 
-/// Number by number, then the shorter first.
+/// Compares element by element. If one vector is a prefix of the other, the shorter sorts first.
 pub fn compare(left: &[f32], right: &[f32]) -> Ordering {
     left.iter()
         .zip(right)
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_read_and_refused_as_pgvector_does() {
+    fn vector_input_matches_pgvector() {
         let shown = |text: &str| match parse(text) {
             Ok(values) => {
                 let mut out = String::new();

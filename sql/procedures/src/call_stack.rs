@@ -10,9 +10,9 @@ pub struct CallFrame {
     function: String,
     /// 0 outside any statement.
     line: AtomicU32,
-    /// What happens there.
+    /// The current statement's name in CONTEXT, such as `assignment`.
     activity: Mutex<&'static str>,
-    /// Tells without the lock that the activity stays the same.
+    /// Identifies `activity` by address, so that an unchanged activity takes no lock.
     activity_address: AtomicUsize,
     caller: Option<Arc<CallFrame>>,
 }
@@ -26,7 +26,8 @@ impl CallFrame {
 
     pub(crate) fn move_to(&self, line: u32, activity: &'static str) {
         self.line.store(line, Relaxed);
-        // One text may be the start of another, so the length counts too.
+        // Two string constants may share an address if one is a prefix of the other, so the length
+        // is mixed in.
         let address = activity.as_ptr().addr() ^ activity.len().rotate_right(8);
         if self.activity_address.load(Relaxed) != address {
             self.activity_address.store(address, Relaxed);

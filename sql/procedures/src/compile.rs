@@ -1,58 +1,60 @@
-//! What a body is checked for when its function is made: names of variables, labels, and what RETURN may say.
+//! Compile-time checks of a body, run by CREATE FUNCTION and DO: variable names, labels and the
+//! form of RETURN.
 
 use types::sqlstate;
 
 use crate::parser::{Parse, ParseError, Parser};
 
-/// What a function gives back, as far as RETURN depends on it.
+/// The kind of result, which determines the forms of RETURN that are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Returns {
     Value,
     Set,
     Nothing,
-    /// By its output arguments.
+    /// The function returns its OUT parameters.
     Arguments,
     Procedure,
 }
 
-/// What a body stands in.
+/// The properties of the function that a body is compiled for.
 #[derive(Clone, Debug)]
 pub struct Surroundings {
     pub returns: Returns,
-    /// Names of arguments; of a trigger's variables.
+    /// The names of the arguments, or of a trigger's special variables.
     pub variables: Vec<String>,
 }
 
 /// A block or loop around a statement.
-pub(crate) struct Around {
+pub(crate) struct Enclosing {
     pub label: Option<String>,
     pub is_loop: bool,
 }
 
-/// Names in sight, the innermost last, and whether they are constant.
+/// The variables in scope, innermost last, each with whether it is CONSTANT.
 pub(crate) type Names = Vec<(String, bool)>;
 
 impl Parser<'_> {
-    /// A complaint about the piece with this number.
+    /// An error located at the token with this index.
     pub(crate) fn error_at(
         &self,
-        piece: usize,
+        token: usize,
         sqlstate: &'static str,
         message: String,
     ) -> ParseError {
-        let piece = self.pieces.get(piece);
-        let place = Some(piece.map_or(self.body.len(), |piece| piece.start));
+        let token = self.tokens.get(token);
+        let position = Some(token.map_or(self.body.len(), |token| token.start));
         ParseError {
             sqlstate,
             message,
             hint: None,
-            line: piece.map_or(1, |piece| piece.line),
-            place,
+            line: token.map_or(1, |token| token.line),
+            position,
         }
     }
 
-    /// A variable that a statement sets; `piece` is where its name begins.
-    pub(crate) fn require_variable(&self, target: &[String], piece: usize) -> Parse<()> {
+    /// Checks that an assignment target is a known variable and not CONSTANT. `token` is the index
+    /// of the target's first token.
+    pub(crate) fn require_variable(&self, target: &[String], token: usize) -> Parse<()> {
         let Some(names) = &self.names else { return Ok(()) };
         let Some(first) = target.first().filter(|first| !first.starts_with('$')) else {
             return Ok(());
@@ -60,21 +62,23 @@ impl Parser<'_> {
         match names.iter().rev().find(|(known, _)| known == first) {
             Some((_, true)) => {
                 let message = format!("variable \"{first}\" is declared CONSTANT");
-                Err(self.error_at(piece, "22005", message))
+                Err(self.error_at(token, "22005", message))
             }
-            // With a label or the function's name before it.
+            // Only an unqualified name is rejected: a qualifier may be a label or the function's
+            // name.
             None if target.len() == 1 => {
                 let message = format!("\"{first}\" is not a known variable");
-                Err(self.error_at(piece, sqlstate::SYNTAX_ERROR, message))
+                Err(self.error_at(token, sqlstate::SYNTAX_ERROR, message))
             }
             _ => Ok(()),
         }
     }
 
-    /// EXIT and CONTINUE; `word` is where the statement begins, the label is behind it.
-    pub(crate) fn require_way_out(
+    /// Checks that EXIT or CONTINUE has an enclosing loop or label. `word` is the index of the
+    /// keyword, and the label follows it.
+    pub(crate) fn require_exit_target(
         &self,
-        again: bool,
+        is_continue: bool,
         label: Option<&String>,
         word: usize,
     ) -> Parse<()> {
@@ -82,18 +86,19 @@ impl Parser<'_> {
             return Ok(());
         }
         let Some(label) = label else {
-            if self.around.iter().any(|around| around.is_loop) {
+            if self.enclosing.iter().any(|enclosing| enclosing.is_loop) {
                 return Ok(());
             }
-            let message = match again {
+            let message = match is_continue {
                 true => "CONTINUE cannot be used outside a loop",
                 false => "EXIT cannot be used outside a loop, unless it has a label",
             };
             return Err(self.error_at(word, sqlstate::SYNTAX_ERROR, message.to_owned()));
         };
-        let found = self.around.iter().rev().find(|around| around.label.as_ref() == Some(label));
+        let found =
+            self.enclosing.iter().rev().find(|enclosing| enclosing.label.as_ref() == Some(label));
         let message = match found {
-            Some(around) if again && !around.is_loop => {
+            Some(enclosing) if is_continue && !enclosing.is_loop => {
                 format!("block label \"{label}\" cannot be used in CONTINUE")
             }
             Some(_) => return Ok(()),
@@ -104,8 +109,9 @@ impl Parser<'_> {
         Err(self.error_at(word + 1, sqlstate::SYNTAX_ERROR, message))
     }
 
-    /// RETURN with a value, which begins here.
-    pub(crate) fn require_value_wanted(&self) -> Parse<()> {
+    /// Checks that this function may use RETURN with an expression. The parser is at the
+    /// expression.
+    pub(crate) fn require_return_value_allowed(&self) -> Parse<()> {
         let (message, hint) = match self.returns {
             Some(Returns::Set) => (
                 "RETURN cannot have a parameter in function returning set",
@@ -124,7 +130,8 @@ impl Parser<'_> {
         Err(ParseError { hint, ..failure })
     }
 
-    /// RETURN NEXT and RETURN QUERY; the word before has been read.
+    /// Checks that RETURN NEXT or RETURN QUERY is in a set-returning function. Both keywords have
+    /// been consumed.
     pub(crate) fn require_set(&self, what: &str) -> Parse<()> {
         match self.returns {
             Some(Returns::Set) | None => Ok(()),

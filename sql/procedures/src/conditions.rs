@@ -257,7 +257,8 @@ pub fn state_of(name: &str) -> Option<&'static str> {
     CONDITIONS.iter().find(|(known, _)| *known == name).map(|(_, state)| *state)
 }
 
-/// Whether a handler's condition covers an error: OTHERS all but cancellation and failed assertions.
+/// Whether a handler's condition matches a SQLSTATE. `None` is OTHERS, which matches everything
+/// except cancellation and failed assertions.
 pub fn covers(condition: Option<&str>, state: &str) -> bool {
     match condition {
         None => !matches!(state, "57014" | "P0004"),

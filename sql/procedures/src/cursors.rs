@@ -1,4 +1,4 @@
-//! Cursors of PL/pgSQL. The session keeps them; a variable holds the name of one.
+//! PL/pgSQL cursors. The session owns the cursors; a cursor variable holds only a name.
 
 use std::sync::Arc;
 
@@ -120,14 +120,15 @@ impl Interpreter<'_> {
         for (name, ty, value) in computed {
             self.push(name, Some(cursor.name.clone()), ty, value);
         }
-        let answered = self.keyed(&cursor.query);
+        let result = self.keyed(&cursor.query);
         self.variables.truncate(outer);
-        let (rows, tables) = answered?;
+        let (rows, tables) = result?;
         let query = cursor.query.clone();
         Ok(NewCursor { name: None, query, scrolls: cursor.scrolls, rows, tables })
     }
 
-    /// The rows of a cursor's query, with the keys that `WHERE CURRENT OF` needs where there are any.
+    /// Runs a cursor's query. If possible, the result includes the row keys that `WHERE CURRENT OF`
+    /// needs.
     fn keyed(&self, text: &str) -> SqlResult<(Rows, Vec<Oid>)> {
         match self.host.with_row_keys(text, &self.bindings()) {
             Some((keyed, tables)) => Ok((self.sql(&keyed, usize::MAX)?, tables)),
@@ -161,7 +162,7 @@ impl Interpreter<'_> {
         if let Some(targets) = into {
             self.assign_row(targets, &rows.columns, rows.rows.into_iter().next())?;
         }
-        self.counted(count);
+        self.record_row_count(count);
         Ok(())
     }
 
@@ -190,7 +191,7 @@ impl Interpreter<'_> {
         let outer = self.variables.len();
         self.push(variable, label.clone(), SqlType::new(oid::RECORD), Datum::Null);
         self.variables[outer].is_record = true;
-        let ended = self.cursor_turns(&name, variable, label.as_ref(), body);
+        let ended = self.run_cursor_loop(&name, variable, label.as_ref(), body);
         self.variables.truncate(outer);
         let (flow, any) = ended?;
         self.host.close_cursor(&name)?;
@@ -199,7 +200,7 @@ impl Interpreter<'_> {
         Ok(flow)
     }
 
-    fn cursor_turns(
+    fn run_cursor_loop(
         &mut self,
         name: &str,
         variable: &str,
@@ -213,13 +214,13 @@ impl Interpreter<'_> {
             let Some(row) = rows.rows.into_iter().next() else { return Ok((Flow::Next, any)) };
             any = true;
             self.assign_row(&target, &rows.columns, Some(row))?;
-            if let Some(flow) = self.turn(label, body)? {
+            if let Some(flow) = self.run_iteration(label, body)? {
                 return Ok((flow, any));
             }
         }
     }
 
-    /// What FOREACH gives its target, one after the other.
+    /// The elements or slices that FOREACH assigns to its target, in order, and their type.
     pub(crate) fn slices(
         &self,
         target: &[String],
@@ -261,12 +262,12 @@ impl Interpreter<'_> {
         if slice == 0 {
             return Ok((array.elements.clone(), SqlType::with_modifier(element, ty.modifier)));
         }
-        Ok((cut(&array, slice, element), ty))
+        Ok((split_slices(&array, slice, element), ty))
     }
 }
 
-/// The arrays of the last `slice` dimensions.
-fn cut(array: &Array, slice: usize, element: Oid) -> Vec<Datum> {
+/// Splits an array into subarrays of its last `slice` dimensions.
+fn split_slices(array: &Array, slice: usize, element: Oid) -> Vec<Datum> {
     let dimensions: Vec<ArrayDimension> =
         array.dimensions[array.dimensions.len() - slice..].to_vec();
     let size: usize =
@@ -286,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_array_is_cut_into_its_last_dimensions() {
+    fn foreach_slices_keep_the_last_dimensions() {
         let dimensions = [2, 3].map(|length| ArrayDimension { length, lower: 1 }).to_vec();
         let elements = (1..=6).map(Datum::Int4).collect();
         let array = Array { element: oid::INT4, dimensions, elements };
@@ -295,7 +296,7 @@ mod tests {
                 Datum::Array(array) => (array.dimensions.len(), array.elements.len()),
                 _ => (0, 1),
             };
-            cut(&array, slice, oid::INT4).iter().map(shape).collect::<Vec<_>>()
+            split_slices(&array, slice, oid::INT4).iter().map(shape).collect::<Vec<_>>()
         };
         assert_eq!(shape(1), [(1, 3), (1, 3)]);
         assert_eq!(shape(2), [(2, 6)]);

@@ -7,16 +7,16 @@ use types::{Array, ArrayDimension, Datum, Oid, SqlResult, SqlType, oid, sqlstate
 use crate::interpreter::{Interpreter, error};
 use crate::tree::Part;
 
-/// 2202E.
 const SUBSCRIPT_ERROR: &str = "2202E";
-/// PostgreSQL's limit of an array's elements.
+/// PostgreSQL's limit on the number of elements in an array.
 const MAXIMUM_ELEMENTS: i64 = 134_217_727;
 const MAXIMUM_DIMENSIONS: usize = 6;
 
 type Typed = (Datum, SqlType);
 
-/// Sets one element of an array or NULL; NULLs fill the gap to an element beyond the ends. The array is copied only if it is
-/// shared, and a failure leaves it unchanged.
+/// Sets one element of `target`, which is an array or NULL. A one-dimensional array grows to reach
+/// the subscript, padded with NULLs. The array is copied only if it is shared, and a failure leaves
+/// it unchanged.
 fn set_element(
     target: &mut Datum,
     element: Oid,
@@ -77,7 +77,7 @@ pub(crate) fn append(array: &mut Arc<Array>, value: Datum) -> SqlResult<()> {
 }
 
 impl Interpreter<'_> {
-    /// `old`, which has type `ty`, with the part at the end of `parts` replaced.
+    /// Returns `old`, of type `ty`, with the part that `parts` selects replaced by `new`.
     pub(crate) fn replaced(
         &self,
         old: &Datum,
@@ -183,8 +183,8 @@ impl Interpreter<'_> {
         Ok(changed)
     }
 
-    /// Whether `parts` choose one element of a variable that can be changed in place. A domain cannot: its constraints may
-    /// refuse the changed array.
+    /// Whether `parts` select one element of an array variable that can be modified in place. A
+    /// domain is excluded, because its constraints may reject the modified array.
     pub(crate) fn is_element_of(&self, index: usize, parts: &[Part]) -> bool {
         let (ty, count) = (self.variables[index].ty, leading_subscripts(parts).count());
         (1..=MAXIMUM_DIMENSIONS).contains(&count)
@@ -193,7 +193,8 @@ impl Interpreter<'_> {
             && self.host.element_type(ty.oid) != 0
     }
 
-    /// Assigns where [`Interpreter::is_element_of`] holds. `parts` must be borrowed from the running block.
+    /// Assigns an element in place. [`Interpreter::is_element_of`] must hold, and `parts` must be
+    /// borrowed from the running block.
     pub(crate) fn assign_in_place(
         &mut self,
         index: usize,
@@ -267,9 +268,9 @@ mod tests {
     }
 
     #[test]
-    fn an_array_grows_at_both_ends() {
+    fn set_element_grows_an_array_at_both_ends() {
         let mut array = Datum::Null;
-        set(&mut array, &[3], 30).expect("made");
+        set(&mut array, &[3], 30).expect("a new array");
         let first = array.clone();
         set(&mut array, &[5], 50).expect("grown");
         assert_eq!(numbers(&array), (3, vec![Some(30), None, Some(50)]));
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_of_several_dimensions_stay_within_bounds() {
+    fn set_element_checks_multidimensional_bounds() {
         let dimensions = vec![ArrayDimension { length: 2, lower: 1 }; 2];
         let elements = (1..=4).map(Datum::Int4).collect();
         let mut square = Datum::Array(Arc::new(Array { element: oid::INT4, dimensions, elements }));
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_that_is_not_shared_is_rarely_moved() {
+    fn unshared_array_grows_with_few_reallocations() {
         let (mut target, mut address, mut moves) = (Datum::Null, 0, 0);
         for subscript in (1..4_000).step_by(2) {
             set(&mut target, &[subscript], 0).expect("grown");

@@ -1,4 +1,5 @@
-//! Evaluates the simple expressions of a body directly: prepared once, then given only the variables that they read.
+//! The fast path for simple expressions: each is prepared once, then evaluated with only the
+//! variables that it reads.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,8 +12,8 @@ use crate::interpreter::Interpreter;
 use crate::tree::Part;
 use crate::variables::Slot;
 
-/// By the address of the expression's text in the body, which also fixes the variables in scope. `None` for one that needs a
-/// statement.
+/// A cache keyed by the address of the expression's text in the body, which also determines the
+/// variables in scope. `None` marks an expression that must run as a statement.
 #[derive(Default)]
 pub(crate) struct PreparedExpressions<'a>(RefCell<BTreeMap<usize, Option<Prepared<'a>>>>);
 
@@ -22,13 +23,14 @@ struct Prepared<'a> {
     inputs: Vec<Input>,
     /// NULL between evaluations.
     values: Vec<Datum>,
-    /// The variable that it is assigned to, if that is no record and may be NULL.
+    /// The variable that receives the result, unless that variable is a record or NOT NULL.
     target: Option<usize>,
-    /// If it adds an element to the variable that it is assigned to: that variable, and the element.
+    /// For `a := a || x` and `a := array_append(a, x)`: the index of `a`, and the expression `x`.
     append: Option<(usize, Box<dyn Expression>)>,
 }
 
-/// A variable or field that an expression reads, as it was at preparation. A record changes its fields when it is assigned.
+/// A variable or field that an expression reads, with its name and type at preparation. Assigning a
+/// record can change both, which invalidates the expression.
 struct Input {
     position: usize,
     slot: Slot,
@@ -46,7 +48,8 @@ impl<'a> Interpreter<'a> {
             Some(None) => return self.evaluate(text),
             Some(Some(_)) | None => {}
         }
-        // A statement reports the error in full, or succeeds with a newer catalog.
+        // If preparation fails, run the expression as a statement, which reports the full error or
+        // succeeds with a newer catalog.
         let Ok(prepared) = self.prepare(text) else { return self.evaluate(text) };
         let entry = known.entry(address).or_default();
         *entry = prepared;
@@ -56,7 +59,8 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// Runs an assignment. From its second run on, one to a plain variable needs no lookup by name.
+    /// Runs an assignment. After its first execution, an assignment to a plain variable needs no
+    /// lookup by name.
     pub(crate) fn assign_in_body(
         &mut self,
         path: &[String],

@@ -1,22 +1,22 @@
-//! What the interpreter asks of whoever runs its SQL.
+//! The interface through which the interpreter runs SQL and reaches the session.
 
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType};
 
 use crate::tree::Direction;
 
-/// A variable as a statement may name it.
+/// A variable that a SQL statement can refer to.
 #[derive(Clone, Debug)]
 pub struct Binding {
-    /// Names that may stand before it with a dot.
+    /// The names that may qualify the variable, as in `label.name`.
     pub qualifiers: Vec<String>,
-    /// Whether its name alone means it.
+    /// Whether the unqualified name refers to the variable.
     pub bare: bool,
     pub name: String,
     pub ty: SqlType,
     pub value: Datum,
 }
 
-/// The kind of a statement, as far as INTO and FOUND depend on it.
+/// The kind of a statement, which determines how INTO and FOUND behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     Query,
@@ -24,10 +24,10 @@ pub enum Command {
     Utility,
 }
 
-/// The lower and upper bound in one dimension; `None` is the array's own.
+/// The lower and upper bound of a slice in one dimension. `None` stands for the array's own bound.
 pub type SliceBounds = [Option<i32>; 2];
 
-/// What a statement answered.
+/// The result of a statement.
 #[derive(Debug, Default)]
 pub struct Rows {
     pub columns: Vec<(String, SqlType)>,
@@ -36,17 +36,17 @@ pub struct Rows {
     pub count: u64,
 }
 
-/// A type by name; of a composite one also its fields.
+/// A resolved type, with its fields if it is composite.
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub ty: SqlType,
     pub fields: Option<Vec<(String, SqlType)>>,
 }
 
-/// A place in the transaction to go back to.
+/// Identifies the subtransaction of a block with exception handlers.
 pub type Mark = usize;
 
-/// A cursor that OPEN makes.
+/// A cursor that OPEN creates.
 #[derive(Debug)]
 pub struct NewCursor {
     pub name: Option<String>,
@@ -54,7 +54,7 @@ pub struct NewCursor {
     pub query: String,
     pub scrolls: bool,
     pub rows: Rows,
-    /// As [`Host::with_row_keys`] says.
+    /// The tables whose row keys follow the columns; see [`Host::with_row_keys`].
     pub tables: Vec<Oid>,
 }
 
@@ -65,10 +65,10 @@ pub trait Expression {
 
     fn result_type(&self) -> SqlType;
 
-    /// Whether the catalog, the transaction and the settings are those that it was prepared under.
+    /// Whether the catalog, the transaction and the settings are unchanged since preparation.
     fn is_current(&self) -> bool;
 
-    /// `values` has each input at its position.
+    /// `values` holds each input at the position of its binding.
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
     /// If it is `array_append(a, x)` or `a || x` for a binding `a`: the position of `a`, and `x` as an expression.
@@ -77,7 +77,8 @@ pub trait Expression {
 
 /// The session and transaction around a function.
 pub trait Host {
-    /// Runs SQL until it has returned `limit` rows. With 0 it runs to its end, and the rows are only counted.
+    /// Runs SQL until it has returned `limit` rows. A limit of 0 runs it to completion and only
+    /// counts the rows.
     fn execute(&self, sql: &str, variables: &[Binding], limit: usize)
     -> SqlResult<(Command, Rows)>;
 
@@ -98,11 +99,12 @@ pub trait Host {
 
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// A cursor's query with the keys of its tables' rows behind its columns, and these tables; `None` if they cannot be
-    /// told, or would change the query.
+    /// Rewrites a cursor's query to return the row keys of its tables after its columns. Returns
+    /// the new query and the tables, or `None` if the keys cannot be determined or would change the
+    /// result.
     fn with_row_keys(&self, sql: &str, variables: &[Binding]) -> Option<(String, Vec<Oid>)>;
 
-    /// A value as an assignment to a variable of another type makes it.
+    /// Converts a value as an assignment to a variable of type `to` does.
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum>;
 
     /// The text form of a value.
@@ -116,10 +118,10 @@ pub trait Host {
     /// The type of anonymous records with these fields.
     fn record_type(&self, fields: &[(String, SqlType)]) -> SqlType;
 
-    /// The type under any domains.
+    /// The base type of a domain; any other type is returned unchanged.
     fn base_type(&self, ty: SqlType) -> SqlType;
 
-    /// An array of type `ty`, or NULL, with a slice replaced.
+    /// Replaces a slice of `array`, which has type `ty` and may be NULL.
     fn with_slice(
         &self,
         array: Datum,
@@ -131,28 +133,29 @@ pub trait Host {
     /// The element type of an array, or 0.
     fn element_type(&self, array: Oid) -> Oid;
 
-    /// A `jsonb` value, or NULL, with the part at this path (keys as text, places in arrays as integers) set.
+    /// Sets the part of `json` (a `jsonb` value or NULL) at `path`. Object keys in the path are
+    /// text; array positions are integers.
     fn with_json_part(&self, json: &Datum, path: &[Datum], value: Datum) -> SqlResult<Datum>;
 
-    /// Makes a cursor of the rows; without a name it gets one that is free. Answers with its name.
+    /// Creates a cursor over the rows and returns its name. An unnamed cursor gets an unused name.
     fn open_cursor(&self, cursor: NewCursor) -> SqlResult<String>;
 
-    /// Rows of a cursor of the session; MOVE goes as far and gives only their number.
+    /// Fetches from one of the session's cursors. With `is_move`, only the row count is returned.
     fn fetch(&self, cursor: &str, direction: Direction, is_move: bool) -> SqlResult<Rows>;
 
     fn close_cursor(&self, cursor: &str) -> SqlResult<()>;
 
-    /// A block with handlers begins.
+    /// Starts the subtransaction of a block with exception handlers.
     fn mark(&self) -> Mark;
 
-    /// It failed: takes back what it did.
+    /// Undoes the changes made since `mark`, after the block failed.
     fn roll_back_to(&self, mark: Mark) -> SqlResult<()>;
 
-    /// Its statements are done, or taken back.
+    /// Ends the innermost subtransaction, after its block completed or was rolled back.
     fn forget_mark(&self);
 
     fn notice(&self, notice: SqlError);
 
-    /// Fails once the statement was cancelled or ran out of time.
+    /// Fails if the statement has been cancelled or has timed out.
     fn check_interrupts(&self) -> SqlResult<()>;
 }

@@ -1,4 +1,4 @@
-//! Runs a block: variables, control flow, handlers. Everything else is SQL for the host.
+//! Executes a block: variables, control flow and exception handlers. The host runs all SQL.
 
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -7,16 +7,17 @@ use crate::conditions::covers;
 use crate::expressions::PreparedExpressions;
 use crate::host::{Binding, Command, Host, Rows};
 use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Statement};
-use crate::variables::nameless_fields;
+use crate::variables::anonymous_fields;
 
 const ALL: usize = usize::MAX;
-/// Statements and iterations between two checks for interrupts. SQL that runs for long checks by itself.
+/// The number of statements and iterations between interrupt checks. Long-running SQL makes its own
+/// checks.
 const STEPS_PER_CHECK: u32 = 16;
 
-/// An argument as the body names it.
+/// An argument of the call, which the body sees as a variable.
 #[derive(Clone, Debug)]
 pub struct Argument {
-    /// Empty if it has none.
+    /// Empty for an unnamed argument.
     pub name: String,
     pub ty: SqlType,
     pub fields: Option<Vec<(String, SqlType)>>,
@@ -24,10 +25,10 @@ pub struct Argument {
     pub output: bool,
 }
 
-/// What the function is to its caller.
+/// The name and result type of the function being called.
 #[derive(Clone, Debug)]
 pub struct Signature {
-    /// `f`, the qualifier of its arguments; empty for DO.
+    /// The function's name, which may qualify its arguments. Empty for DO.
     pub name: String,
     pub frame: std::sync::Arc<CallFrame>,
     pub result: SqlType,
@@ -35,7 +36,7 @@ pub struct Signature {
     pub fields: Option<Vec<SqlType>>,
     pub returns_set: bool,
     pub procedure: bool,
-    /// The function's number; 0 for DO.
+    /// The function's OID; 0 for DO.
     pub routine: types::Oid,
 }
 
@@ -43,13 +44,13 @@ pub(crate) struct Variable {
     pub name: String,
     pub qualifier: Option<String>,
     pub ty: SqlType,
-    /// Of a row or record; a record has none before it is assigned.
+    /// The fields of a row or record variable. A record has none until it is assigned.
     pub fields: Option<Vec<(String, SqlType)>>,
     pub is_record: bool,
     pub value: Datum,
     pub constant: bool,
     pub not_null: bool,
-    /// The variable that this is another name of.
+    /// For `ALIAS FOR`: the index of the original variable.
     pub alias_of: Option<usize>,
     /// The query that a cursor variable is bound to.
     pub cursor: Option<std::sync::Arc<crate::tree::Cursor>>,
@@ -57,7 +58,7 @@ pub(crate) struct Variable {
 
 pub(crate) enum Flow {
     Next,
-    Leave { again: bool, label: Option<String> },
+    Leave { is_continue: bool, label: Option<String> },
     Return,
 }
 
@@ -67,7 +68,7 @@ pub struct Interpreter<'a> {
     pub(crate) signature: &'a Signature,
     pub(crate) variables: Vec<Variable>,
     pub(crate) outputs: Vec<usize>,
-    /// So many of the variables are arguments: `$1`, `$2` ….
+    /// The number of leading `variables` that are arguments (`$1`, `$2`, …).
     pub(crate) arguments: usize,
     pub(crate) returned: Vec<Datum>,
     pub(crate) found: bool,
@@ -103,7 +104,7 @@ impl<'a> Interpreter<'a> {
                 qualifier: Some(signature.name.clone()),
                 is_record: argument.ty.oid == oid::RECORD,
                 ty: argument.ty,
-                fields: argument.fields.or_else(|| nameless_fields(&argument.value)),
+                fields: argument.fields.or_else(|| anonymous_fields(&argument.value)),
                 value: argument.value,
                 constant: false,
                 not_null: false,
@@ -153,11 +154,11 @@ impl<'a> Interpreter<'a> {
 
     fn finish(&mut self, flow: Flow) -> SqlResult<()> {
         match flow {
-            Flow::Leave { again, .. } => Err(error(
+            Flow::Leave { is_continue, .. } => Err(error(
                 sqlstate::SYNTAX_ERROR,
                 format!(
                     "{} cannot be used outside a loop, unless it has a label",
-                    if again { "CONTINUE" } else { "EXIT" }
+                    if is_continue { "CONTINUE" } else { "EXIT" }
                 ),
             )),
             Flow::Next if self.signature.returns_set => Ok(()),
@@ -200,7 +201,7 @@ impl<'a> Interpreter<'a> {
             }
             Err(failure) => failure,
         };
-        // A cancelled statement ends whatever the handlers say.
+        // Exception handlers cannot catch a cancellation.
         self.host.check_interrupts()?;
         let state = failure.sqlstate();
         let handler = block.handlers.iter().find(|handler| {
@@ -226,20 +227,21 @@ impl<'a> Interpreter<'a> {
     fn query(&self, sql: &str, limit: usize) -> SqlResult<Rows> {
         self.host
             .query(sql, &self.bindings(), limit)
-            .map_err(|failure| self.explained(failure, sql))
+            .map_err(|failure| self.explain_missing_field(failure, sql))
     }
 
-    /// SQL takes `r.f` for a column of a missing table if the record `r` has no such field.
-    fn explained(&self, failure: SqlError, sql: &str) -> SqlError {
+    /// If the record `r` has no field `f`, the planner reports `r.f` as a missing table. Replaces
+    /// that error with PostgreSQL's error about the record.
+    fn explain_missing_field(&self, failure: SqlError, sql: &str) -> SqlError {
         if failure.sqlstate() != sqlstate::UNDEFINED_TABLE || failure.fields().context.is_some() {
             return failure;
         }
-        let explanation = crate::scanner::scan(sql).windows(3).find_map(|pieces| {
-            let [name, dot, field] = [0, 1, 2].map(|at| &pieces[at].text);
-            let is_it =
+        let explanation = crate::scanner::scan(sql).windows(3).find_map(|tokens| {
+            let [name, dot, field] = [0, 1, 2].map(|at| &tokens[at].text);
+            let matches_error =
                 failure.message() == format!("missing FROM-clause entry for table \"{name}\"");
             let (index, _) =
-                self.find(std::slice::from_ref(name)).filter(|_| is_it && dot == ".")?;
+                self.find(std::slice::from_ref(name)).filter(|_| matches_error && dot == ".")?;
             let record = &self.variables[index];
             match &record.fields {
                 Some(fields) => fields
@@ -312,7 +314,7 @@ impl<'a> Interpreter<'a> {
         if matches!(statement.kind, Kind::Null) {
             return Ok(Flow::Next);
         }
-        self.signature.frame.move_to(statement.line, described(&statement.kind));
+        self.signature.frame.move_to(statement.line, statement_name(&statement.kind));
         match &statement.kind {
             Kind::Null => {}
             Kind::Block(block) => return self.block(block),
@@ -336,13 +338,13 @@ impl<'a> Interpreter<'a> {
                 };
             }
             Kind::Loop { label, body } => loop {
-                if let Some(flow) = self.turn(label.as_ref(), body)? {
+                if let Some(flow) = self.run_iteration(label.as_ref(), body)? {
                     return Ok(flow);
                 }
             },
             Kind::While { label, condition, body } => {
                 while self.condition(condition)? {
-                    if let Some(flow) = self.turn(label.as_ref(), body)? {
+                    if let Some(flow) = self.run_iteration(label.as_ref(), body)? {
                         return Ok(flow);
                     }
                     self.signature.frame.move_to(statement.line, "WHILE");
@@ -359,13 +361,13 @@ impl<'a> Interpreter<'a> {
             Kind::Foreach { label, targets, slice, array, body } => {
                 return self.foreach(label.as_ref(), targets, *slice, array, body);
             }
-            Kind::Leave { again, label, condition } => {
+            Kind::Leave { is_continue, label, condition } => {
                 let leaves = match condition {
                     Some(condition) => self.condition(condition)?,
                     None => true,
                 };
                 if leaves {
-                    return Ok(Flow::Leave { again: *again, label: label.clone() });
+                    return Ok(Flow::Leave { is_continue: *is_continue, label: label.clone() });
                 }
             }
             Kind::Return(value) => return self.return_value(value.as_deref()),
@@ -376,7 +378,7 @@ impl<'a> Interpreter<'a> {
             Kind::ReturnQuery(source) => self.return_query(source)?,
             Kind::Perform(text) => {
                 let rows = self.sql(&format!("SELECT {text}"), 0)?;
-                self.counted(rows.count);
+                self.record_row_count(rows.count);
             }
             Kind::Execute { source, into } => {
                 let limit = if into.is_some() { 2 } else { 0 };
@@ -406,7 +408,7 @@ impl<'a> Interpreter<'a> {
         let any = !rows.rows.is_empty();
         for row in rows.rows {
             self.assign_row(targets, &rows.columns, Some(row))?;
-            if let Some(flow) = self.turn(label, body)? {
+            if let Some(flow) = self.run_iteration(label, body)? {
                 self.found = true;
                 return Ok(flow);
             }
@@ -428,7 +430,7 @@ impl<'a> Interpreter<'a> {
         let any = !values.is_empty();
         for value in values {
             self.assign_element(targets, value, element)?;
-            if let Some(flow) = self.turn(label, body)? {
+            if let Some(flow) = self.run_iteration(label, body)? {
                 self.found = true;
                 return Ok(flow);
             }
@@ -467,8 +469,8 @@ impl<'a> Interpreter<'a> {
 
     fn sql_statement(&mut self, text: &str, into: Option<&Destination>) -> SqlResult<()> {
         let executed = self.host.execute(text, &self.bindings(), 2);
-        let (command, rows) =
-            executed.map_err(|failure| in_statement(self.explained(failure, text), text))?;
+        let (command, rows) = executed
+            .map_err(|failure| in_statement(self.explain_missing_field(failure, text), text))?;
         let count = if into.is_some() { rows.count.min(1) } else { rows.count };
         match into {
             None if rows.columns.is_empty() => {}
@@ -504,13 +506,13 @@ impl<'a> Interpreter<'a> {
         outputs.try_for_each(|((target, value), (_, ty))| self.assign(target, value, ty))
     }
 
-    pub(crate) fn counted(&mut self, rows: u64) {
+    pub(crate) fn record_row_count(&mut self, rows: u64) {
         self.row_count = rows;
         self.found = rows > 0;
     }
 
-    /// One turn of a loop; `Some` ends the loop.
-    pub(crate) fn turn(
+    /// Runs one iteration of a loop. `Some` ends the loop.
+    pub(crate) fn run_iteration(
         &mut self,
         label: Option<&String>,
         body: &[Statement],
@@ -519,11 +521,11 @@ impl<'a> Interpreter<'a> {
         Ok(match self.statements(body)? {
             Flow::Next => None,
             Flow::Return => Some(Flow::Return),
-            Flow::Leave { again, label: wanted } => {
-                match (matches_label(wanted.as_ref(), label), again) {
+            Flow::Leave { is_continue, label: wanted } => {
+                match (matches_label(wanted.as_ref(), label), is_continue) {
                     (true, true) => None,
                     (true, false) => Some(Flow::Next),
-                    (false, again) => Some(Flow::Leave { again, label: wanted }),
+                    (false, is_continue) => Some(Flow::Leave { is_continue, label: wanted }),
                 }
             }
         })
@@ -556,7 +558,7 @@ impl<'a> Interpreter<'a> {
             let Ok(value) = i32::try_from(current) else { break };
             any = true;
             self.variables[outer].value = Datum::Int4(value);
-            if let Some(flow) = self.turn(label.as_ref(), body)? {
+            if let Some(flow) = self.run_iteration(label.as_ref(), body)? {
                 ended = flow;
                 break;
             }
@@ -567,7 +569,7 @@ impl<'a> Interpreter<'a> {
         Ok(ended)
     }
 
-    /// A statement of the body itself, with the line that says so in errors.
+    /// Runs a SQL statement, and adds its text to the CONTEXT of any error.
     pub(crate) fn sql(&self, text: &str, limit: usize) -> SqlResult<Rows> {
         self.query(text, limit).map_err(|failure| in_statement(failure, text))
     }
@@ -582,8 +584,8 @@ impl<'a> Interpreter<'a> {
             let name = format!("${}", index + 1);
             parameters.push(Binding { qualifiers: Vec::new(), bare: false, name, ty, value });
         }
-        let answered = self.host.query(&text, &parameters, limit);
-        answered.map_err(|failure| in_statement(failure, &text))
+        let result = self.host.query(&text, &parameters, limit);
+        result.map_err(|failure| in_statement(failure, &text))
     }
 
     pub(crate) fn source(&self, source: &Source) -> SqlResult<Rows> {
@@ -628,13 +630,15 @@ fn in_statement(failure: SqlError, text: &str) -> SqlError {
 /// EXIT with a block's label leaves the block.
 fn leave_block(flow: Flow, label: Option<&String>) -> Flow {
     match flow {
-        Flow::Leave { again: false, label: Some(wanted) } if Some(&wanted) == label => Flow::Next,
+        Flow::Leave { is_continue: false, label: Some(wanted) } if Some(&wanted) == label => {
+            Flow::Next
+        }
         other => other,
     }
 }
 
 /// A statement's name in CONTEXT.
-fn described(kind: &Kind) -> &'static str {
+fn statement_name(kind: &Kind) -> &'static str {
     match kind {
         Kind::Block(_) => "statement block",
         Kind::Null => "NULL",
@@ -652,7 +656,7 @@ fn described(kind: &Kind) -> &'static str {
         Kind::Fetch { into: None, .. } => "MOVE",
         Kind::Fetch { .. } => "FETCH",
         Kind::Close { .. } => "CLOSE",
-        Kind::Leave { again: true, .. } => "CONTINUE",
+        Kind::Leave { is_continue: true, .. } => "CONTINUE",
         Kind::Leave { .. } => "EXIT",
         Kind::Return(_) => "RETURN",
         Kind::ReturnNext(_) => "RETURN NEXT",

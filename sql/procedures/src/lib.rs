@@ -1,7 +1,8 @@
-//! PL/pgSQL: text to a tree of statements ([`parse`]), and an interpreter of that tree ([`Interpreter`]).
+//! PL/pgSQL: a parser ([`parse`]) and a tree-walking interpreter ([`Interpreter`]).
 //!
-//! The interpreter knows no transactions, catalogs or plans: every expression and statement is SQL that it hands, with
-//! the variables in sight, to its [`Host`]. It keeps control flow, variables and exception handlers to itself.
+//! The interpreter handles control flow, variables and exception handlers. It knows no
+//! transactions, catalogs or plans: it passes every expression and statement to its [`Host`] as
+//! SQL, together with the variables in scope.
 
 mod call_stack;
 mod compile;

@@ -6,7 +6,7 @@ use crate::interpreter::Interpreter;
 use crate::parser::{Parse, Parser};
 use crate::tree::Block;
 
-/// What a name means that is both a variable and a column.
+/// How to resolve a name that matches both a variable and a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VariableConflict {
     Error,
@@ -26,7 +26,8 @@ impl VariableConflict {
 }
 
 impl Parser<'_> {
-    /// The other directives only ask for debugging output.
+    /// Parses the directives and returns the mode of `#variable_conflict`. The others only request
+    /// debugging output and are ignored.
     pub(crate) fn directives(&mut self) -> Parse<Option<VariableConflict>> {
         let mut conflict = None;
         while self.accept("#") {
@@ -46,7 +47,8 @@ impl Parser<'_> {
 
 type Settings<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Fails with `problem`, returns it as a warning or drops it, as the settings ask for this optional check.
+/// Applies `plpgsql.extra_errors` and `plpgsql.extra_warnings` to a failed optional check:
+/// `problem` is raised, returned as a warning, or dropped.
 fn extra_check(
     settings: Settings<'_>,
     check: &str,

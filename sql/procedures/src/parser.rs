@@ -1,40 +1,42 @@
-//! PL/pgSQL's grammar. SQL inside of it is cut out, not parsed: it ends at a key word or semicolon outside parentheses.
+//! The PL/pgSQL grammar. Embedded SQL is kept as text, not parsed: it ends at a keyword or
+//! semicolon outside parentheses.
 
 use types::{SqlError, sqlstate};
 
-use crate::compile::{Around, Names, Returns, Surroundings};
+use crate::compile::{Enclosing, Names, Returns, Surroundings};
 use crate::conditions;
-use crate::scanner::{Piece, scan};
+use crate::scanner::{Token, scan};
 use crate::tree::{
     Block, CASE_OPERAND, Cursor, Declaration, Destination, Dynamic, Handler, Kind, Part, Source,
     Statement,
 };
 
-/// Statements may be nested this deep.
+/// The maximum nesting depth of statements.
 const MAXIMUM_DEPTH: usize = 100;
 
-/// Why a body is none.
+/// An error in the body of a function.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParseError {
     pub sqlstate: &'static str,
     pub message: String,
     pub hint: Option<&'static str>,
     pub line: u32,
-    /// Bytes before it in the body; `None` for what PostgreSQL tells no place of.
-    pub place: Option<usize>,
+    /// The byte offset in the body; `None` where PostgreSQL reports no position.
+    pub position: Option<usize>,
 }
 
 impl ParseError {
-    pub(crate) fn without_place(self) -> ParseError {
-        ParseError { place: None, ..self }
+    pub(crate) fn without_position(self) -> ParseError {
+        ParseError { position: None, ..self }
     }
 }
 
 impl From<ParseError> for SqlError {
-    /// The place is within the body.
+    /// The resulting location is relative to the body.
     fn from(error: ParseError) -> SqlError {
         let mut failure = SqlError::new(error.sqlstate, error.message);
-        failure.fields_mut().location = error.place.and_then(|place| u32::try_from(place).ok());
+        failure.fields_mut().location =
+            error.position.and_then(|position| u32::try_from(position).ok());
         match error.hint {
             Some(hint) => failure.hint(hint),
             None => failure,
@@ -44,30 +46,31 @@ impl From<ParseError> for SqlError {
 
 pub(crate) type Parse<T> = Result<T, ParseError>;
 
-/// Parses the body of a function that was compiled when it was made.
+/// Parses the body of an existing function, without the checks that [`compile`] ran at its
+/// creation.
 pub fn parse(body: &str) -> Parse<Block> {
     parse_in(body, None)
 }
 
-/// Parses the body of a new function or of DO.
-pub fn compile(body: &str, surroundings: &Surroundings) -> Parse<Block> {
-    parse_in(body, Some(surroundings))
+/// Parses and checks the body of a new function or of DO.
+pub fn compile(body: &str, context: &Surroundings) -> Parse<Block> {
+    parse_in(body, Some(context))
 }
 
-fn parse_in(body: &str, surroundings: Option<&Surroundings>) -> Parse<Block> {
-    let names = surroundings.map(|around| {
-        let given = around.variables.iter().cloned().chain(["found".to_owned()]);
+fn parse_in(body: &str, context: Option<&Surroundings>) -> Parse<Block> {
+    let names = context.map(|context| {
+        let given = context.variables.iter().cloned().chain(["found".to_owned()]);
         given.map(|name| (name, false)).collect()
     });
     let mut parser = Parser {
         body,
-        pieces: scan(body),
+        tokens: scan(body),
         at: 0,
         depth: 0,
         cursors: Vec::new(),
         names,
-        returns: surroundings.map(|around| around.returns),
-        around: Vec::new(),
+        returns: context.map(|context| context.returns),
+        enclosing: Vec::new(),
         label: None,
         shadowing: Vec::new(),
     };
@@ -75,7 +78,7 @@ fn parse_in(body: &str, surroundings: Option<&Surroundings>) -> Parse<Block> {
     let label = parser.label()?;
     let block = parser.block(label)?;
     parser.accept(";");
-    if parser.at < parser.pieces.len() {
+    if parser.at < parser.tokens.len() {
         return Err(parser.unexpected());
     }
     Ok(Block { variable_conflict, shadowing: parser.shadowing, ..block })
@@ -83,44 +86,45 @@ fn parse_in(body: &str, surroundings: Option<&Surroundings>) -> Parse<Block> {
 
 pub(crate) struct Parser<'a> {
     pub(crate) body: &'a str,
-    pub(crate) pieces: Vec<Piece>,
+    pub(crate) tokens: Vec<Token>,
     pub(crate) at: usize,
     depth: usize,
     /// The cursor variables in scope that are bound to queries.
     pub(crate) cursors: Vec<std::sync::Arc<Cursor>>,
     shadowing: Vec<String>,
-    /// `None`: they were checked when the function was made.
+    /// The variables in scope. `None` disables the compile-time checks, which ran at CREATE
+    /// FUNCTION.
     pub(crate) names: Option<Names>,
     pub(crate) returns: Option<Returns>,
-    pub(crate) around: Vec<Around>,
-    /// Of the statement that has just begun.
+    pub(crate) enclosing: Vec<Enclosing>,
+    /// The label of the statement being parsed.
     label: Option<String>,
 }
 
 impl Parser<'_> {
     pub(crate) fn peek(&self, ahead: usize) -> &str {
-        self.pieces.get(self.at + ahead).map_or("", |piece| piece.text.as_str())
+        self.tokens.get(self.at + ahead).map_or("", |token| token.text.as_str())
     }
 
     pub(crate) fn line(&self) -> u32 {
-        self.pieces.get(self.at).or(self.pieces.last()).map_or(1, |piece| piece.line)
+        self.tokens.get(self.at).or(self.tokens.last()).map_or(1, |token| token.line)
     }
 
     pub(crate) fn error(&self, message: impl Into<String>) -> ParseError {
         self.failure(sqlstate::SYNTAX_ERROR, message)
     }
 
-    /// At the next piece.
+    /// An error located at the current token.
     pub(crate) fn failure(&self, sqlstate: &'static str, message: impl Into<String>) -> ParseError {
         let line = self.line();
         ParseError { line, ..self.error_at(self.at, sqlstate, message.into()) }
     }
 
     pub(crate) fn unexpected(&self) -> ParseError {
-        match self.pieces.get(self.at) {
-            Some(piece) => self.error(format!(
+        match self.tokens.get(self.at) {
+            Some(token) => self.error(format!(
                 "syntax error at or near \"{}\"",
-                &self.body[piece.start..piece.end]
+                &self.body[token.start..token.end]
             )),
             None => self.error("syntax error at end of input"),
         }
@@ -129,9 +133,9 @@ impl Parser<'_> {
     pub(crate) fn accept(&mut self, text: &str) -> bool {
         limits::check();
         let matches = self
-            .pieces
+            .tokens
             .get(self.at)
-            .is_some_and(|piece| piece.text == text && (piece.word || !piece.name));
+            .is_some_and(|token| token.text == text && (token.word || !token.name));
         self.at += usize::from(matches);
         matches
     }
@@ -141,10 +145,10 @@ impl Parser<'_> {
     }
 
     pub(crate) fn name(&mut self) -> Parse<String> {
-        match self.pieces.get(self.at) {
-            Some(piece) if piece.name => {
+        match self.tokens.get(self.at) {
+            Some(token) if token.name => {
                 self.at += 1;
-                Ok(self.pieces[self.at - 1].text.clone())
+                Ok(self.tokens[self.at - 1].text.clone())
             }
             _ => Err(self.unexpected()),
         }
@@ -189,34 +193,35 @@ impl Parser<'_> {
         Ok(targets)
     }
 
-    /// SQL up to one of these words or symbols, outside parentheses and CASE; the end is not consumed.
+    /// Returns the SQL text up to the first of `ends` outside parentheses and CASE. The terminator
+    /// is not consumed.
     pub(crate) fn until(&mut self, ends: &[&str]) -> Parse<String> {
         let start = self.at;
         let (mut depth, mut cases) = (0usize, 0usize);
-        while let Some(piece) = self.pieces.get(self.at) {
-            // After a dot, a key word is a field name.
-            if piece.word && self.at > start && self.pieces[self.at - 1].text == "." {
+        while let Some(token) = self.tokens.get(self.at) {
+            // After a dot, a keyword is a field name.
+            if token.word && self.at > start && self.tokens[self.at - 1].text == "." {
                 self.at += 1;
                 continue;
             }
             if depth == 0
                 && cases == 0
-                && (piece.word || !piece.name)
-                && ends.contains(&piece.text.as_str())
+                && (token.word || !token.name)
+                && ends.contains(&token.text.as_str())
             {
                 break;
             }
-            match piece.text.as_str() {
+            match token.text.as_str() {
                 "(" | "[" => depth += 1,
                 ")" | "]" => depth = depth.saturating_sub(1),
-                "case" if piece.word => cases += 1,
-                "end" if piece.word => cases = cases.saturating_sub(1),
+                "case" if token.word => cases += 1,
+                "end" if token.word => cases = cases.saturating_sub(1),
                 ";" => return Err(self.unexpected()),
                 _ => {}
             }
             self.at += 1;
         }
-        if self.at >= self.pieces.len() {
+        if self.at >= self.tokens.len() {
             return Err(self.unexpected());
         }
         if self.at == start {
@@ -226,10 +231,10 @@ impl Parser<'_> {
     }
 
     pub(crate) fn text(&self, from: usize, to: usize) -> String {
-        self.body[self.pieces[from].start..self.pieces[to - 1].end].to_owned()
+        self.body[self.tokens[from].start..self.tokens[to - 1].end].to_owned()
     }
 
-    /// An expression and the word or symbol that ends it.
+    /// Returns the SQL text up to `end`, and consumes `end`.
     pub(crate) fn through(&mut self, end: &str) -> Parse<String> {
         let text = self.until(&[end])?;
         self.expect(end)?;
@@ -247,11 +252,11 @@ impl Parser<'_> {
 
     fn block(&mut self, label: Option<String>) -> Parse<Block> {
         let outer = self.names.as_ref().map_or(0, Vec::len);
-        self.around.push(Around { label: label.clone(), is_loop: false });
+        self.enclosing.push(Enclosing { label: label.clone(), is_loop: false });
         let cursors = self.cursors.clone();
         let block = self.block_inside(label);
         self.cursors = cursors;
-        self.around.pop();
+        self.enclosing.pop();
         self.names.iter_mut().for_each(|names| names.truncate(outer));
         block
     }
@@ -316,7 +321,7 @@ impl Parser<'_> {
                 Some(state) => Ok(Some(state.to_owned())),
                 None => {
                     let message = format!("unrecognized exception condition \"{name}\"");
-                    Err(self.failure(sqlstate::UNDEFINED_OBJECT, message).without_place())
+                    Err(self.failure(sqlstate::UNDEFINED_OBJECT, message).without_position())
                 }
             },
         }
@@ -380,7 +385,7 @@ impl Parser<'_> {
         self.depth += 1;
         let mut statements = Vec::new();
         while !ends.contains(&self.peek(0)) {
-            if self.at >= self.pieces.len() {
+            if self.at >= self.tokens.len() {
                 return Err(self.unexpected());
             }
             statements.push(self.statement()?);
@@ -395,8 +400,8 @@ impl Parser<'_> {
         let label = self.label()?;
         self.label.clone_from(&label);
         let start = self.at;
-        let word = self.pieces.get(self.at).filter(|piece| piece.word).map(|p| p.text.clone());
-        // Most key words may also name variables.
+        let word = self.tokens.get(self.at).filter(|token| token.word).map(|p| p.text.clone());
+        // Most keywords are also valid variable names.
         let is_assignment = self.at_assignment();
         self.at += 1;
         let kind = match word.as_deref() {
@@ -423,14 +428,14 @@ impl Parser<'_> {
                 Kind::Foreach { label, targets, slice, array, body: self.loop_body()? }
             }
             Some(word @ ("exit" | "continue")) => {
-                let again = word == "continue";
+                let is_continue = word == "continue";
                 let label = match self.peek(0) {
                     ";" | "when" => None,
                     _ => Some(self.name()?),
                 };
-                self.require_way_out(again, label.as_ref(), start)?;
+                self.require_exit_target(is_continue, label.as_ref(), start)?;
                 let condition = if self.accept("when") { Some(self.until(&[";"])?) } else { None };
-                Kind::Leave { again, label, condition }
+                Kind::Leave { is_continue, label, condition }
             }
             Some("return") => self.return_statement()?,
             Some("perform") => Kind::Perform(self.until(&[";"])?),
@@ -464,9 +469,9 @@ impl Parser<'_> {
     }
 
     pub(crate) fn loop_body(&mut self) -> Parse<Vec<Statement>> {
-        self.around.push(Around { label: self.label.take(), is_loop: true });
+        self.enclosing.push(Enclosing { label: self.label.take(), is_loop: true });
         let body = self.statements(&["end"])?;
-        let label = self.around.pop().and_then(|around| around.label);
+        let label = self.enclosing.pop().and_then(|enclosing| enclosing.label);
         self.expect("end")?;
         self.expect("loop")?;
         self.end_label(label.as_deref())?;
@@ -562,7 +567,7 @@ impl Parser<'_> {
             }
             return Ok(Kind::Return(None));
         }
-        self.require_value_wanted()?;
+        self.require_return_value_allowed()?;
         Ok(Kind::Return(Some(self.until(&[";"])?)))
     }
 
@@ -643,7 +648,7 @@ impl Parser<'_> {
     fn at_assignment(&self) -> bool {
         let mut end = if self.peek(0) == "$" { 2 } else { 1 };
         let is_name =
-            |ahead: usize| self.pieces.get(self.at + ahead).is_some_and(|piece| piece.name);
+            |ahead: usize| self.tokens.get(self.at + ahead).is_some_and(|token| token.name);
         while self.peek(end) == "." && is_name(end + 1) {
             end += 2;
         }
@@ -661,7 +666,7 @@ impl Parser<'_> {
         Ok(Kind::Assign { target, parts, value: self.until(&[";"])? })
     }
 
-    /// A SQL statement, with PL/pgSQL's INTO clause cut out of it.
+    /// Parses a SQL statement and removes PL/pgSQL's INTO clause from its text.
     fn sql_statement(&mut self, start: usize) -> Parse<Kind> {
         self.at = start;
         if matches!(self.peek(0), ";" | "into") {
@@ -671,9 +676,9 @@ impl Parser<'_> {
         // Semicolons within BEGIN ATOMIC … END belong to a function that the statement creates.
         let mut depth = 0_usize;
         while depth > 0 || self.peek(0) != ";" {
-            let Some(piece) = self.pieces.get(self.at) else { return Err(self.unexpected()) };
-            let word = if piece.word { piece.text.as_str() } else { "" };
-            match (self.pieces[self.at - 1].text.as_str(), word) {
+            let Some(token) = self.tokens.get(self.at) else { return Err(self.unexpected()) };
+            let word = if token.word { token.text.as_str() } else { "" };
+            match (self.tokens[self.at - 1].text.as_str(), word) {
                 ("insert" | "merge" | "." | "as", _) => {}
                 ("begin", "atomic") => depth += 1,
                 (_, "case") if depth > 0 => depth += 1,

@@ -33,7 +33,7 @@ impl Parser<'_> {
         Ok(true)
     }
 
-    /// What follows the name in `name [NO SCROLL] CURSOR [(parameters)] FOR query`.
+    /// Parses the rest of `name [NO SCROLL] CURSOR [(parameters)] FOR query`, after the name.
     pub(crate) fn cursor_declaration(&mut self, name: String, line: u32) -> Parse<Declaration> {
         let scrolls = self.scrolls()?;
         self.expect("cursor")?;
@@ -64,7 +64,7 @@ impl Parser<'_> {
         })
     }
 
-    /// The name or number that ALIAS FOR takes.
+    /// A variable name or `$n`, as in ALIAS FOR.
     pub(crate) fn alias(&mut self) -> Parse<String> {
         if self.accept("$") {
             return Ok(format!("${}", self.number()?));
@@ -96,7 +96,7 @@ impl Parser<'_> {
         }
         loop {
             let named =
-                self.pieces.get(self.at).is_some_and(|piece| piece.name) && self.peek(1) == ":=";
+                self.tokens.get(self.at).is_some_and(|token| token.name) && self.peek(1) == ":=";
             let mut name = None;
             if named {
                 name = Some(self.name()?);
@@ -137,15 +137,16 @@ impl Parser<'_> {
         Ok(Kind::Open { cursor, what: Opened::Query { source, scrolls } })
     }
 
-    /// A direction up to the cursor's name. FETCH takes one row only.
+    /// Parses the direction of FETCH or MOVE, up to the cursor's name. FETCH may return only one
+    /// row.
     fn step(&mut self, is_move: bool) -> Parse<Step> {
         let many = |parser: &Parser<'_>| {
             let message = "FETCH statement cannot return multiple rows";
             parser.failure(sqlstate::FEATURE_NOT_SUPPORTED, message)
         };
         let plain = |direction| Step { direction, count: None };
-        // Whether the next word is the cursor itself: then there is no direction.
-        if self.pieces.get(self.at).is_some_and(|piece| piece.name)
+        // If the next word is the cursor's name, the direction was omitted.
+        if self.tokens.get(self.at).is_some_and(|token| token.name)
             && matches!(self.peek(1), ";" | "into")
         {
             return Ok(plain(Direction::Forward(1)));
@@ -190,7 +191,7 @@ impl Parser<'_> {
     }
 
     fn peek_behind(&self) -> &str {
-        self.at.checked_sub(1).map_or("", |before| self.pieces[before].text.as_str())
+        self.at.checked_sub(1).map_or("", |before| self.tokens[before].text.as_str())
     }
 
     fn from(&mut self) {
@@ -208,7 +209,7 @@ impl Parser<'_> {
         Ok(Kind::Fetch { cursor, step, into })
     }
 
-    /// Each kind of GET DIAGNOSTICS has items of its own.
+    /// Checks that an item is valid for GET CURRENT or GET STACKED DIAGNOSTICS.
     pub(crate) fn check_item(&self, stacked: bool, item: &str) -> Parse<()> {
         let (own, others, word): (&[&str], &[&str], _) = match stacked {
             true => (&STACKED_ITEMS, &CURRENT_ITEMS, "STACKED"),
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn directions_are_read_as_postgresql_reads_them() {
+    fn fetch_directions_parse_as_in_postgresql() {
         let step = |statement: &str| match first(statement) {
             Ok(Kind::Fetch { step, .. }) => Ok((step.direction, step.count)),
             Ok(other) => Err(format!("{other:?}")),
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_cursors_are_by_position_or_name() {
+    fn cursor_arguments_are_positional_or_named() {
         let Ok(Kind::Open { what: Opened::Bound(arguments), .. }) = first("open c(1, n := f(2));")
         else {
             panic!("no cursor");

@@ -1,4 +1,4 @@
-//! RAISE: its grammar, and the error or notice that it makes.
+//! RAISE: its grammar, and the error or notice that it produces.
 
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
@@ -15,47 +15,49 @@ impl Parser<'_> {
         let levels = ["exception", "warning", "notice", "info", "log", "debug"];
         if let Some(level) = levels.iter().find(|level| self.accept(level)) {
             raise.level = (*level).to_owned();
-        } else if self.pieces.get(self.at).is_some_and(|piece| piece.text == ";") {
-            raise.again = true;
+        } else if self.tokens.get(self.at).is_some_and(|token| token.text == ";") {
+            raise.reraise = true;
             return Ok(raise);
         }
-        let next = self.pieces.get(self.at).cloned();
+        let next = self.tokens.get(self.at).cloned();
         match next {
-            Some(piece) if piece.text.starts_with(['\'', 'e', 'E', '$']) && !piece.name => {
+            Some(token) if token.text.starts_with(['\'', 'e', 'E', '$']) && !token.name => {
                 let start = self.at;
                 self.at += 1;
                 while self.peek(0).starts_with('\'') {
                     self.at += 1;
                 }
-                let strings = &self.pieces[start..self.at];
+                let strings = &self.tokens[start..self.at];
                 raise.format = Some(strings.iter().map(|string| unquote(&string.text)).collect());
-                raise.format_literal = (strings.len() > 1 || piece.text.contains('\\'))
+                raise.format_literal = (strings.len() > 1 || token.text.contains('\\'))
                     .then(|| self.text(start, self.at));
                 while self.accept(",") {
                     raise.arguments.push(self.until(&[",", "using", ";"])?);
                 }
                 let written = raise.format.as_deref().unwrap_or_default().replace("%%", "");
-                let places = written.matches('%').count();
-                if places > raise.arguments.len() {
+                let placeholders = written.matches('%').count();
+                if placeholders > raise.arguments.len() {
                     return Err(self
                         .error("too few parameters specified for RAISE")
-                        .without_place());
+                        .without_position());
                 }
-                if places < raise.arguments.len() {
+                if placeholders < raise.arguments.len() {
                     return Err(self
                         .error("too many parameters specified for RAISE")
-                        .without_place());
+                        .without_position());
                 }
             }
-            Some(piece) if piece.text == "sqlstate" => {
+            Some(token) if token.text == "sqlstate" => {
                 self.at += 1;
                 raise.condition = Some(self.sqlstate_text()?);
             }
-            Some(piece) if piece.name && piece.text != "using" => {
+            Some(token) if token.name && token.text != "using" => {
                 let name = self.name()?;
                 if conditions::state_of(&name).is_none() {
                     let message = format!("unrecognized exception condition \"{name}\"");
-                    return Err(self.failure(sqlstate::UNDEFINED_OBJECT, message).without_place());
+                    return Err(self
+                        .failure(sqlstate::UNDEFINED_OBJECT, message)
+                        .without_position());
                 }
                 raise.condition = Some(name);
             }
@@ -93,7 +95,7 @@ fn unquote(written: &str) -> String {
     inside.strip_suffix('\'').unwrap_or(inside).replace("''", "'")
 }
 
-/// The message with its places filled.
+/// Replaces each `%` in the format with the next argument, and `%%` with `%`.
 pub(crate) fn fill(format: &str, arguments: &[String]) -> String {
     let mut message = String::new();
     let mut arguments = arguments.iter();
@@ -108,8 +110,8 @@ pub(crate) fn fill(format: &str, arguments: &[String]) -> String {
     message
 }
 
-/// What is raised; `options` are evaluated.
-pub(crate) fn made(
+/// Builds the error or notice of a RAISE. `options` holds the evaluated USING options.
+pub(crate) fn build_report(
     raise: &Raise,
     message: Option<String>,
     options: &[(String, String)],

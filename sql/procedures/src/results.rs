@@ -1,4 +1,4 @@
-//! What a function gives to others: returned rows, messages, diagnostics.
+//! The statements that produce output: RETURN, RAISE and GET DIAGNOSTICS.
 
 use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -6,7 +6,7 @@ use crate::interpreter::{Flow, Interpreter, error};
 use crate::raise;
 use crate::tree::{Raise, Source};
 
-/// Rows that RETURN NEXT and RETURN QUERY may gather.
+/// The maximum number of rows that RETURN NEXT and RETURN QUERY may accumulate.
 const MAXIMUM_RETURNED_ROWS: usize = 1_000_000;
 const TRIGGER_MISMATCH: &str =
     "returned row structure does not match the structure of the triggering table";
@@ -130,12 +130,12 @@ impl Interpreter<'_> {
             };
             self.gather(value)?;
         }
-        self.counted(count);
+        self.record_row_count(count);
         Ok(())
     }
 
     pub(crate) fn raise(&mut self, raise: &Raise) -> SqlResult<()> {
-        if raise.again {
+        if raise.reraise {
             return Err(self.handled.last().cloned().unwrap_or_else(|| {
                 error(
                     "0Z002",
@@ -164,11 +164,11 @@ impl Interpreter<'_> {
             };
             options.push((name.clone(), value));
         }
-        let made = raise::made(raise, message, &options)?;
-        if made.fields().severity == types::Severity::Error {
-            return Err(made);
+        let report = raise::build_report(raise, message, &options)?;
+        if report.fields().severity == types::Severity::Error {
+            return Err(report);
         }
-        self.host.notice(made);
+        self.host.notice(report);
         Ok(())
     }
 

@@ -1,13 +1,13 @@
-//! A body cut into words and symbols, so that the ends of its SQL can be found.
+//! Splits a body into tokens, so that the parser can find where embedded SQL ends.
 
-/// A piece of the body.
+/// A word, literal or symbol of the body.
 #[derive(Clone, Debug)]
-pub struct Piece {
-    /// Folded if it is an unquoted word.
+pub struct Token {
+    /// In lower case for an unquoted word.
     pub text: String,
-    /// Whether it is an unquoted word, and so may be a key word.
+    /// Whether the token is an unquoted word, and so may be a keyword.
     pub word: bool,
-    /// A name: a word or a quoted identifier.
+    /// Whether the token is an unquoted word or a quoted identifier.
     pub name: bool,
     pub start: usize,
     pub end: usize,
@@ -22,7 +22,8 @@ fn is_name_part(byte: u8) -> bool {
     is_name_start(byte) || byte.is_ascii_digit() || byte == b'$'
 }
 
-/// Where the text in quotes that begins at `start` ends; backslashes escape in `E''`.
+/// The end offset of the quoted text that begins at `start`. With `escapes`, as in `E''`, a
+/// backslash escapes the next byte.
 fn quoted_end(bytes: &[u8], start: usize, escapes: bool) -> usize {
     let quote = bytes[start];
     let mut at = start + 1;
@@ -41,7 +42,7 @@ fn quoted_end(bytes: &[u8], start: usize, escapes: bool) -> usize {
     bytes.len()
 }
 
-/// The end of a comment or of blanks at `at`; `at` itself if there is neither.
+/// The offset after the comment or white-space character at `at`; `at` itself if there is neither.
 fn blank_end(bytes: &[u8], at: usize) -> usize {
     if bytes[at].is_ascii_whitespace() {
         return at + 1;
@@ -86,10 +87,10 @@ fn dollar_end(body: &str, at: usize) -> Option<usize> {
     Some(inside + end + delimiter.len())
 }
 
-pub fn scan(body: &str) -> Vec<Piece> {
+pub fn scan(body: &str) -> Vec<Token> {
     const SYMBOLS: [&str; 5] = [":=", "<<", ">>", "..", "::"];
     let bytes = body.as_bytes();
-    let mut pieces = Vec::new();
+    let mut tokens = Vec::new();
     let (mut at, mut line) = (0, 1u32);
     while at < bytes.len() {
         limits::check();
@@ -138,10 +139,10 @@ pub fn scan(body: &str) -> Vec<Piece> {
                 }
                 _ => raw.to_owned(),
             };
-            pieces.push(Piece { text, word, name, start, end, line });
+            tokens.push(Token { text, word, name, start, end, line });
         }
         line += bytes[start..end].iter().filter(|byte| **byte == b'\n').count() as u32;
         at = end;
     }
-    pieces
+    tokens
 }

@@ -1,4 +1,4 @@
-//! The statements of PL/pgSQL. Expressions and SQL stay text.
+//! The PL/pgSQL syntax tree. Expressions and SQL statements are kept as text.
 
 /// The hidden variable that holds the operand of CASE.
 pub const CASE_OPERAND: &str = "case operand";
@@ -12,11 +12,11 @@ pub struct Block {
     pub handlers: Vec<Handler>,
     /// `#variable_conflict`; in the outermost block only.
     pub variable_conflict: Option<crate::VariableConflict>,
-    /// Variables that hide others; in the outermost block only.
+    /// The variables that shadow outer ones; set in the outermost block only.
     pub shadowing: Vec<String>,
 }
 
-/// A step from a variable to the part of it that is assigned.
+/// A field, subscript or slice in an assignment target.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part {
     Field(String),
@@ -32,7 +32,7 @@ pub struct Declaration {
     pub not_null: bool,
     pub default: Option<String>,
     pub line: u32,
-    /// `name ALIAS FOR this`.
+    /// The original variable of `name ALIAS FOR original`.
     pub alias: Option<String>,
     /// `name CURSOR FOR …`.
     pub cursor: Option<std::sync::Arc<Cursor>>,
@@ -43,7 +43,7 @@ pub struct Declaration {
 pub struct Cursor {
     pub name: String,
     pub scrolls: bool,
-    /// Names and types.
+    /// The name and type name of each parameter.
     pub parameters: Vec<(String, String)>,
     pub query: String,
 }
@@ -51,7 +51,7 @@ pub struct Cursor {
 /// A cursor's arguments, by position or name.
 pub type CursorArguments = Vec<(Option<String>, String)>;
 
-/// Where FETCH and MOVE go; as far as possible is `i64::MAX`.
+/// The direction and row count of FETCH or MOVE. ALL is `i64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Direction {
     Forward(i64),
@@ -60,14 +60,15 @@ pub enum Direction {
     Relative(i64),
 }
 
-/// A direction whose number is yet to be computed.
+/// The direction of FETCH or MOVE as parsed. `count`, if present, is an expression that gives the
+/// row count at run time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     pub direction: Direction,
     pub count: Option<String>,
 }
 
-/// What OPEN names.
+/// The two forms of OPEN: a bound cursor with its arguments, or `FOR query`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Opened {
     Bound(CursorArguments),
@@ -107,7 +108,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The statement, or the expression that makes it.
+    /// The text of a static query, or the expression that computes a dynamic one.
     pub fn text(&self) -> &str {
         match self {
             Source::Sql(text) => text,
@@ -175,7 +176,7 @@ pub enum Kind {
     Fetch {
         cursor: Vec<String>,
         step: Step,
-        /// `None` is MOVE.
+        /// `None` for MOVE.
         into: Option<Vec<Vec<String>>>,
     },
     Close {
@@ -184,14 +185,15 @@ pub enum Kind {
     Foreach {
         label: Option<String>,
         targets: Vec<Vec<String>>,
-        /// Dimensions of what the target is given: 0 are elements.
+        /// The `SLICE` count: the number of dimensions assigned per iteration. 0 assigns single
+        /// elements.
         slice: usize,
         array: String,
         body: Vec<Statement>,
     },
     /// EXIT, or CONTINUE.
     Leave {
-        again: bool,
+        is_continue: bool,
         label: Option<String>,
         condition: Option<String>,
     },
@@ -224,15 +226,16 @@ pub struct Raise {
     /// Lower case; `exception` if none was written.
     pub level: String,
     pub format: Option<String>,
-    /// The format as written, if it has escapes or continuation lines, which SQL has to read.
+    /// The format literal as written, if it has escapes or continuation lines. It is then evaluated
+    /// as SQL.
     pub format_literal: Option<String>,
     pub arguments: Vec<String>,
     /// A condition's name or SQLSTATE.
     pub condition: Option<String>,
     /// Option names in lower case with their expressions.
     pub options: Vec<(String, String)>,
-    /// `RAISE;`.
-    pub again: bool,
+    /// `RAISE;`, which rethrows the error being handled.
+    pub reraise: bool,
 }
 
 /// A piece of SQL in a body.
@@ -243,7 +246,8 @@ pub enum Text<'a> {
 }
 
 impl Block {
-    /// Hands every piece of SQL to `visit`, with its line, until that fails.
+    /// Calls `visit` with every embedded expression and statement and its line. Stops at the first
+    /// error.
     pub fn each_text<E>(
         &self,
         visit: &mut dyn FnMut(Text<'_>, u32) -> Result<(), E>,

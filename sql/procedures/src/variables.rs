@@ -7,7 +7,8 @@ use crate::interpreter::{Interpreter, Variable, error};
 use crate::scanner::scan;
 use crate::tree::{Declaration, Part};
 
-/// Where a name in a statement gets its value. `named` is the variable that gives the name: `index` itself or its alias.
+/// The storage that a name refers to. `index` is the variable that holds the value. `named` is the
+/// variable that supplies the name: `index` itself or an alias of it.
 #[derive(Clone, Copy)]
 pub(crate) enum Slot {
     Found,
@@ -94,16 +95,16 @@ impl Interpreter<'_> {
 
     /// Resolves a type name, `name%TYPE` or `name%ROWTYPE`.
     pub(crate) fn declared_type(&self, written: &str) -> SqlResult<Shape> {
-        let pieces = scan(written);
-        let [name @ .., percent, attribute] = pieces.as_slice() else {
+        let tokens = scan(written);
+        let [name @ .., percent, attribute] = tokens.as_slice() else {
             return self.host.type_named(written);
         };
         if percent.text == "%" && attribute.text == "rowtype" {
             return self.host.type_named(&written[..percent.start]);
         }
-        let parts = name.split(|piece| piece.text == ".");
+        let parts = name.split(|token| token.text == ".");
         let path: Vec<String> =
-            parts.map(|part| part.iter().map(|piece| piece.text.as_str()).collect()).collect();
+            parts.map(|part| part.iter().map(|token| token.text.as_str()).collect()).collect();
         match self.type_of(&path).filter(|_| percent.text == "%" && attribute.text == "type") {
             Some(ty) => Ok(Shape { ty, fields: self.host.fields_of(ty) }),
             None => self.host.type_named(written),
@@ -137,7 +138,7 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    fn null_refused(&self, name: &str) -> SqlError {
+    fn null_not_allowed(&self, name: &str) -> SqlError {
         error(
             "22004",
             format!("null value cannot be assigned to variable \"{name}\" declared NOT NULL"),
@@ -277,7 +278,7 @@ impl Interpreter<'_> {
     /// Sets a whole variable. A record takes the type of its new value.
     fn store(&mut self, index: usize, value: Datum, given: SqlType) -> SqlResult<()> {
         if self.variables[index].not_null && value.is_null() {
-            return Err(self.null_refused(&self.variables[index].name));
+            return Err(self.null_not_allowed(&self.variables[index].name));
         }
         let variable = &mut self.variables[index];
         if !variable.is_record && variable.ty == SqlType::new(given.oid) {
@@ -288,16 +289,16 @@ impl Interpreter<'_> {
             variable.value = self.host.coerce(value, given.oid, variable.ty)?;
             return Ok(());
         }
-        (variable.ty, variable.fields) = match (self.host.fields_of(given), nameless_fields(&value))
-        {
-            (Some(fields), _) => (given, Some(fields)),
-            (None, Some(fields)) => (self.host.record_type(&fields), Some(fields)),
-            (None, None) if value.is_null() => (SqlType::new(oid::RECORD), None),
-            (None, None) => {
-                let message = "cannot assign non-composite value to a record variable";
-                return Err(error(sqlstate::DATATYPE_MISMATCH, message));
-            }
-        };
+        (variable.ty, variable.fields) =
+            match (self.host.fields_of(given), anonymous_fields(&value)) {
+                (Some(fields), _) => (given, Some(fields)),
+                (None, Some(fields)) => (self.host.record_type(&fields), Some(fields)),
+                (None, None) if value.is_null() => (SqlType::new(oid::RECORD), None),
+                (None, None) => {
+                    let message = "cannot assign non-composite value to a record variable";
+                    return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+                }
+            };
         variable.value = value;
         Ok(())
     }
@@ -314,7 +315,7 @@ impl Interpreter<'_> {
             (_, Datum::Null) => self.assign_row(targets, &[], None),
             (_, Datum::Record(fields)) => {
                 let row = fields.iter().map(|field| field.1.clone()).collect();
-                self.assign_row(targets, &nameless_fields(&value).unwrap_or_default(), Some(row))
+                self.assign_row(targets, &anonymous_fields(&value).unwrap_or_default(), Some(row))
             }
             _ => Err(error(
                 sqlstate::DATATYPE_MISMATCH,
@@ -331,7 +332,7 @@ impl Interpreter<'_> {
         self.extra_check("strict_multi_assignment", error(sqlstate::DATATYPE_MISMATCH, message))
     }
 
-    /// Puts a row into targets: one record or row variable, or as many variables as there are columns.
+    /// Assigns a row to one record or row variable, or to a list of variables, one per column.
     pub(crate) fn assign_row(
         &mut self,
         targets: &[Vec<String>],
@@ -370,8 +371,8 @@ impl Interpreter<'_> {
     }
 }
 
-/// A row of no type that has a name has the fields `f1`, `f2` and so on.
-pub(crate) fn nameless_fields(value: &Datum) -> Option<Vec<(String, SqlType)>> {
+/// The fields of an anonymous record, named `f1`, `f2` and so on.
+pub(crate) fn anonymous_fields(value: &Datum) -> Option<Vec<(String, SqlType)>> {
     let Datum::Record(values) = value else { return None };
     let named = values.iter().zip(1..);
     let text_of = |ty| if ty == oid::UNKNOWN { oid::TEXT } else { ty };

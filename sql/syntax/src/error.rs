@@ -1,8 +1,8 @@
-//! What is wrong with a text that is not SQL, in PostgreSQL's words.
+//! The error type of the lexer and the parser.
 
 use std::fmt;
 
-/// A statement that cannot be parsed: the user's fault, with PostgreSQL's SQLSTATE and message.
+/// An error in the SQL text, with PostgreSQL's SQLSTATE and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyntaxError {
     pub sqlstate: &'static str,

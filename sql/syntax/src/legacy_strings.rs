@@ -1,6 +1,7 @@
 //! `standard_conforming_strings = off`: a backslash is an escape in ordinary string literals too.
 //!
-//! Such literals become `E'…'` when a client's text arrives or a function is called. A prepared statement then keeps its meaning if the setting changes.
+//! Such literals are rewritten to `E'…'` when a query arrives or a function is called, so a
+//! prepared statement keeps its meaning if the setting changes.
 
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80

@@ -4,8 +4,8 @@
 //! text ─ lexer ─ recursive-descent parser ─ syntax tree
 //! ```
 //!
-//! Nothing here looks at a catalog: names stay names. The tree prints back to SQL that parses
-//! to the same tree.
+//! This crate uses no catalog, so names are left unresolved. The deparser prints a tree as SQL that
+//! parses back to the same tree.
 
 pub mod ast;
 mod deparse;

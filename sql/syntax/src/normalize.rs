@@ -1,19 +1,21 @@
-//! A statement without its constants: what statements that differ in nothing else have in common.
+//! Query normalization, as in `pg_stat_statements`: statements that differ only in their constants
+//! get the same text.
 
 use std::fmt::Write;
 
 use crate::lexer::{TokenKind, tokenize};
 
-/// The text with `$1`, `$2` … in place of its numbers and strings, behind the parameters that it has already. Numbers that
-/// name a column (`ORDER BY 1`) stay. What cannot be read is left out, from there to the end.
+/// Replaces numbers and strings with parameters, numbered after the highest existing one. Column
+/// positions (`ORDER BY 1`) are kept. The text is cut off at a lexical error.
 pub fn normalize(sql: &str) -> String {
     let tokens = tokenize(sql).tokens;
     let numbers = tokens.iter().filter(|token| token.kind == TokenKind::Parameter);
     let mut last = numbers.filter_map(|token| token.text.parse::<u32>().ok()).max().unwrap_or(0);
     let mut text = String::with_capacity(sql.len() + 8);
-    // Copied, and read, up to there.
+    // Byte offsets in `sql`: the end of the text copied so far, and the end of the last token.
     let (mut copied, mut read) = (0, 0);
-    // Of the list behind BY: how deep in parentheses it is.
+    // The current parenthesis depth, and the depth of the enclosing ORDER BY or GROUP BY list, if
+    // any.
     let (mut depth, mut list) = (0_u32, None);
     let mut before = "";
     for token in &tokens {
@@ -48,7 +50,7 @@ pub fn normalize(sql: &str) -> String {
     text + &sql[copied..]
 }
 
-/// The text with each `$n` replaced by the nth of these SQL expressions.
+/// Replaces each `$n` with the nth of `expressions`, in parentheses.
 pub fn substitute(sql: &str, expressions: &[String]) -> String {
     let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
     for token in tokenize(sql).tokens.iter().filter(|token| token.kind == TokenKind::Parameter) {
@@ -65,9 +67,9 @@ pub fn substitute(sql: &str, expressions: &[String]) -> String {
 mod tests {
     use super::*;
 
-    /// Expectations are what `pg_stat_statements` of PostgreSQL 16 shows.
+    /// The expected texts are those of `pg_stat_statements` in PostgreSQL 16.
     #[test]
-    fn constants_become_parameters() {
+    fn normalize_replaces_constants_with_parameters() {
         for (sql, expected) in [
             ("select 1", "select $1"),
             ("SELECT   1,  'x' /* c 5 */", "SELECT   $1,  $2 /* c 5 */"),

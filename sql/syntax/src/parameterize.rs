@@ -1,24 +1,25 @@
-//! Simple parameterization: the constants of a text are taken out of it, so that statements which differ in nothing else can
-//! share a plan. The name and the idea are SQL Server's; here a text is looked at before it is parsed, byte by byte.
+//! Simple parameterization: replaces the constants of a statement with parameters, so that
+//! statements that differ only in constants share a plan. The name and the idea are SQL Server's.
+//! This version scans the bytes before parsing.
 
 use std::fmt::Write;
 
-/// Longer texts are not worth it: they rarely come again.
+/// Longer statements are not parameterized, because they rarely repeat.
 const MAXIMUM_BYTES: usize = 4_096;
 const MAXIMUM_CONSTANTS: usize = 64;
-/// From this length on PostgreSQL truncates an identifier and says so.
+/// PostgreSQL truncates an identifier of this length or more, with a notice.
 const LONG_IDENTIFIER: usize = 64;
 
-/// A constant as PostgreSQL types it before it is used.
+/// A constant, with the type that PostgreSQL initially gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Constant {
     Int4(i32),
     Int8(i64),
-    /// `'…'`: its type is what its place wants.
+    /// A string literal, whose type is resolved from its context.
     Unknown(String),
 }
 
-/// What a constant is replaced by.
+/// The type of the parameter that replaces a constant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConstantKind {
     Int4,
@@ -36,17 +37,17 @@ impl Constant {
     }
 }
 
-/// A text with parameters in place of its constants. Whether it still means the same is for the caller to find out: `$1` is not
-/// allowed wherever `1` is.
+/// A statement with parameters in place of its constants. The caller must check that the meaning is
+/// unchanged, because `$1` is not allowed everywhere that `1` is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Pattern {
     pub text: String,
-    /// Of `$1`, `$2`, ….
+    /// The types of `$1`, `$2`, ….
     pub kinds: Vec<ConstantKind>,
 }
 
-/// Takes the constants out. `None` if the text has none, is long, or has anything that takes a real lexer: comments, parameters,
-/// escapes, several statements.
+/// Extracts the constants. Returns `None` if the text has none, is too long, or needs the full
+/// lexer: comments, parameters, escapes or several statements.
 pub fn parameterize(sql: &str) -> Option<(Pattern, Vec<Constant>)> {
     if sql.len() > MAXIMUM_BYTES {
         return None;
@@ -66,7 +67,7 @@ pub fn parameterize(sql: &str) -> Option<(Pattern, Vec<Constant>)> {
 struct Scan<'a> {
     sql: &'a str,
     at: usize,
-    /// Everything before it is in `text`.
+    /// The input before this offset has been written to `text`.
     copied: usize,
     text: String,
     constants: Vec<Constant>,
@@ -114,7 +115,8 @@ impl Scan<'_> {
                 let end = self.end_of(self.at, is_word);
                 let is_long = end - self.at >= LONG_IDENTIFIER;
                 self.at = end;
-                // A dollar may go on with the identifier; a quote makes it the prefix of a string.
+                // Give up if `$` continues the identifier, or if a quote makes the word a string
+                // prefix, as in `E'…'`.
                 (!is_long && !matches!(self.byte(end), b'\'' | b'$')).then_some(())
             }
             _ => {
@@ -142,7 +144,7 @@ impl Scan<'_> {
             false => None,
         };
         let constant = match value.map(|value| (value, i32::try_from(value))) {
-            // With a minus before it this one is an int4.
+            // 2147483648 is left in the text: after a minus sign it is an int4, otherwise an int8.
             None | Some((0x8000_0000, _)) => {
                 self.at = end;
                 return Some(());
@@ -160,7 +162,7 @@ impl Scan<'_> {
             let end = from + self.sql[from..].find('\'')?;
             value.push_str(&self.sql[from..end]);
             if self.byte(end + 1) != b'\'' {
-                // Whether a backslash escapes is a setting.
+                // The meaning of a backslash depends on `standard_conforming_strings`.
                 return if value.contains('\\') {
                     None
                 } else {
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_are_taken_out() {
+    fn parameterize_extracts_integers_and_strings() {
         use Constant::{Int4, Int8, Unknown};
         check("select a1 from t2 where k=42", "select a1 from t2 where k=$1", &[Int4(42)]);
         check(
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_a_lexer_is_left_alone() {
+    fn parameterize_skips_text_that_needs_the_lexer() {
         let texts = [
             "select 1 -- 2",
             "select /* 1 */ 2",

@@ -1,8 +1,8 @@
-//! Every statement of the corpus parses, and what has a text prints back to the same tree.
+//! Every statement of the corpus parses, and those that can be deparsed yield the same tree again.
 
 use syntax::{deparse, parse};
 
-/// Own statements, one a line (a line that begins with blanks continues the last).
+/// Statements written for this test, one per line. An indented line continues the previous one.
 const CONSTRUCTS: &str = include_str!("corpus/constructs.sql");
 
 /// Statements that PostgreSQL's tools and drivers send, separated by `--;;`.
@@ -22,7 +22,7 @@ fn constructs() -> Vec<String> {
     statements
 }
 
-/// The tree's text without its locations.
+/// The tree's debug output without locations.
 fn shape(tree: &impl std::fmt::Debug) -> String {
     let text = format!("{tree:?}");
     let mut output = String::with_capacity(text.len());
@@ -65,11 +65,11 @@ fn check(statements: impl Iterator<Item = String>) -> usize {
 }
 
 #[test]
-fn constructs_parse_and_print_back() {
+fn constructs_round_trip_through_the_deparser() {
     assert!(check(constructs().into_iter()) > 200);
 }
 
 #[test]
-fn captured_statements_parse_and_print_back() {
+fn captured_statements_round_trip_through_the_deparser() {
     assert!(check(CAPTURED.split("\n--;;\n").map(str::to_owned)) > 100);
 }

@@ -1,4 +1,5 @@
-//! Precedence, error texts and hostile input: what PostgreSQL 15 and 16 answer.
+//! Precedence, error messages and pathological input. Expected results are those of PostgreSQL 15
+//! and 16.
 
 use syntax::ast::{Expr, Statement};
 use syntax::{deparse, parse, parse_expression, parse_type_name};
@@ -36,7 +37,7 @@ fn operators_bind_as_in_postgresql() {
     ] {
         let tree = parse_expression(sql).expect(sql);
         let other = parse_expression(expected).expect(expected);
-        // Printing puts the parentheses where the tree has its levels.
+        // The deparser parenthesizes by the tree's structure, so equal texts mean equal grouping.
         assert_eq!(tree.to_string(), other.to_string(), "{sql} against {expected}");
     }
     assert_eq!(grouping("a ~ 'x' || 'y'"), "a ~ 'x' || 'y'");
@@ -88,7 +89,7 @@ fn errors_have_postgresql_texts_and_positions() {
 }
 
 #[test]
-fn deep_nesting_is_refused_with_54001() {
+fn deep_nesting_is_rejected_with_54001() {
     for sql in [
         format!("select {}1", "(".repeat(100_000)),
         format!("select {}1", "not ".repeat(100_000)),
@@ -157,7 +158,7 @@ fn texts_are_split_at_semicolons() {
 }
 
 #[test]
-fn types_have_their_internal_names() {
+fn type_names_deparse_to_canonical_spellings() {
     for (sql, names) in [
         ("int", "integer"),
         ("char", "character(1)"),
@@ -174,12 +175,12 @@ fn types_have_their_internal_names() {
 
 proptest::proptest! {
     #[test]
-    fn any_text_is_parsed_or_refused_without_panic(text in "[ -~é\n]{0,80}") {
+    fn parser_never_panics_on_random_text(text in "[ -~é\n]{0,80}") {
         let _ = parse(&text);
     }
 
     #[test]
-    fn any_token_soup_is_parsed_or_refused_and_prints_back(
+    fn accepted_random_token_sequences_round_trip(
         words in proptest::collection::vec(proptest::sample::select(vec![
             "select", "from", "where", "(", ")", ",", "a", "1", "'x'", "+", "-", "=", "and", "not",
             "in", "between", "is", "null", "[", "]", "::", "int", "case", "when", "then", "end",

@@ -28,7 +28,7 @@ const fn row(
     }
 }
 
-/// A type whose arrays are separated by `;`.
+/// A type whose array literals separate elements with `;`.
 const fn semicolon(
     oid: u32,
     name: &'static str,

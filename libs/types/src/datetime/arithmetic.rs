@@ -92,14 +92,14 @@ pub fn timestamptz_to_timestamp(timestamp: i64, zone: &Zone) -> SqlResult<i64> {
     checked(timestamp.checked_add(offset))
 }
 
-/// `AT TIME ZONE` of a timetz: `now` decides about daylight saving time.
+/// `AT TIME ZONE` of a timetz, using the zone's offset at `now`.
 pub fn timetz_at_zone(time: i64, west: i32, zone: &Zone, now: i64) -> (i64, i32) {
     let east = zone.offset_at(now);
     let shifted = time + (i64::from(west) + i64::from(east)) * SECOND_MICROSECONDS;
     (shifted.rem_euclid(DAY_MICROSECONDS), -east)
 }
 
-/// Adds months to a local timestamp; the day is cut to the month's last.
+/// Adds months to a local timestamp, clamping the day to the end of the month.
 fn plus_months(timestamp: i64, months: i32) -> Option<i64> {
     if months == 0 {
         return Some(timestamp);
@@ -164,7 +164,7 @@ pub fn timestamptz_minus_interval(
     timestamptz_plus_interval(timestamp, &interval_neg(interval)?, zone)
 }
 
-/// `timestamp - timestamp`, for both kinds.
+/// `timestamp - timestamp`, with or without time zone.
 pub fn timestamp_difference(left: i64, right: i64) -> SqlResult<Interval> {
     if is_infinite_timestamp(left) || is_infinite_timestamp(right) {
         return Err(SqlError::new(
@@ -176,7 +176,7 @@ pub fn timestamp_difference(left: i64, right: i64) -> SqlResult<Interval> {
     justify_hours(&Interval { months: 0, days: 0, microseconds })
 }
 
-/// `age(left, right)`: years, months and days as one counts them on a calendar.
+/// `age(left, right)`: the difference in calendar years, months and days.
 pub fn timestamp_age(left: i64, right: i64) -> SqlResult<Interval> {
     if is_infinite_timestamp(left) || is_infinite_timestamp(right) {
         return Err(timestamp_out_of_range());
@@ -195,7 +195,7 @@ pub fn timestamp_age(left: i64, right: i64) -> SqlResult<Interval> {
         days -= 1;
     }
     if days < 0 {
-        // Days are borrowed from the month the smaller first argument, or the earlier one, is in.
+        // A borrowed month has the length of the earlier timestamp's month.
         days += days_in_month(early_year, early_month) as i32;
         months -= 1;
     }

@@ -1,4 +1,4 @@
-//! Days and the calendar; the limits of the types.
+//! Conversions between day numbers and calendar dates, and the ranges of the date and time types.
 
 use super::DAY_MICROSECONDS;
 use crate::error::SqlError;
@@ -11,7 +11,7 @@ pub const MAX_DATE: i32 = 2_145_031_948;
 /// Julian day of 2000-01-01.
 pub const EPOCH_JULIAN_DAY: i32 = 2_451_545;
 pub const MIN_TIMESTAMP: i64 = MIN_DATE as i64 * DAY_MICROSECONDS;
-/// The first timestamp that is too late: 294277-01-01.
+/// The exclusive upper bound of timestamps: 294277-01-01.
 pub const END_TIMESTAMP: i64 = 9_223_371_331_200_000_000;
 /// Days from 0000-03-01 to 2000-01-01.
 const DAYS_TO_EPOCH: i64 = 730_425;
@@ -63,7 +63,7 @@ pub fn date_fields(date: i32) -> (i32, u32, u32) {
     (year as i32, month as u32, day as u32)
 }
 
-/// Days since 2000-01-01 of a day on the calendar, without a check of the range.
+/// Converts a calendar date to days since 2000-01-01, without a range check.
 pub(crate) fn days_from_fields(year: i64, month: u32, day: u32) -> i64 {
     let year = year - i64::from(month <= 2);
     let era = year.div_euclid(400);
@@ -87,7 +87,7 @@ pub fn days_in_month(year: i32, month: u32) -> u32 {
     }
 }
 
-/// Days since 2000-01-01; `None` if not on the calendar or out of range.
+/// Days since 2000-01-01; `None` if the date does not exist or is out of range.
 pub fn date_from_fields(year: i32, month: u32, day: u32) -> Option<i32> {
     if !(1..=12).contains(&month) || day < 1 || day > days_in_month(year, month) {
         return None;

@@ -20,7 +20,7 @@ pub(super) enum Special {
     Now,
 }
 
-/// What a bare number means.
+/// Whether a bare number is read as part of a date or as a time.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Target {
     Date,
@@ -28,7 +28,7 @@ pub(super) enum Target {
 }
 
 pub(super) struct Decoded {
-    /// Excludes the other fields.
+    /// If present, all other fields are absent.
     pub special: Option<Special>,
     /// Days since 2000-01-01.
     pub date: Option<i64>,
@@ -108,7 +108,7 @@ struct Fields {
     meridiem: Option<i64>,
     zone: Option<Zone>,
     daylight: Option<()>,
-    /// `T` or `J`, which announce the next token.
+    /// A preceding `T` or `J`, which determines how the next token is read.
     prefix: Option<Keyword>,
 }
 
@@ -212,7 +212,7 @@ impl Fields {
         };
         match keyword {
             Keyword::Month(month) => {
-                // In `8 January`, the number was taken for the month.
+                // In `8 January`, the 8 was first read as the month; it is the day.
                 if !self.has_month_name && self.day.is_none() && matches!(self.month, Some(1..=31))
                 {
                     self.day = self.month.take();

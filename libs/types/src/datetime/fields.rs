@@ -1,4 +1,4 @@
-//! `extract`.
+//! `extract`: the fields of dates, times, timestamps and intervals.
 
 use super::units::Unit;
 use super::{
@@ -33,14 +33,14 @@ fn scaled(value: impl Into<i128>, scale: u16) -> Numeric {
     Numeric::from_parts(value.into(), scale)
 }
 
-/// Years are written without a year 0.
+/// Converts an astronomical year to the displayed numbering, which has no year 0.
 fn written_year(year: i32) -> i32 {
     if year > 0 { year } else { year - 1 }
 }
 
 fn date_part(unit: Unit, date: i32) -> Option<Numeric> {
     let (year, month, day) = date_fields(date);
-    // Centuries and millennia start with year 1, and before it with −1.
+    // Centuries and millennia count from year 1; those before it count from −1.
     let period = |length: i32| {
         if year > 0 { (year + length - 1) / length } else { -((length - 1 - (year - 1)) / length) }
     };
@@ -81,7 +81,8 @@ fn zone_part(unit: Unit, seconds_east: i32) -> Option<Numeric> {
     })
 }
 
-/// A field of an infinite value: NULL for those that go round, an infinity for those that grow.
+/// A field of an infinite value: an infinity for monotonic fields such as the year, NULL for cyclic
+/// ones such as the month.
 fn infinite_part(unit: Unit, positive: bool) -> Option<Numeric> {
     match unit {
         Unit::Year
@@ -192,7 +193,7 @@ pub fn extract_interval(field: &str, interval: &Interval) -> SqlResult<Option<Nu
         Unit::Century => integer(years / 100),
         Unit::Millennium => integer(years / 1000),
         Unit::Epoch => {
-            // A year is 365.25 days, a month that is left 30 days.
+            // A year counts as 365.25 days, and each remaining month as 30 days.
             let days = i128::from(years) * 1461 * 6 + i128::from(months) * 30 * 24;
             let seconds = days * 3600 + i128::from(interval.days) * 86_400;
             let micro = i128::from(SECOND_MICROSECONDS);

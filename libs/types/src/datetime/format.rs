@@ -23,7 +23,7 @@ fn write_bc(bc: bool, out: &mut String) {
     }
 }
 
-/// As `{number:0WIDTH$}`, which takes several times as long.
+/// Equivalent to formatting with `{number:0WIDTH$}`, but several times faster.
 fn write_padded<const WIDTH: usize>(number: i64, out: &mut String) {
     let (mut digits, mut rest) = (['0'; WIDTH], number.unsigned_abs());
     for digit in digits.iter_mut().rev() {

@@ -7,7 +7,7 @@ use super::{HOUR_MICROSECONDS, MINUTE_MICROSECONDS, SECOND_MICROSECONDS};
 use crate::Interval;
 use crate::formats::IntervalFormat;
 
-/// The fields of an interval's modifier by their bits.
+/// The SQL text for each field bit mask in an interval's type modifier.
 const FIELD_NAMES: &[(i32, &str)] = &[
     (1 << 2, " year"),
     (1 << 1, " month"),
@@ -24,7 +24,7 @@ const FIELD_NAMES: &[(i32, &str)] = &[
     (1 << 11 | 1 << 12, " minute to second"),
 ];
 
-/// The fields and digits of `interval`'s modifier, as `format_type` appends them.
+/// The fields and precision of an interval's type modifier, as `format_type` prints them.
 pub fn interval_modifier_name(modifier: i32) -> String {
     if modifier < 0 {
         return String::new();
@@ -35,7 +35,7 @@ pub fn interval_modifier_name(modifier: i32) -> String {
 }
 
 pub fn format_interval(interval: &Interval, format: IntervalFormat, out: &mut String) {
-    // Writing to a string cannot fail: the results of `write!` are of no interest.
+    // Writing to a string cannot fail, so the results of `write!` are ignored.
     match format {
         IntervalFormat::Postgres => write_postgres(interval, out),
         IntervalFormat::PostgresVerbose => write_verbose(interval, out),
@@ -44,7 +44,7 @@ pub fn format_interval(interval: &Interval, format: IntervalFormat, out: &mut St
     }
 }
 
-/// Hours, minutes, seconds and the fraction; all have the sign of the whole.
+/// Hours, minutes, seconds and microseconds, each with the sign of the input.
 fn time_parts(microseconds: i64) -> (i64, i64, i64, i64) {
     (
         microseconds / HOUR_MICROSECONDS,
@@ -75,7 +75,7 @@ fn write_postgres(interval: &Interval, out: &mut String) {
         if value == 0 {
             continue;
         }
-        // A positive part after a negative one says so.
+        // A positive part after a negative one gets an explicit plus sign.
         let sign = if negative_before && value > 0 { "+" } else { "" };
         let plural = if value == 1 { "" } else { "s" };
         let _ = write!(out, "{}{sign}{value} {unit}{plural}", if first { "" } else { " " });
@@ -103,7 +103,7 @@ fn write_verbose(interval: &Interval, out: &mut String) {
         (hours, "hour"),
         (minutes, "min"),
     ];
-    // The first part that is not zero decides whether the whole is "ago".
+    // The sign of the first non-zero part determines whether "ago" is appended.
     let mut ago: Option<bool> = None;
     let mut empty = true;
     for (value, unit) in parts {

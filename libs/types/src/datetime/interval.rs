@@ -42,7 +42,7 @@ pub fn interval_neg(interval: &Interval) -> SqlResult<Interval> {
     interval_sub(&Interval::default(), interval)
 }
 
-/// Rounds to microseconds, so that binary fractions do not show.
+/// Rounds seconds to whole microseconds, to remove floating-point error.
 fn to_microsecond(seconds: f64) -> f64 {
     (seconds * 1e6).round_ties_even() / 1e6
 }
@@ -54,7 +54,7 @@ fn to_i32(value: f64) -> SqlResult<i32> {
     Ok(value as i32)
 }
 
-/// Scales each part and hands fractions of months to days, of days to time.
+/// Scales each field. Fractional months carry into days, and fractional days into time.
 fn scale(interval: &Interval, scaled: impl Fn(f64) -> f64) -> SqlResult<Interval> {
     let whole_months = scaled(interval.months.into());
     let whole_days = scaled(interval.days.into());
@@ -89,7 +89,7 @@ pub fn interval_div(interval: &Interval, divisor: f64) -> SqlResult<Interval> {
     scale(interval, |value| value / divisor)
 }
 
-/// Makes two parts have one sign, by moving one unit of the larger.
+/// Gives two adjacent fields the same sign, by borrowing one unit from the larger field.
 fn align(high: &mut i32, low: &mut i64, unit: i64) -> SqlResult<()> {
     let step = if *high > 0 && *low < 0 {
         -1
@@ -161,7 +161,7 @@ pub fn apply_interval_modifier(interval: &Interval, modifier: i32) -> SqlResult<
     const SECOND: i32 = 1 << 12;
     let mut result = *interval;
     if range != 0x7fff && range & SECOND == 0 {
-        // The smallest field decides what is cut.
+        // Truncate everything below the modifier's smallest field.
         let time = &mut result.microseconds;
         if range & MINUTE != 0 {
             *time -= *time % MINUTE_MICROSECONDS;
@@ -195,7 +195,7 @@ pub fn make_interval(
     if !seconds.is_finite() {
         return Err(interval_out_of_range());
     }
-    // Hours and minutes fit with room to spare; seconds may be any size.
+    // Hours and minutes cannot overflow `i128`, but `seconds` is unbounded, so the sum saturates.
     let whole = i128::from(hours) * i128::from(HOUR_MICROSECONDS)
         + i128::from(minutes) * i128::from(MINUTE_MICROSECONDS);
     let fraction = (seconds * SECOND_MICROSECONDS as f64).round_ties_even() as i128;

@@ -70,7 +70,7 @@ fn time_of(text: &str, context: &InputContext<'_>) -> Result<(i64, i32), Failure
     let decoded = decode(text, Target::Time, context)?;
     let (today, now) = split_timestamp(local_now(context));
     let zone = match decoded.zone {
-        // The offset of a place depends on the date.
+        // A named zone's offset depends on the date, so the input must give one.
         Some(zone) if decoded.date.is_none() && zone.needs_date() => return Err(Failure::Syntax),
         Some(zone) => zone,
         None => Zone::of(context.formats),
@@ -127,7 +127,7 @@ pub fn parse_timestamptz(text: &str, modifier: i32, context: &InputContext<'_>) 
     Ok(round_to_modifier(instant.ok_or_else(|| out_of_range("timestamp", text))?, modifier))
 }
 
-/// Used where a date is checked without a text at hand.
+/// The day number of a calendar date, for tests.
 #[cfg(test)]
 pub(super) fn date(year: i32, month: u32, day: u32) -> i32 {
     super::date_from_fields(year, month, day).expect("on the calendar")

@@ -47,7 +47,7 @@ impl Sum {
         if is_repeated { Err(Failure::Syntax) } else { Ok(()) }
     }
 
-    /// A fraction spills into the smaller fields.
+    /// Adds `whole + fraction` of `unit`. The fraction carries into the smaller fields.
     fn add(&mut self, whole: i64, fraction: f64, unit: Unit) -> Result<(), Failure> {
         let (field, scale) = match unit {
             Unit::Millennium => (Unit::Year, 1000),
@@ -263,7 +263,8 @@ impl IsoPart {
     }
 }
 
-/// What follows the `P` of `P1Y2M3DT4H5M6.7S`, `P0001-02-03T04:05:06` or `P00010203T040506`.
+/// Parses the text after the `P` of `P1Y2M3DT4H5M6.7S`, `P0001-02-03T04:05:06` or
+/// `P00010203T040506`.
 fn parse_iso(text: &str) -> Result<Sum, Failure> {
     let (date, time) = text.split_once('t').unwrap_or((text, ""));
     let mut sum = Sum::default();

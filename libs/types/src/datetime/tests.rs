@@ -1,4 +1,4 @@
-//! Cases whose answers PostgreSQL gave.
+//! Date and time tests. The expected results come from PostgreSQL.
 
 use super::*;
 use crate::formats::{DateFormat, DateOrder, Formats, IntervalFormat};
@@ -15,7 +15,7 @@ fn reread(type_oid: Oid, text: &str, formats: &Formats) -> Result<String, String
 }
 
 #[test]
-fn input_forms() {
+fn datetime_input_matches_postgresql() {
     let formats = Formats { time_zone: "America/New_York".to_owned(), ..Formats::default() };
     for (type_oid, text, expected) in [
         (oid::DATE, "1999-01-08", "1999-01-08"),
@@ -78,7 +78,7 @@ fn input_forms() {
 }
 
 #[test]
-fn styles() {
+fn output_follows_date_style_and_interval_style() {
     let style = |date_format, date_order| Formats {
         date_format,
         date_order,
@@ -110,7 +110,7 @@ fn styles() {
 }
 
 #[test]
-fn every_day_survives_the_calendar() {
+fn day_numbers_round_trip_through_calendar_fields() {
     for date in (MIN_DATE..MAX_DATE).step_by(99_991).chain(-1_000..1_000) {
         let (year, month, day) = date_fields(date);
         assert_eq!(date_from_fields(year, month, day), Some(date));
@@ -120,7 +120,7 @@ fn every_day_survives_the_calendar() {
 }
 
 #[test]
-fn arithmetic_and_fields() {
+fn datetime_arithmetic_and_extract_match_postgresql() {
     let formats = Formats::default();
     let context = InputContext { formats: &formats, now: 0 };
     let moment = |text: &str| parse_timestamp(text, -1, &context).expect(text);
@@ -166,7 +166,7 @@ fn arithmetic_and_fields() {
 }
 
 #[test]
-fn making_intervals_does_not_overflow() {
+fn make_interval_rejects_out_of_range_seconds() {
     for seconds in [1e300, -1e300, f64::NAN, f64::INFINITY] {
         assert!(make_interval(0, 0, 0, 0, i32::MAX, i32::MAX, seconds).is_err());
         assert!(make_interval(0, 0, 0, 0, i32::MIN, i32::MIN, seconds).is_err());
@@ -174,7 +174,7 @@ fn making_intervals_does_not_overflow() {
 }
 
 #[test]
-fn a_number_as_the_session_zone_is_hours_to_the_east() {
+fn numeric_time_zone_setting_is_hours_east() {
     for (setting, seconds) in [("-3", -10_800), ("5.5", 19_800), ("1e300", 0), ("nan", 0)] {
         let formats = Formats { time_zone: setting.into(), ..Formats::default() };
         assert_eq!(Zone::of(&formats).offset_at(0), seconds, "{setting}");

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::{HOUR_MICROSECONDS, MINUTE_MICROSECONDS, SECOND_MICROSECONDS};
 use crate::error::SqlError;
 
-/// Why input was refused. Each type words its own error.
+/// Why the input was rejected. Each type turns this into its own error message.
 pub(super) enum Failure {
     Syntax,
     Field,
@@ -96,7 +96,7 @@ pub(super) fn leading<T: std::str::FromStr + Default>(text: &str) -> Result<(T, 
     }
 }
 
-/// Nothing, or a decimal point with any digits.
+/// Parses a fraction: an empty string, or a decimal point followed by any number of digits.
 pub(super) fn fraction(text: &str) -> Result<f64, Failure> {
     match text {
         "" | "." => Ok(0.0),
@@ -105,7 +105,8 @@ pub(super) fn fraction(text: &str) -> Result<f64, Failure> {
     }
 }
 
-/// Microseconds of hours, minutes, seconds and the text of a fraction. Hours have no upper limit.
+/// Converts hours, minutes, seconds and the fraction in `rest` to microseconds. Hours have no upper
+/// limit.
 pub(super) fn clock_value([hours, minutes, seconds]: [i64; 3], rest: &str) -> Result<i64, Failure> {
     let fraction = (fraction(rest)? * 1e6).round_ties_even() as i64;
     if minutes > 59 || seconds > 60 {

@@ -14,7 +14,7 @@ use crate::Interval;
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// The unit to cut at; fields that only `extract` knows are none.
+/// The unit to truncate to; `None` also for fields that only `extract` accepts.
 fn precision(name: &str) -> Option<Unit> {
     Unit::parse(name).filter(|unit| {
         !matches!(
@@ -29,7 +29,7 @@ fn precision(name: &str) -> Option<Unit> {
     })
 }
 
-/// The length of a unit of time of day.
+/// The length in microseconds of an hour or a smaller unit.
 fn time_unit(unit: Unit) -> Option<i64> {
     Some(match unit {
         Unit::Microsecond => 1,
@@ -47,7 +47,7 @@ fn truncate(unit: Unit, timestamp: i64) -> Option<SqlResult<i64>> {
         return Some(Ok(timestamp - time % length));
     }
     let (year, month, _) = date_fields(date);
-    // The first year of a period that starts with year 1.
+    // The first year of the century or millennium, which count from year 1.
     let period = |length: i32| (year - 1).div_euclid(length) * length + 1;
     let first_of = |year: i32, month: u32| days_from_fields(year.into(), month, 1);
     let day = match unit {
@@ -82,7 +82,8 @@ pub fn truncate_timestamptz(unit: &str, timestamp: i64, zone: &Zone) -> SqlResul
     let local = timestamptz_to_timestamp(timestamp, zone)?;
     let cut = truncate(parsed, local).ok_or_else(|| not_supported(unit, name))??;
     if time_unit(parsed).is_some() {
-        // Hours and less keep the offset, so that the two same hours of autumn stay two.
+        // Hours and smaller units keep the UTC offset, so the hour that repeats when daylight
+        // saving time ends stays unambiguous.
         return Ok(timestamp - (local - cut));
     }
     timestamp_to_timestamptz(cut, zone)

@@ -25,7 +25,8 @@ enum Rules {
     /// Seconds east of UTC.
     Fixed(i32),
     Table(TimeZone),
-    /// An abbreviation that means what it last meant in this zone.
+    /// An abbreviation whose offset has changed over time. It takes the offset of its most recent
+    /// use in this zone.
     Abbreviation(TimeZone),
 }
 
@@ -97,10 +98,11 @@ impl Zone {
         Zone { name, rules: Rules::Fixed(seconds_east) }
     }
 
-    /// IANA names in any case, abbreviations, POSIX forms, `+05:30`-like offsets; 22023 "time zone … not recognized".
+    /// Parses an IANA name in any case, an abbreviation, a POSIX zone or an offset such as
+    /// `+05:30`. Fails with 22023.
     ///
-    /// Offsets without a name are as POSIX has them, positive to the west, because that is what `AT TIME ZONE '+5'` and
-    /// `SET TimeZone = '+5'` do in PostgreSQL.
+    /// A bare offset is positive to the west, as in POSIX, because PostgreSQL reads `AT TIME ZONE
+    /// '+5'` and `SET TimeZone = '+5'` that way.
     pub fn parse(name: &str) -> SqlResult<Zone> {
         LAST_ARGUMENT.with(|cache| {
             cached(cache, name, |name| Zone::abbreviated(name).or_else(|| Zone::named(name)))
@@ -165,7 +167,8 @@ impl Zone {
         matches!(&self.rules, Rules::Table(zone) if zone.following(instant(i64::MIN)).next().is_some())
     }
 
-    /// The zone of the session; UTC if the setting is not a zone. A bare number there is hours to the east.
+    /// The session's time zone; UTC if the setting is invalid. A bare number is read as hours east
+    /// of UTC.
     pub fn of(formats: &Formats) -> Zone {
         if let Ok(hours) = formats.time_zone.trim().parse::<f64>()
             && (hours * 3600.0).abs() <= f64::from(super::MAX_ZONE_SECONDS)
@@ -205,8 +208,8 @@ impl Zone {
         }
     }
 
-    /// Seconds east of UTC for a local time: in an overlap standard time, in a gap the offset before it, as PostgreSQL
-    /// chooses.
+    /// Seconds east of UTC for a local time. As in PostgreSQL, an ambiguous time takes the offset
+    /// after the transition, and a skipped time the offset before it.
     pub fn offset_of_local(&self, timestamp: i64) -> i32 {
         let zone = match &self.rules {
             Rules::Fixed(seconds) => return *seconds,
@@ -238,7 +241,8 @@ impl Zone {
     }
 }
 
-/// An instant with the same rules within the years that the library supports.
+/// Maps a timestamp to an instant that has the same zone rules and lies within the years that
+/// `jiff` supports.
 fn instant(timestamptz: i64) -> Timestamp {
     let near = match timestamptz {
         CYCLE_MICROSECONDS.. => CYCLE_MICROSECONDS + timestamptz % CYCLE_MICROSECONDS,

@@ -8,7 +8,7 @@ use crate::{Array, ArrayDimension, Datum, sqlstate};
 
 /// PostgreSQL's limit.
 pub const MAX_DIMENSIONS: usize = 6;
-/// PostgreSQL's limit of elements: what fits into 1 GB of pointers.
+/// PostgreSQL's limit on the number of elements: 1 GB of pointers.
 const MAX_ELEMENTS: usize = 134_217_727;
 
 fn malformed(text: &str, detail: impl Into<String>) -> SqlError {
@@ -19,7 +19,6 @@ fn malformed(text: &str, detail: impl Into<String>) -> SqlError {
     .detail(detail)
 }
 
-/// Too many dimensions, elements or beyond the subscripts.
 pub(super) fn too_many_dimensions(count: usize) -> SqlError {
     SqlError::new(
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -167,7 +166,8 @@ impl Reader<'_> {
         Ok(bounds)
     }
 
-    /// Reads from a left brace behind its right one. Recursion ends at [`MAX_DIMENSIONS`].
+    /// Parses one brace-enclosed level, including its braces. Recursion is bounded by
+    /// [`MAX_DIMENSIONS`].
     fn level(
         &mut self,
         depth: usize,
@@ -370,7 +370,7 @@ fn write_level(
     out.push('}');
 }
 
-/// Quotes what would not read back as itself.
+/// Writes an element, in quotes if it would otherwise parse differently.
 fn write_quoted(text: &str, delimiter: char, out: &mut String) {
     let plain = !text.is_empty()
         && !text.eq_ignore_ascii_case("null")

@@ -31,7 +31,7 @@ const LOWER_INCLUSIVE: u8 = 2;
 const UPPER_INCLUSIVE: u8 = 4;
 const LOWER_INFINITE: u8 = 8;
 const UPPER_INFINITE: u8 = 16;
-/// Arrays and records may contain each other this deep.
+/// The maximum nesting depth of arrays and records.
 const MAX_NESTING: usize = 32;
 
 fn too_short() -> SqlError {
@@ -46,7 +46,8 @@ fn wrong_format() -> SqlError {
     malformed("incorrect binary data format")
 }
 
-/// Appends the binary form, without its length. Null is the caller's to write.
+/// Appends the binary form, without a length. NULL appends nothing: the caller writes its length of
+/// −1.
 pub fn send(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut BytesMut) -> SqlResult<()> {
     limits::check();
     match datum {
@@ -253,7 +254,7 @@ fn receive_inet(reader: &mut Reader<'_>, is_cidr: bool) -> SqlResult<Inet> {
     Ok(inet)
 }
 
-/// A value with its length before it; −1 is null.
+/// Writes a length-prefixed value. The length of NULL is −1.
 fn send_field(
     type_oid: Oid,
     datum: &Datum,
@@ -274,7 +275,7 @@ fn send_field(
     Ok(())
 }
 
-/// Bytes that are read from the front.
+/// The bytes that have not been read yet.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -545,8 +546,9 @@ fn receive_array(
     })
 }
 
-/// Reads the binary form of an array or of a composite value whose members only the caller can read: `element` is the
-/// type of an array's elements, `None` for a composite value. `member` gets a member's type and bytes.
+/// Reads the binary form of an array or composite value whose member types only the caller can
+/// decode. `element` is the array's element type, or `None` for a composite value. `member` decodes
+/// one member from its type and bytes.
 pub fn receive_members(
     element: Option<Oid>,
     bytes: &[u8],
@@ -562,7 +564,7 @@ pub fn receive_members(
     if reader.0.is_empty() { Ok(datum) } else { Err(wrong_format()) }
 }
 
-/// As [`receive_members`], of a range or a multirange over values of type `element`.
+/// Like [`receive_members`], for a range or multirange with subtype `element`.
 pub fn receive_bounds(
     element: Oid,
     is_multirange: bool,
@@ -632,7 +634,8 @@ fn receive_array_with(
         total = total.checked_mul(size).ok_or_else(too_short)?;
         dimensions.push(ArrayDimension { length, lower });
     }
-    // Every element takes at least its length: more are claimed than can follow.
+    // Every element has at least a four-byte length, so reject an impossible count before
+    // allocating.
     if total > reader.0.len() / 4 {
         return Err(too_short());
     }

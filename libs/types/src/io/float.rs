@@ -47,7 +47,8 @@ fn write_rounded(value: f64, precision: i32, out: &mut String) {
     write_layout(&format!("{mantissa}e{exponent}"), precision, out);
 }
 
-/// Lays out `d.ddde±x`: plain from exponent −4 up to `limit`, otherwise with at least two digits of exponent.
+/// Formats `d.ddde±x` in plain notation if −4 ≤ x < `limit`, and otherwise with an exponent of at
+/// least two digits.
 fn write_layout(scientific: &str, limit: i32, out: &mut String) {
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);

@@ -8,15 +8,15 @@ use crate::error::{SqlError, SqlResult};
 use crate::oid::{self, Oid};
 use crate::{Array, Datum, sqlstate};
 
-/// Bytes of a `name`.
+/// The maximum length of a `name`, in bytes.
 pub(super) const NAME_BYTES: usize = 63;
 /// Longest `char(n)`, in characters.
 const MAX_CHARACTERS: usize = 10_485_760;
-/// Blanks that the elements of one array may be padded with, in bytes.
+/// The maximum total size of a `char(n)` array's elements after padding, in bytes.
 const MAX_ARRAY_BYTES: usize = (1 << 30) - 1;
 
-/// Fits a value to a modifier: `varchar(n)`, `char(n)`, `numeric(p,s)`, `timestamp(n)`, `interval`, and arrays of them. An
-/// explicit cast cuts strings silently; an assignment gives 22001.
+/// Applies a type modifier: `varchar(n)`, `char(n)`, `numeric(p,s)`, `timestamp(n)`, `interval`,
+/// and arrays of them. An explicit cast truncates strings silently; an assignment fails with 22001.
 pub fn apply_modifier(
     type_oid: Oid,
     datum: Datum,
@@ -96,7 +96,7 @@ pub fn apply_modifier(
     })
 }
 
-/// The byte position behind `count` characters; `None` if the text is not longer.
+/// The byte offset after `count` characters; `None` if the text has no more than that.
 fn position_after(text: &str, count: usize) -> Option<usize> {
     if text.len() <= count {
         return None;
@@ -104,7 +104,8 @@ fn position_after(text: &str, count: usize) -> Option<usize> {
     text.char_indices().nth(count).map(|(position, _)| position)
 }
 
-/// The shortened text; `None` if it fits as it is. Trailing blanks never count as an error.
+/// The truncated text; `None` if it already fits. Truncating only trailing blanks is never an
+/// error.
 fn fit_text(text: &str, modifier: i32, explicit: bool, name: &str) -> SqlResult<Option<Arc<str>>> {
     let length = (modifier - 4).max(0);
     let Some(end) = position_after(text, length as usize) else {

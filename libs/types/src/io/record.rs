@@ -12,7 +12,7 @@ fn malformed(text: &str, detail: &str) -> SqlError {
     .detail(detail)
 }
 
-/// The texts of the fields of a literal that must have `count` of them; a field without text is NULL.
+/// Splits a record literal into exactly `count` field texts. An empty, unquoted field is NULL.
 pub fn parse_record(text: &str, count: usize) -> SqlResult<Vec<Option<String>>> {
     let wrong = |detail: &str| malformed(text, detail);
     let space = |character: char| character.is_ascii() && is_space(character as u8);
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_cut_apart() {
+    fn record_literals_split_into_fields() {
         let fields = |text: &str, count| match parse_record(text, count) {
             Ok(fields) => fields
                 .into_iter()

@@ -19,7 +19,7 @@ pub fn parse_bool(text: &str) -> SqlResult<bool> {
     Err(invalid_syntax("boolean", text))
 }
 
-/// The value of up to 18 plain digits, which is how integers come nearly always.
+/// The fast path for integers: up to 18 decimal digits, without sign or blanks.
 fn plain_digits(text: &str) -> Option<i64> {
     if text.is_empty() || text.len() > 18 {
         return None;
@@ -76,7 +76,8 @@ pub fn parse_integer(text: &str, low: i64, high: i64, type_name: &str) -> SqlRes
         .ok_or_else(|| out_of_range(type_name, text))
 }
 
-/// What both float types share: special words, syntax, and the digits for the number parser.
+/// The checks common to both float types. Returns `Ok` with the digits to parse, or `Err` with the
+/// value of NaN or an infinity.
 fn float_body<'a>(text: &'a str, type_name: &str) -> SqlResult<Result<&'a str, f64>> {
     let body = trim(text);
     let (negative, word) = match body.as_bytes().first() {
@@ -109,7 +110,8 @@ fn hexadecimal(text: &str) -> Option<f64> {
         None => (digits, 0),
     };
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    // 24 digits are more than a float holds; of the others it matters only whether one is not zero.
+    // 24 hexadecimal digits exceed a float's precision. Later digits matter only for rounding:
+    // whether any is non-zero.
     let (mut mantissa, mut place, mut seen) = (0u128, 0i32, false);
     for digit in whole.chars().chain(fraction.chars()) {
         let value = u128::from(digit.to_digit(16)?);

@@ -1,4 +1,4 @@
-//! Cases whose answers PostgreSQL gave.
+//! Tests of the text and binary forms. The expected results come from PostgreSQL.
 
 use bytes::BytesMut;
 
@@ -24,7 +24,7 @@ fn show(type_oid: Oid, datum: &Datum) -> String {
 }
 
 #[test]
-fn text_and_binary_forms_survive() {
+fn text_and_binary_forms_round_trip() {
     for (type_oid, text, expected) in [
         (oid::BOOL, " TRUE ", "t"),
         (oid::BOOL, "of", "f"),
@@ -73,14 +73,14 @@ fn text_and_binary_forms_survive() {
         assert!(equal(&datum, &back), "{text}");
         assert_eq!(show(type_oid, &back), expected, "{text}");
         for end in 0..wire.len() {
-            // Cut input is an error or another value, never a panic.
+            // Truncated input may fail or decode to another value, but must not panic.
             let _ = receive(type_oid, &wire[..end], -1);
         }
     }
 }
 
 #[test]
-fn errors_are_those_of_postgresql() {
+fn input_errors_match_postgresql() {
     for (type_oid, text, modifier, state, message) in [
         (oid::INT4, "x", -1, "22P02", "invalid input syntax for type integer: \"x\""),
         (oid::INT4, "", -1, "22P02", "invalid input syntax for type integer: \"\""),
@@ -119,7 +119,7 @@ fn errors_are_those_of_postgresql() {
 }
 
 #[test]
-fn modifiers_pad_and_cut() {
+fn length_modifiers_pad_and_truncate() {
     let fit = |type_oid, text: &str, modifier, explicit| {
         let datum = apply_modifier(type_oid, Datum::text(text), modifier, explicit).expect("fits");
         show(type_oid, &datum)
@@ -131,7 +131,7 @@ fn modifiers_pad_and_cut() {
 }
 
 #[test]
-fn settings_change_the_text() {
+fn output_follows_float_and_bytea_settings() {
     let formats =
         Formats { extra_float_digits: 0, bytea_format: ByteaFormat::Escape, ..Formats::default() };
     let mut out = String::new();
@@ -148,7 +148,7 @@ fn settings_change_the_text() {
 }
 
 #[test]
-fn padding_is_bounded() {
+fn bpchar_padding_is_bounded() {
     let wide = apply_modifier(oid::BPCHAR, Datum::text("a"), i32::MAX, true);
     assert_eq!(wide.expect_err("too long").sqlstate(), "22023");
     let many = crate::Array::from_elements(oid::BPCHAR, vec![Datum::text("a"); 200]);
@@ -157,7 +157,7 @@ fn padding_is_bounded() {
 }
 
 #[test]
-fn zones_of_times_have_limits_in_binary_form() {
+fn binary_timetz_rejects_out_of_range_offsets() {
     for (zone, fits) in
         [(0, true), (57_599, true), (57_600, false), (-57_600, false), (i32::MIN, false)]
     {

@@ -90,7 +90,7 @@ pub fn input(
         | oid::REGROLE
         | oid::REGCONFIG
         | oid::REGDICTIONARY
-        | oid::REGCOLLATION => Datum::Oid(parse_registered(type_oid, text)?),
+        | oid::REGCOLLATION => Datum::Oid(parse_oid_alias(type_oid, text)?),
         oid::INT2VECTOR | oid::OIDVECTOR => parse_vector(type_oid, text)?,
         oid::XID8 => Datum::Unsigned(parse_unsigned(text, "xid8")?),
         oid::PG_LSN => Datum::Unsigned(parse_lsn(text)?),
@@ -159,7 +159,8 @@ fn truncate_name(text: &str) -> &str {
     &text[..end]
 }
 
-/// A letter, or `\ooo` for other bytes; more characters are ignored, as PostgreSQL does.
+/// Parses `"char"`: the first byte, or an octal escape `\ooo`. Further characters are ignored, as
+/// in PostgreSQL.
 fn parse_char(text: &str) -> u8 {
     match text.as_bytes() {
         [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7'] => {
@@ -171,6 +172,7 @@ fn parse_char(text: &str) -> u8 {
 
 /// `xid8`: decimal, hexadecimal or octal as C reads it.
 fn parse_unsigned(text: &str, name: &str) -> SqlResult<u64> {
+    limits::check();
     if let Some(digits) = trim(text).strip_prefix('-') {
         return parse_unsigned(digits, name).map(u64::wrapping_neg);
     }
@@ -200,7 +202,8 @@ fn parse_lsn(text: &str) -> SqlResult<u64> {
 fn parse_oid(text: &str, name: &str) -> SqlResult<Oid> {
     let digits = trim(text).trim_start_matches(['-', '+']);
     let value = match digits.as_bytes() {
-        // As in C, a leading zero says octal; SQL's other notations are not known here.
+        // As in C, a leading zero means octal. The prefixes `0b` and `0o` and underscores are not
+        // accepted.
         [b'0', b'0'..=b'9', ..] => {
             let octal = parse_unsigned(digits, name).map_err(|_| invalid_syntax(name, text))?;
             i64::from(u32::try_from(octal).map_err(|_| super::out_of_range(name, text))?)
@@ -209,7 +212,7 @@ fn parse_oid(text: &str, name: &str) -> SqlResult<Oid> {
         digits if digits.contains(&b'_') => return Err(invalid_syntax(name, text)),
         _ => parse_integer(text, i32::MIN.into(), u32::MAX.into(), name)?,
     };
-    // Negative numbers wrap, as they always did in PostgreSQL.
+    // Negative numbers wrap around, as in PostgreSQL.
     Ok(value as u32)
 }
 
@@ -240,9 +243,9 @@ fn parse_uuid(text: &str) -> SqlResult<Uuid> {
     if count == 32 { Ok(Uuid::from_bytes(bytes)) } else { Err(wrong()) }
 }
 
-/// Numbers and `-` need no catalog; names of types are known here; other names are looked up by whoever has the catalog
-/// before it calls [`input`].
-fn parse_registered(type_oid: Oid, text: &str) -> SqlResult<Oid> {
+/// Parses a `reg*` value that needs no catalog: a number, `-` or the name of a built-in type.
+/// Callers resolve other names in the catalog before they call [`input`].
+fn parse_oid_alias(type_oid: Oid, text: &str) -> SqlResult<Oid> {
     let body = trim(text);
     if body == "-" {
         return Ok(0);
@@ -268,7 +271,7 @@ fn parse_registered(type_oid: Oid, text: &str) -> SqlResult<Oid> {
     Err(SqlError::new(state, format!("{what} \"{body}\" does not exist")))
 }
 
-/// Numbers separated by blanks; these vectors start at 0.
+/// Parses `int2vector` or `oidvector`: numbers separated by blanks. Subscripts start at 0.
 fn parse_vector(type_oid: Oid, text: &str) -> SqlResult<Datum> {
     let mut elements = Vec::new();
     for word in text.split_ascii_whitespace() {
@@ -285,11 +288,11 @@ fn parse_vector(type_oid: Oid, text: &str) -> SqlResult<Datum> {
     Ok(Datum::Array(Arc::new(array)))
 }
 
-/// Appends the text form. A type this crate does not know (an enum, a domain) is written as the datum looks. Null writes
-/// nothing.
+/// Appends the text form; NULL appends nothing. A user-defined type (an enum, a domain) is written
+/// according to its datum's variant.
 pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String) {
     limits::check();
-    // Writing to a string cannot fail: the results of `write!` are of no interest.
+    // Writing to a string cannot fail, so the results of `write!` are ignored.
     match datum {
         Datum::Null => {}
         Datum::Bool(value) => out.push(if *value { 't' } else { 'f' }),
@@ -351,7 +354,7 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             }
         },
         Datum::Money(value) => money::write_money(*value, out),
-        // The label is known to who has the catalog; this only shows that there is a value.
+        // Only the catalog knows the label, so this fallback prints the sort position.
         Datum::Enum(position) => {
             let _ = write!(out, "{position}");
         }

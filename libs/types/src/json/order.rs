@@ -17,8 +17,8 @@ fn rank(value: &Json) -> u8 {
 }
 
 impl Ord for Json {
-    /// Object > array > boolean > number > string > null; arrays and objects first by how many members they have. An
-    /// empty array at the top is before everything, as in PostgreSQL.
+    /// Object > array > boolean > number > string > null. Arrays and objects compare by member
+    /// count first. A top-level empty array sorts before everything, as in PostgreSQL.
     fn cmp(&self, other: &Json) -> Ordering {
         let empty = |value: &Json| matches!(value, Json::Array(elements) if elements.is_empty());
         match (empty(self), empty(other)) {

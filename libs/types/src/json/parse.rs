@@ -5,7 +5,7 @@ use crate::error::{SqlError, SqlResult};
 use crate::numeric::Numeric;
 use crate::sqlstate;
 
-/// Arrays and objects may be nested this deep.
+/// The maximum nesting depth of arrays and objects.
 pub const MAX_DEPTH: usize = 1_000;
 /// Longest excerpt of the text in an error's context.
 const CONTEXT_BYTES: usize = 50;
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str) -> SqlResult<Json> {
 pub(super) struct Parser<'a> {
     pub(super) text: &'a str,
     pub(super) position: usize,
-    /// Whether the tree is wanted, and so escapes must have a meaning.
+    /// Whether to build the tree. If so, escapes that cannot be converted to text are errors.
     pub(super) build: bool,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// Nothing but blanks may follow.
+    /// Checks that only white space remains.
     pub(super) fn finish(&mut self) -> SqlResult<()> {
         self.skip_space();
         if self.position < self.text.len() {
@@ -58,7 +58,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// The token at the position, as it would be shown: a word, a string up to where it is wrong, or one character.
+    /// The end of the token that an error message shows: a word, a string or one character.
     fn token_end(&self) -> usize {
         let rest = &self.text[self.position..];
         let word = |character: char| {
@@ -94,24 +94,14 @@ impl<'a> Parser<'a> {
         }
         let token = &self.text[self.position..end];
         let first = token.bytes().next().unwrap_or(b' ');
-        // What is not a token at all is reported as such, whatever was expected.
+        // An invalid token is reported as invalid, whatever was expected.
         let known = matches!(first, b'{' | b'}' | b'[' | b']' | b',' | b':' | b'"' | b'-')
             || first.is_ascii_digit()
             || matches!(token, "true" | "false" | "null");
         if !known {
             return self.error(format!("Token \"{token}\" is invalid."), end);
         }
-        let detail = match expected {
-            "JSON value"
-            | "array element or \"]\""
-            | "string or \"}\""
-            | "end of input"
-            | "string" => {
-                format!("Expected {expected}, but found \"{token}\".")
-            }
-            _ => format!("Expected {expected}, but found \"{token}\"."),
-        };
-        self.error(detail, end)
+        self.error(format!("Expected {expected}, but found \"{token}\"."), end)
     }
 
     fn error(&self, detail: String, end: usize) -> SqlError {
@@ -120,7 +110,7 @@ impl<'a> Parser<'a> {
             .context(self.context(end))
     }
 
-    /// The line up to `end`, shortened at its start.
+    /// The error's CONTEXT: the current line up to `end`, shortened at its start if it is long.
     fn context(&self, end: usize) -> String {
         let before = &self.text[..self.position.min(end)];
         let line = before.bytes().filter(|&byte| byte == b'\n').count() + 1;
@@ -181,7 +171,7 @@ impl<'a> Parser<'a> {
         Ok(Json::Array(elements))
     }
 
-    /// Hands out each element as it was written.
+    /// Calls `emit` with the source text of each element.
     pub(super) fn array_parts(
         &mut self,
         depth: usize,
@@ -226,7 +216,7 @@ impl<'a> Parser<'a> {
         Ok(Json::object(pairs))
     }
 
-    /// Hands out each key and its value as it was written.
+    /// Calls `emit` with each key and the source text of its value.
     pub(super) fn object_parts(
         &mut self,
         depth: usize,
@@ -355,7 +345,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// Reads what follows a backslash and gives the position behind it.
+    /// Decodes the escape after a backslash, and returns the offset after it.
     fn escape(&self, position: usize, value: &mut String) -> SqlResult<usize> {
         let Some(character) = self.text[position..].chars().next() else {
             let token = &self.text[self.position..];

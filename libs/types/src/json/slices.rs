@@ -1,20 +1,20 @@
-//! The parts of a `json` value as they were written: blanks, escapes, the order of keys and repeated keys are kept.
+//! Access to the parts of a `json` value as source text, which preserves white space, escapes, key
+//! order and duplicate keys.
 
 use super::Json;
 use super::parse::Parser;
 use crate::error::SqlResult;
 
-/// A `json` value taken apart one level deep.
+/// The top level of a `json` value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parts<'a> {
     /// Keys without escapes, in the order written.
     Object(Vec<(String, &'a str)>),
     Array(Vec<&'a str>),
-    /// A value without parts.
     Scalar(&'a str),
 }
 
-/// Takes `text` apart; 22P02 if it is not JSON.
+/// Splits `text` at its top level; 22P02 if it is not JSON.
 pub fn parts(text: &str) -> SqlResult<Parts<'_>> {
     let mut parser = Parser { text, position: 0, build: false };
     parser.skip_space();
@@ -31,7 +31,8 @@ pub fn parts(text: &str) -> SqlResult<Parts<'_>> {
             Parts::Array(elements)
         }
         _ => {
-            // A string is read with its escapes, which may be wrong although it is JSON.
+            // Decode a string's escapes, because valid JSON may have some that cannot be converted
+            // to text.
             parser.build = true;
             parser.value(0, "JSON value")?;
             Parts::Scalar(&text[start..parser.position])
@@ -42,7 +43,7 @@ pub fn parts(text: &str) -> SqlResult<Parts<'_>> {
 }
 
 impl<'a> Parts<'a> {
-    /// The member of an object; of repeated keys the last.
+    /// An object's member. If the key repeats, the last one is returned.
     pub fn member(&self, key: &str) -> Option<&'a str> {
         match self {
             Parts::Object(members) => {
@@ -84,7 +85,8 @@ pub fn at_path<'a, S: AsRef<str>>(text: &'a str, path: &[S]) -> SqlResult<Option
     Ok(Some(value))
 }
 
-/// `->>` of one part: strings without quotes and escapes, JSON null none, all else as written.
+/// The result of `->>` for one part: a string is unquoted and unescaped, JSON null is `None`, and
+/// anything else is unchanged.
 pub fn part_text(part: &str) -> SqlResult<Option<String>> {
     match part.as_bytes().first() {
         Some(b'"') => Json::parse(part).map(|value| value.to_text()),

@@ -1,4 +1,4 @@
-//! Cases whose answers PostgreSQL gave.
+//! JSON tests. The expected results come from PostgreSQL.
 
 use super::*;
 
@@ -52,7 +52,7 @@ fn errors_carry_detail_and_context() {
 }
 
 #[test]
-fn order_is_that_of_jsonb() {
+fn jsonb_order_matches_postgresql() {
     let ascending = [
         "[]",
         "null",
@@ -79,7 +79,7 @@ fn order_is_that_of_jsonb() {
 }
 
 #[test]
-fn paths_and_containment() {
+fn jsonb_path_lookup_and_containment_match_postgresql() {
     let value = Json::parse(r#"{"a": [10, {"b": null}], "c": "x"}"#).expect("json");
     assert_eq!(value.get_path(&["a", "0"]).expect("found").to_string(), "10");
     assert_eq!(value.get_path(&["a", "-1", "b"]).map(Json::type_name), Some("null"));
@@ -102,7 +102,7 @@ fn paths_and_containment() {
 }
 
 #[test]
-fn parts_are_as_written() {
+fn json_parts_preserve_source_text() {
     use super::slices::{Parts, at_path, parts};
     let text = r#" {"a" : [1 , 2.0], "\u0062":{ } } "#;
     let Ok(Parts::Object(members)) = parts(text) else { panic!("an object") };

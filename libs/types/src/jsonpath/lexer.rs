@@ -1,4 +1,4 @@
-//! Words of a `jsonpath`.
+//! The `jsonpath` lexer.
 
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
@@ -15,7 +15,7 @@ pub(super) enum Token {
     End,
 }
 
-/// A token and where its text is.
+/// A token with its byte range in the input.
 #[derive(Clone, Debug)]
 pub(super) struct Lexeme {
     pub token: Token,
@@ -40,8 +40,7 @@ fn is_blank(character: char) -> bool {
     matches!(character, ' ' | '\t' | '\n' | '\r' | '\u{c}')
 }
 
-pub(super) fn syntax_error(text: &str, near: Option<&str>, what: &str) -> SqlError {
-    let _ = text;
+pub(super) fn syntax_error(near: Option<&str>, what: &str) -> SqlError {
     let place = match near {
         Some(near) if !near.is_empty() => format!("at or near \"{near}\" of jsonpath input"),
         _ => "at end of jsonpath input".to_owned(),
@@ -78,7 +77,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn fail(&self, start: usize, what: &str) -> SqlError {
-        syntax_error(self.text, self.text.get(start..self.position), what)
+        syntax_error(self.text.get(start..self.position), what)
     }
 
     fn next(&mut self) -> SqlResult<Lexeme> {

@@ -6,9 +6,9 @@ use crate::error::{SqlError, SqlResult};
 use crate::numeric::Numeric;
 use crate::sqlstate;
 
-/// Parentheses, filters and operators may contain each other this deep.
+/// The maximum nesting depth of parentheses, filters and operators.
 const MAX_DEPTH: usize = 400;
-/// How many operands a path may have. A chain of operators is a tree of that height.
+/// The maximum number of operands, which bounds the tree height of an operator chain.
 const MAX_OPERANDS: usize = 10_000;
 
 pub(super) fn parse(text: &str) -> SqlResult<JsonPath> {
@@ -85,7 +85,7 @@ impl Parser<'_> {
 
     fn unexpected_at(&self, position: usize) -> SqlError {
         let lexeme = &self.tokens[position];
-        syntax_error(self.text, self.text.get(lexeme.start..lexeme.end), "syntax error")
+        syntax_error(self.text.get(lexeme.start..lexeme.end), "syntax error")
     }
 
     fn deeper(&mut self) -> SqlResult<()> {

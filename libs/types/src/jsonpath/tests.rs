@@ -1,4 +1,4 @@
-//! Canonical texts and errors, as PostgreSQL 16 answers.
+//! Canonical texts and errors. The expected results come from PostgreSQL 16.
 
 use super::JsonPath;
 
@@ -46,10 +46,10 @@ fn paths_are_printed_as_postgresql_prints_them() {
 }
 
 #[test]
-fn characters_above_ascii_are_words_or_refused() {
+fn jsonpath_handles_non_ascii_input_without_panic() {
     assert!(JsonPath::parse("$.größe ? (@ > 1)").is_ok());
     for text in ["؃(", "\u{fffd}(", "$ \u{2028}.", "é"] {
-        // Whichever it is, it is an answer.
+        // Success and an error are both acceptable; a panic is not.
         let _ = JsonPath::parse(text);
     }
     assert_eq!(JsonPath::parse("$ ؃ 1").expect_err("no operator").sqlstate(), "42601");

@@ -8,14 +8,14 @@ use crate::{SqlError, SqlResult, sqlstate};
 pub struct PathQuery<'a>(Vec<Level<'a>>);
 
 struct Level<'a> {
-    /// None for `*`.
+    /// Empty for `*`.
     alternatives: Vec<LabelPattern<'a>>,
     is_negated: bool,
-    /// The least and the most labels; one if not given.
+    /// The minimum and maximum number of labels to match; `None` matches exactly one.
     count: Option<(usize, usize)>,
 }
 
-/// What follows `{`.
+/// Parses the rest of a quantifier `{low,high}`, after its `{`.
 fn bounds(reader: &mut Reader<'_>) -> SqlResult<(usize, usize)> {
     let number = |reader: &mut Reader<'_>, what| match reader.run(|next| next.is_ascii_digit()) {
         "" => Ok(None),
@@ -59,7 +59,7 @@ impl<'a> PathQuery<'a> {
     /// Takes time proportional to levels times labels.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
-        // How many labels the levels so far can consume, in ascending order.
+        // Every number of leading labels that the levels so far can match, in ascending order.
         let mut reached = vec![0];
         for level in &self.0 {
             limits::check();

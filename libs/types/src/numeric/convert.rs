@@ -1,4 +1,4 @@
-//! Conversions between `numeric` and the machine's numbers.
+//! Conversions between `numeric` and native integers and floats.
 
 use super::Numeric;
 use crate::error::{SqlError, SqlResult};
@@ -32,7 +32,7 @@ fn out_of_range(type_name: &str) -> SqlError {
     SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"))
 }
 
-/// `%.{precision}g` and read again, which is what PostgreSQL's cast from a float does.
+/// Formats with `%.{precision}g` and parses the result, as PostgreSQL's cast from a float does.
 fn from_rounded(value: f64, precision: usize) -> Numeric {
     if value.is_nan() {
         return Numeric::nan();
@@ -86,7 +86,7 @@ impl Numeric {
         i64::try_from(self.to_integer("bigint")?).map_err(|_| out_of_range("bigint"))
     }
 
-    /// Up to 35 digits; beyond is 22003.
+    /// Fails with 22003 above 35 digits.
     pub fn to_i128(&self) -> SqlResult<i128> {
         self.to_integer("numeric")
     }
@@ -100,7 +100,7 @@ impl Numeric {
             // Both are exact, so one division rounds correctly.
             return mantissa as f64 / 10_f64.powi(scale.into());
         }
-        // Rust reads "NaN", "Infinity" and every decimal number.
+        // Rust's parser accepts "NaN", "Infinity" and every decimal number.
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 

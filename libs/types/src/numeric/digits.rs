@@ -32,7 +32,7 @@ impl Digits {
 
     pub fn from_mantissa(mantissa: i128, scale: u16) -> Digits {
         let mut rest = mantissa.unsigned_abs();
-        // The first group may be cut at the scale: its lower digits are filled with zeros.
+        // The scale may end inside the lowest group, whose remaining digits are padded with zeros.
         let padding = (GROUP_DIGITS - i32::from(scale) % GROUP_DIGITS) % GROUP_DIGITS;
         let mut groups = GroupVec::new();
         let kept = 10_u128.pow((GROUP_DIGITS - padding) as u32);
@@ -62,7 +62,7 @@ impl Digits {
         for &group in &self.groups {
             mantissa = mantissa.checked_mul(i128::from(GROUP_BASE))?.checked_add(group.into())?;
         }
-        // The exponent of the last digit of the last group, against that of the last digit shown.
+        // The distance in decimal places from the last stored digit to the last digit of the scale.
         let shift = self.lowest_exponent() * GROUP_DIGITS + i32::from(self.scale);
         let power = 10_i128.checked_pow(shift.unsigned_abs())?;
         mantissa = if shift >= 0 { mantissa.checked_mul(power)? } else { mantissa / power };
@@ -106,7 +106,7 @@ impl Digits {
         self.weight * GROUP_DIGITS + first.ilog10() as i32
     }
 
-    /// The fewest digits after the point that show the value.
+    /// The smallest scale that represents the value exactly.
     pub fn least_scale(&self) -> i32 {
         let Some(&last) = self.groups.last() else {
             return 0;
@@ -189,7 +189,7 @@ impl Digits {
         Digits { negative: self.negative, weight: top, scale: 0, groups }
     }
 
-    /// The difference of magnitudes, of which `self`'s is the larger.
+    /// `|self| − |other|`, where `|self|` is the larger.
     fn sub_magnitude(&self, other: &Digits) -> Digits {
         let top = self.weight;
         let bottom = self.lowest_exponent().min(other.lowest_exponent());
@@ -241,13 +241,13 @@ impl Digits {
         quotient
     }
 
-    pub fn div_cut(&self, other: &Digits, scale: i32) -> Digits {
+    pub fn div_truncated(&self, other: &Digits, scale: i32) -> Digits {
         let mut quotient = self.quotient(other, scale);
-        quotient.cut(scale);
+        quotient.truncate(scale);
         quotient
     }
 
-    /// The quotient cut off at least one group after `scale`. `other` is not zero.
+    /// The quotient, truncated at least one group past `scale`. `other` must not be zero.
     fn quotient(&self, other: &Digits, scale: i32) -> Digits {
         if self.is_zero() {
             return Digits::zero(scale);
@@ -272,14 +272,14 @@ impl Digits {
         self.limit(scale, true);
     }
 
-    /// Cuts off what is after `scale` digits.
-    pub fn cut(&mut self, scale: i32) {
+    /// Truncates to `scale` digits after the point.
+    pub fn truncate(&mut self, scale: i32) {
         self.limit(scale, false);
     }
 
     fn limit(&mut self, scale: i32, round: bool) {
         self.scale = scale.clamp(0, i32::from(u16::MAX)) as u16;
-        // How many decimal digits from the start of the first group stay.
+        // The number of decimal digits to keep, counted from the start of the first group.
         let kept = i64::from(self.weight + 1) * i64::from(GROUP_DIGITS) + i64::from(scale);
         if kept < 0 || self.groups.is_empty() {
             *self = Digits::zero(scale);
@@ -291,7 +291,8 @@ impl Digits {
             return;
         }
         let group = self.groups[whole];
-        // The value of the last kept digit within its group; a whole group is the next group's base.
+        // The place value of the last kept digit within `group`. It is `GROUP_BASE` if that digit
+        // ends the previous group.
         let unit = if part == 0 { GROUP_BASE } else { u32::from(POWERS[part - 1]) };
         let rest = u32::from(group) % unit;
         let up = round && rest >= unit / 2;

@@ -43,12 +43,12 @@ impl Numeric {
         Numeric::checked(digits)
     }
 
-    /// Cuts to `scale` digits after (or, if negative, before) the point.
+    /// Truncates to `scale` digits after (or, if negative, before) the point.
     pub fn trunc(&self, scale: i32) -> Numeric {
         let Some(mut digits) = self.digits() else {
             return self.clone();
         };
-        digits.cut(scale.clamp(-MAX_SCALE - 120_000, MAX_SCALE));
+        digits.truncate(scale.clamp(-MAX_SCALE - 120_000, MAX_SCALE));
         Numeric::from_digits(digits)
     }
 
@@ -85,7 +85,8 @@ impl Numeric {
         }
         let scale = i32::from(self.scale().max(other.scale()));
         let (mut left, mut right) = (self.abs(), other.abs());
-        // Euclid's algorithm shrinks by at least half in two steps: bounded by the digits.
+        // Euclid's algorithm at least halves the value every two steps, so the digit count bounds
+        // the loop.
         while !right.is_zero() {
             limits::check();
             let rest = left.rem(&right)?;
@@ -126,17 +127,19 @@ impl Numeric {
     }
 }
 
-/// The root rounded to `scale`: Newton's iteration from a float's estimate, then corrected to the exact cut.
+/// The square root rounded to `scale`: Newton's method from a floating-point estimate, then an
+/// exact correction of the rounding.
 pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
     if value.is_zero() {
         return Digits::zero(scale);
     }
     let mut value = value.clone();
     value.strip();
-    // One digit more than wanted decides the rounding; the rest is room for the iteration's error.
+    // Eight guard digits: one decides the rounding, and the rest absorb the iteration's error.
     let working = scale.max(0) + 8;
     let half = Digits::from_mantissa(5, 1);
-    // x = m · 10000^w with 1 ≤ m < 10000 and w even gives an estimate of 15 digits or so.
+    // Write x as m · 10000^w with w even. The floating-point root of m gives an estimate of about
+    // 15 digits.
     let even = value.weight & !1;
     let mut mantissa = 0.0;
     for offset in 0..5 {
@@ -150,18 +153,20 @@ pub(super) fn square_root(value: &Digits, scale: i32) -> Digits {
         .and_then(|estimate| estimate.digits())
         .unwrap_or_else(|| Digits::from_mantissa(1, 0));
     root.weight += even / 2;
-    // Each round doubles the correct digits; 64 are more than any scale needs.
+    // Each iteration doubles the correct digits, so 64 are enough for any scale.
     for _ in 0..64 {
-        let next = root.add(&value.div_cut(&root, working)).mul(&half, working);
+        let next = root.add(&value.div_truncated(&root, working)).mul(&half, working);
         let difference = next.sub(&root);
         root = next;
-        // The last digits may flicker for ever, as every round cuts them off anew.
+        // Truncation can make the last digits oscillate forever, so a small enough difference
+        // counts as convergence.
         if difference.is_zero() || difference.leading_exponent() < 3 - working {
             break;
         }
     }
     root.round(scale);
-    // A root just below a midpoint may have been rounded up twice. Squaring the midpoints decides.
+    // Double rounding can misplace a root near a midpoint. Comparing the squared midpoints with the
+    // input corrects that.
     let unit = Digits::from_mantissa(1, scale.max(0) as u16);
     let half_unit = unit.mul(&half, working);
     let is_above = |midpoint: Digits| midpoint.mul(&midpoint, 2 * working).compare(&value).is_gt();

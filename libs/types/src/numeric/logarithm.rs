@@ -68,7 +68,7 @@ impl Numeric {
     }
 }
 
-/// About the decimal exponent of `ln(value)`; `value` is positive.
+/// An estimate of the decimal exponent of `ln(value)`; `value` is positive.
 pub(super) fn logarithm_exponent(value: &Digits) -> i32 {
     if value.negative || value.groups.is_empty() {
         return 0;

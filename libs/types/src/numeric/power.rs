@@ -9,7 +9,8 @@ use super::{
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// Arguments of `exp` from here on overflow (or, negative, vanish).
+/// From this magnitude on, `exp` overflows for a positive argument and underflows to zero for a
+/// negative one.
 const EXP_LIMIT: f64 = 6_000.0;
 const LOG10_E: f64 = std::f64::consts::LOG10_E;
 
@@ -157,7 +158,7 @@ fn general_power(base: &Digits, exponent: &Digits) -> SqlResult<Digits> {
     exponential(&product, scale)
 }
 
-/// `base^exponent` by repeated squaring, with only as many digits as the result shows.
+/// `base^exponent` by repeated squaring, keeping only the precision that the result needs.
 fn integer_power(base: &Digits, exponent: i32, exponent_scale: i32) -> SqlResult<Digits> {
     // The decimal exponent of the result.
     let mut decimal = 0.0;

@@ -1,4 +1,4 @@
-//! Cases whose answers PostgreSQL gave.
+//! `numeric` tests. The expected results come from PostgreSQL.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -16,7 +16,7 @@ fn hash_of(value: &Numeric) -> u64 {
 }
 
 #[test]
-fn text_survives() {
+fn numeric_round_trips_through_text_and_binary() {
     let cases = [
         ("0", "0"),
         ("-0", "0"),
@@ -124,7 +124,7 @@ fn arithmetic_gives_postgresql_scales() {
 }
 
 #[test]
-fn rounding() {
+fn numeric_rounding_matches_postgresql() {
     for (text, scale, expected) in [
         ("2.5", 0, "3"),
         ("-2.5", 0, "-3"),
@@ -167,7 +167,7 @@ fn functions_give_postgresql_digits() {
         number("2").power(&number("100")).expect("small").to_string(),
         "1267650600228229401496703205376"
     );
-    // A root to many digits ends although its last digit flickers.
+    // The square root inside this power must terminate although its last digit oscillates.
     let wide = number("49306394493.4965").power(&number("20.48243396")).expect("fits");
     assert!(wide.to_string().len() > 200);
     assert_eq!(Numeric::factorial(20).expect("small").to_string(), "2432902008176640000");
@@ -213,7 +213,7 @@ fn modifiers_limit_precision() {
 }
 
 #[test]
-fn conversions() {
+fn numeric_converts_to_and_from_native_numbers() {
     assert_eq!(number("32767.4").to_i16().expect("fits"), 32767);
     assert_eq!(number("32767.5").to_i16().expect_err("large").message(), "smallint out of range");
     assert_eq!(number("-2.5").to_i32().expect("fits"), -3);

@@ -23,7 +23,7 @@ pub(crate) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
 
-/// Cuts PostgreSQL's white space off both ends.
+/// Removes PostgreSQL's white space from both ends.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|character: char| character.is_ascii() && is_space(character as u8))
 }

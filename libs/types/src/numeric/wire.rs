@@ -10,7 +10,7 @@ const NEGATIVE: u16 = 0x4000;
 const NAN: u16 = 0xC000;
 const INFINITY: u16 = 0xD000;
 const NEGATIVE_INFINITY: u16 = 0xF000;
-/// What PostgreSQL sends as the scale of an infinity; it has no meaning.
+/// The scale that PostgreSQL sends for an infinity. It has no meaning.
 const INFINITE_SCALE: u16 = 0x20;
 
 fn malformed(what: &str) -> SqlError {
@@ -80,8 +80,8 @@ impl Numeric {
         }
         let mut digits =
             Digits { negative: sign == NEGATIVE, weight: weight.into(), scale, groups };
-        // Digits beyond the scale are cut, as nothing would ever show them.
-        digits.cut(scale.into());
+        // Digits beyond the scale would never be displayed, so they are truncated.
+        digits.truncate(scale.into());
         Numeric::checked(digits)
     }
 }

@@ -18,7 +18,7 @@ fn skip_space(text: &str) -> &str {
     text.trim_start_matches(|character: char| character.is_ascii() && is_space(character as u8))
 }
 
-/// The text of a bound and what follows it; no text is infinity.
+/// Returns the text of a bound (`None` if it is infinite) and the remaining input.
 fn bound_text<'a>(rest: &'a str, whole: &str) -> SqlResult<(Option<String>, &'a str)> {
     let unexpected = || malformed("range", whole, "Unexpected end of input.");
     if rest.starts_with([',', ')', ']']) {
@@ -43,7 +43,7 @@ fn bound_text<'a>(rest: &'a str, whole: &str) -> SqlResult<(Option<String>, &'a 
     }
 }
 
-/// Reads one range from the front and gives back what follows it.
+/// Parses one range at the start of `text`, and returns the remaining input with it.
 fn take_range<'a>(
     element_type: Oid,
     text: &'a str,

@@ -39,7 +39,8 @@ pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
     }
 }
 
-/// Where a part of a phrase ends, or, `negated`, everywhere but there. `width` reaches back to its first word.
+/// The positions at which a subquery's matches end, or their complement if `negated`. `width` is
+/// the distance from a match's first word to its last.
 #[derive(Default)]
 pub struct Places {
     pub at: Vec<i32>,
@@ -82,7 +83,8 @@ pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<Places> {
     Some(combined(&left, &right, width - left.width, width - right.width, width, both))
 }
 
-/// Joins two sets of places after shifting them; sets may be complements.
+/// The intersection (if `both`) or union of two position sets, each shifted by its offset. Either
+/// set may be negated.
 fn combined(
     left: &Places,
     right: &Places,

@@ -1,4 +1,5 @@
-//! The order of `tsvector` and `tsquery` values, as byte strings. It is PostgreSQL's, and differs from that of their text.
+//! Sort keys for `tsvector` and `tsquery`. They give PostgreSQL's order, which differs from the
+//! order of the text forms.
 
 use super::{Query, Vector};
 use crate::{Oid, oid};
@@ -26,7 +27,8 @@ impl Vector {
 }
 
 impl Query {
-    /// Queries order by size, then by structure. The text separates those that differ only in weights and prefixes.
+    /// Queries order by size, then by structure. The text breaks ties between queries that differ
+    /// only in weights and prefix flags.
     pub fn sort_key(&self) -> Vec<u8> {
         let mut words = Vec::new();
         self.operands(&mut words);
@@ -60,7 +62,8 @@ impl Query {
     }
 }
 
-/// The checksum that orders the words of queries: the polynomial of CRC-32, fed from the other end.
+/// The checksum that orders the words of queries. It uses the reflected CRC-32 table, but shifts
+/// left instead of right.
 pub fn word_checksum(word: &str) -> i32 {
     let mut sum = u32::MAX;
     for byte in word.bytes() {

@@ -1,4 +1,4 @@
-//! `tsquery`: words and how they must occur.
+//! `tsquery`: words combined with Boolean and phrase operators.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub struct Operand {
 pub enum Query {
     /// The query without words; matches nothing.
     Empty,
-    /// A word that dictionaries dropped; only while a query is being made.
+    /// A stop word that a dictionary dropped. It exists only while a query is being built.
     Stop,
     Word(Operand),
     Not(Box<Query>),
@@ -34,10 +34,10 @@ pub enum Query {
 }
 
 impl Query {
-    /// How many binary operators a query may have. A chain of them is a tree of that height.
+    /// The maximum number of binary operators, which bounds the tree height of an operator chain.
     pub const MAX_OPERATORS: usize = 20_000;
 
-    /// The text form: words are taken as they are.
+    /// Parses the text form, without normalizing the words.
     pub fn parse(text: &str) -> SqlResult<Query> {
         parse_query(text, &mut |operand| Ok(Query::Word(operand)))
     }
@@ -52,10 +52,10 @@ impl Query {
         }
     }
 
-    /// Without words that dictionaries dropped; distances of phrases make up for them.
+    /// Removes stop words, and increases phrase distances to account for them.
     #[must_use]
     pub fn without_stop_words(self) -> Query {
-        cleaned(self).0.unwrap_or(Query::Empty)
+        remove_stop_words(self).0.unwrap_or(Query::Empty)
     }
 
     fn write(&self, parent: u8, right_of_phrase: bool, out: &mut String) {
@@ -102,7 +102,7 @@ impl Query {
         }
     }
 
-    /// Words and operators.
+    /// The number of words and operators.
     pub fn nodes(&self) -> usize {
         limits::check();
         match self {
@@ -155,14 +155,15 @@ impl fmt::Display for Query {
     }
 }
 
-/// What is left of a query, and by how much dropped words widen the phrases at its left and right.
-fn cleaned(query: Query) -> (Option<Query>, u16, u16) {
+/// Removes stop words. Returns the remaining query, and the distances to add to enclosing phrases
+/// on its left and right.
+fn remove_stop_words(query: Query) -> (Option<Query>, u16, u16) {
     limits::check();
     let (left, right, distance) = match query {
         Query::Empty | Query::Stop => return (None, 0, 0),
         Query::Word(operand) => return (Some(Query::Word(operand)), 0, 0),
         Query::Not(inner) => {
-            let (inner, before, after) = cleaned(*inner);
+            let (inner, before, after) = remove_stop_words(*inner);
             return (inner.map(|inner| Query::Not(Box::new(inner))), before, after);
         }
         Query::Phrase(left, right, distance) => (left, right, Some(distance)),
@@ -174,8 +175,8 @@ fn cleaned(query: Query) -> (Option<Query>, u16, u16) {
         }
     };
     let distance = distance.unwrap_or(0);
-    let (left, left_before, left_after) = cleaned(*left);
-    let (right, right_before, right_after) = cleaned(*right);
+    let (left, left_before, left_after) = remove_stop_words(*left);
+    let (right, right_before, right_after) = remove_stop_words(*right);
     match (left, right) {
         (None, None) => {
             let total = left_before.saturating_add(distance).saturating_add(right_before);
@@ -202,8 +203,8 @@ fn joined(
     right: Query,
     make: impl Fn(Box<Query>, Box<Query>) -> Query,
 ) -> (Option<Query>, u16, u16) {
-    let (left, left_before, left_after) = cleaned(left);
-    let (right, right_before, right_after) = cleaned(right);
+    let (left, left_before, left_after) = remove_stop_words(left);
+    let (right, right_before, right_after) = remove_stop_words(right);
     match (left, right) {
         (None, None) => {
             let most = left_before.max(right_before);
@@ -215,7 +216,7 @@ fn joined(
     }
 }
 
-/// Reads a query; each word becomes what `operand` makes of it.
+/// Parses a query. `operand` converts each word to a subquery.
 pub fn parse_query(
     text: &str,
     operand: &mut dyn FnMut(Operand) -> SqlResult<Query>,

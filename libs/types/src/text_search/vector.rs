@@ -1,18 +1,18 @@
-//! `tsvector`: sorted lexemes, each with the places where it stood.
+//! `tsvector`: sorted lexemes, each with its positions in the document.
 
 use std::fmt;
 
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// Positions above are stored as this one.
+/// Larger positions are clamped to this value.
 pub const MAX_POSITION: u16 = 16_383;
 /// The most positions one lexeme keeps.
 const MAX_POSITIONS: usize = 255;
 /// The longest lexeme, in bytes.
 const MAX_LEXEME_BYTES: usize = 2046;
 
-/// A place in the document, and its weight: 0 to 3 for D to A.
+/// A position in the document, and its weight: 0 to 3 for D to A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub at: u16,
@@ -27,7 +27,7 @@ pub struct Lexeme {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vector {
-    /// By the bytes of the word, without duplicates.
+    /// Sorted bytewise by word, without duplicates.
     pub lexemes: Vec<Lexeme>,
 }
 
@@ -44,7 +44,8 @@ pub(super) fn write_word(word: &str, out: &mut String) {
 }
 
 impl Vector {
-    /// Sorts, joins equal words, and orders and bounds their positions; of two weights at one place the higher stays.
+    /// Sorts the lexemes, merges duplicates, and sorts and limits their positions. A repeated
+    /// position keeps its highest weight.
     pub fn new(mut lexemes: Vec<Lexeme>) -> Vector {
         lexemes.sort_by(|left, right| {
             limits::check();
@@ -95,7 +96,7 @@ impl Vector {
         self.lexemes.get(found)
     }
 
-    /// The lexemes a word of a query means.
+    /// The lexemes that equal `word`, or that start with it if `prefix` is set.
     pub fn find_all(&self, word: &str, prefix: bool) -> &[Lexeme] {
         let before = |lexeme: &Lexeme| lexeme.word.as_bytes() < word.as_bytes();
         let start = self.lexemes.partition_point(before);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The kinds of objects that generic statements name.
+/// The object types in DROP, COMMENT, GRANT and the generic forms of ALTER.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ObjectType {
     AccessMethod,
@@ -52,7 +52,7 @@ pub enum ObjectType {
     View,
 }
 
-/// An object as a generic statement names it.
+/// A reference to an object. Its syntax depends on the [`ObjectType`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum ObjectReference {
     Name(ObjectName),
@@ -70,7 +70,8 @@ pub enum ObjectReference {
         left: Option<TypeName>,
         right: Option<TypeName>,
     },
-    /// A column's name is the last part of `Name`; a trigger, rule, policy or constraint is here.
+    /// A trigger, rule, policy or constraint: `name ON table`. A column uses `Name` instead, with
+    /// the column as the last part.
     OnTable {
         name: String,
         table: ObjectName,
@@ -294,7 +295,7 @@ pub struct AlterRole {
     pub kind: RoleKind,
     pub role: RoleName,
     pub options: Vec<RoleOption>,
-    /// `ALTER GROUP g ADD | DROP USER`: the members are in `options`; this says which.
+    /// In `ALTER GROUP g ADD | DROP USER`: true for DROP. The members are in `options`.
     pub drop_members: bool,
 }
 
@@ -334,12 +335,12 @@ pub struct AlterStatistics {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RenameObject {
-    /// What is renamed: also Column, Constraint, Attribute of a table.
+    /// The type of the renamed object, which may be a table's Column, Constraint or Attribute.
     pub object_type: ObjectType,
     pub object: ObjectReference,
     /// For Column, Constraint and Attribute: the old name within `object`.
     pub part: Option<Identifier>,
-    /// For Column and Constraint: what kind of relation `object` is.
+    /// For Column and Constraint: the relation type of `object`.
     pub relation_type: ObjectType,
     pub only: bool,
     pub if_exists: bool,
@@ -447,7 +448,7 @@ pub struct GrantRole {
     pub is_grant: bool,
     pub granted: Vec<Identifier>,
     pub grantees: Vec<RoleName>,
-    /// `admin`, `inherit`, `set`, with the value; of REVOKE: the option taken away.
+    /// `admin`, `inherit` or `set`, each with its value. For REVOKE, the option being revoked.
     pub options: Vec<(String, bool)>,
     pub granted_by: Option<RoleName>,
     pub behavior: DropBehavior,

@@ -142,7 +142,8 @@ pub struct Copy {
     pub source: CopySource,
     pub direction: CopyDirection,
     pub target: CopyTarget,
-    /// Both syntaxes give the names of the new one: `format`, `delimiter`, `null`, `header`, ...
+    /// The legacy syntax is converted to the option names of the parenthesized one: `format`,
+    /// `delimiter`, `null`, `header`, ...
     pub options: Vec<OptionItem>,
     pub filter: Option<Expr>,
     pub location: Location,

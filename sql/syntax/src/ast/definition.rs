@@ -59,7 +59,7 @@ pub struct ColumnDefinition {
     pub collation: Option<ObjectName>,
     pub storage: Option<String>,
     pub compression: Option<String>,
-    /// `WITH (merge = delta)`: what `ALTER COLUMN ... SET (...)` sets later.
+    /// Column options such as `WITH (merge = delta)`, the same as in `ALTER COLUMN ... SET (...)`.
     pub options: Vec<super::OptionItem>,
     pub constraints: Vec<Constraint>,
     pub location: Location,
@@ -170,7 +170,7 @@ pub struct PartitionBy {
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartitionBound {
     pub values: PartitionValues,
-    /// Of the word after FOR VALUES.
+    /// The location of the word after FOR VALUES.
     pub location: Location,
 }
 
@@ -302,7 +302,7 @@ pub enum SequenceOption {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct CreateSchema {
-    /// `None`: named like the role of AUTHORIZATION.
+    /// `None`: the schema is named after the AUTHORIZATION role.
     pub name: Option<String>,
     pub authorization: Option<RoleName>,
     pub if_not_exists: bool,
@@ -381,8 +381,9 @@ pub enum FunctionReturns {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FunctionOption {
-    /// The body; two strings for C functions.
-    /// With the place in the statement where the first text begins; 0 if it is not written there as it is.
+    /// The body (two strings for a C function), and the offset of the first string's contents in
+    /// the statement. The offset is 0 if the contents differ from the source text because of
+    /// escapes.
     As(Vec<String>, Location),
     Language(String),
     Transform(Vec<TypeName>),
@@ -545,9 +546,11 @@ pub struct CreateDefinition {
     pub name: ObjectName,
     pub or_replace: bool,
     pub if_not_exists: bool,
-    /// Of an aggregate: the arguments, none for `(*)`; `None` in the old style, where `basetype` says them.
+    /// An aggregate's arguments, empty for `(*)`. `None` in the old syntax, where the `basetype`
+    /// option gives the argument.
     pub arguments: Option<Vec<FunctionParameter>>,
-    /// How many arguments of an ordered-set aggregate stand before ORDER BY; `None` for other aggregates.
+    /// The number of arguments before ORDER BY in an ordered-set aggregate; `None` for other
+    /// aggregates.
     pub direct_arguments: Option<usize>,
     pub options: Vec<OptionItem>,
     /// `CREATE COLLATION c FROM d`.

@@ -113,8 +113,8 @@ pub struct Literal {
 /// The value of a constant, still text where its type is not yet known.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LiteralValue {
-    /// An integer that fits `int4`, never negative (a sign is an operator, except for `- 1`
-    /// which PostgreSQL's grammar folds as well).
+    /// An integer that fits `int4`. As in PostgreSQL's grammar, a unary minus is folded into the
+    /// constant.
     Integer(i32),
     /// Any other number, decimal digits as written without `_`: too large for `int4`, or with a
     /// fraction or exponent. May begin with `-`.
@@ -132,7 +132,7 @@ pub enum LiteralValue {
 pub struct TypeCast {
     pub expr: Expr,
     pub type_name: TypeName,
-    /// Of `::`, `CAST` or the type.
+    /// The location of `::`, `CAST` or the type name.
     pub location: Location,
 }
 
@@ -322,7 +322,7 @@ pub struct NullIfExpr {
     pub location: Location,
 }
 
-/// How a call was written, where PostgreSQL's deparser cares. The tree is the same call.
+/// Whether a call was written in special SQL syntax. It affects only deparsing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CallSyntax {
     /// `name(arguments)`.

@@ -1,7 +1,7 @@
-//! The syntax tree: what a statement says, before any name is resolved. It follows the spirit of
-//! PostgreSQL's raw parse tree: names are unresolved, sugar that PostgreSQL's grammar removes is
-//! removed here too (`x BETWEEN a AND b` stays, `EXTRACT(f FROM x)` becomes a call), and
-//! every node that an error can point at has a `location`, a 0-based byte offset into the text.
+//! The syntax tree, modelled on PostgreSQL's raw parse tree. Names are unresolved. Syntax that
+//! PostgreSQL's grammar desugars is desugared here too (`x BETWEEN a AND b` stays, `EXTRACT(f FROM
+//! x)` becomes a call). Every node that an error can point at has a `location`, a 0-based byte
+//! offset into the text.
 //!
 //! Strings are owned and identifiers are already folded and truncated as PostgreSQL does.
 
@@ -45,7 +45,7 @@ impl ObjectName {
     }
 }
 
-/// A name with the place it was written at.
+/// A name with its location.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Identifier {
     pub name: String,
@@ -80,7 +80,7 @@ pub enum OptionValue {
     Operator(ObjectName),
 }
 
-/// Who a statement names as a role.
+/// A role specification (PostgreSQL's `RoleSpec`).
 #[derive(Debug, Clone, PartialEq)]
 pub enum RoleName {
     Name(Identifier),
@@ -90,7 +90,7 @@ pub enum RoleName {
     Public,
 }
 
-/// What `DROP`, `REVOKE` and `TRUNCATE` do with dependents.
+/// How `DROP`, `REVOKE` and `TRUNCATE` treat dependent objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DropBehavior {
     #[default]
@@ -99,7 +99,7 @@ pub enum DropBehavior {
 }
 
 impl Statement {
-    /// The time in `AS OF SYSTEM TIME`, which holds for the whole statement.
+    /// The expression of `AS OF SYSTEM TIME`, which applies to the whole statement.
     pub fn as_of(&self) -> Option<&Expr> {
         let query = match self {
             Statement::Query(query) => query,

@@ -5,8 +5,8 @@ use super::{Expr, Location};
 /// A type as the statement writes it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TypeName {
-    /// Qualified name. Types with SQL spelling have PostgreSQL's internal one, qualified with
-    /// `pg_catalog`: `int` is `pg_catalog.int4`, `character varying` is `pg_catalog.varchar`.
+    /// The qualified name. A type with special SQL syntax gets PostgreSQL's internal name: `int` is
+    /// `pg_catalog.int4`, and `character varying` is `pg_catalog.varchar`.
     pub names: Vec<String>,
     /// The modifiers in parentheses, unevaluated.
     pub modifiers: Vec<Expr>,

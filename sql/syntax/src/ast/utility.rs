@@ -157,7 +157,7 @@ pub struct Fetch {
     pub location: Location,
 }
 
-/// How far to go; `All` of a direction is `i64::MAX`.
+/// The direction and row count of FETCH or MOVE. ALL is `i64::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchDirection {
     Forward(i64),
@@ -182,7 +182,7 @@ pub struct Explain {
 #[derive(Debug, Clone, PartialEq)]
 pub struct LockTable {
     pub tables: Vec<RelationName>,
-    /// Upper case, `ACCESS EXCLUSIVE` if unspecified.
+    /// `ACCESS EXCLUSIVE` if unspecified.
     pub mode: LockMode,
     pub no_wait: bool,
 }
@@ -211,7 +211,7 @@ pub struct Vacuum {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reindex {
     pub options: Vec<OptionItem>,
-    /// Index, Table, Schema or Database; System is `Tablespace`-free, see `system`.
+    /// Index, Table, Schema or Database. `REINDEX SYSTEM` is Database with `system` set.
     pub object_type: ObjectType,
     pub system: bool,
     pub concurrently: bool,
@@ -229,7 +229,8 @@ pub struct Cluster {
 pub struct Do {
     pub language: Option<String>,
     pub body: String,
-    /// Where its text begins; 0 if it is not written as it is.
+    /// The offset of the body in the statement; 0 if the body differs from the source text because
+    /// of escapes.
     pub body_start: Location,
     pub location: Location,
 }

@@ -20,7 +20,7 @@ fn chain_class(operator: &OperatorExpr) -> Option<u8> {
 }
 
 impl Printer {
-    /// With parentheses unless the expression is one by itself.
+    /// Prints an expression as an operand: in parentheses, unless it is self-delimiting.
     pub fn operand(&mut self, expr: &Expr) {
         let simple = match expr {
             Expr::Literal(literal) => match &literal.value {
@@ -63,7 +63,8 @@ impl Printer {
         }
     }
 
-    /// As [`Printer::operand`], for the places where the grammar does not allow a trailing `::type` either.
+    /// Like [`Printer::operand`], but also parenthesizes a cast, for positions where the grammar
+    /// allows no trailing `::type`.
     pub fn primary(&mut self, expr: &Expr) {
         let is_cast = matches!(expr, Expr::TypeCast(_));
         self.push(if is_cast { "(" } else { "" });
@@ -255,7 +256,7 @@ impl Printer {
         self.infix_name(&quantified.schema, &quantified.operator);
         self.push(quantifier(quantified.quantifier));
         self.push("(");
-        // A subquery as the array must not become the query form.
+        // Extra parentheses keep an array-valued subquery from parsing as `ANY (query)`.
         if matches!(&quantified.array, Expr::Subquery(_)) {
             self.push("(");
             self.expression(&quantified.array);
@@ -281,7 +282,7 @@ impl Printer {
                     self.push(")");
                 }
             }
-            // A query or a row has its own parentheses.
+            // A scalar subquery prints its own parentheses.
             Expr::Subquery(subquery) if matches!(subquery.kind, SubqueryKind::Scalar) => {
                 self.expression(&indirection.base);
             }
@@ -480,7 +481,7 @@ impl Printer {
         }
     }
 
-    /// The SQL spelling; false if the call has none.
+    /// Prints a call in its special SQL syntax. Returns false if the function has none.
     fn sql_function(&mut self, call: &FunctionCall) -> bool {
         let arguments: Vec<&Expr> = call.arguments.iter().map(|argument| &argument.value).collect();
         match (call.name.name(), arguments.as_slice()) {
@@ -605,7 +606,7 @@ impl Printer {
                 printer.operand(key);
                 printer.push(" : ");
             }
-            // A trailing IS JSON would take the constructor's WITH UNIQUE as its own.
+            // Without parentheses, a trailing IS JSON would absorb the constructor's WITH UNIQUE.
             if json.modifiers.is_empty() {
                 printer.expression(&argument.value);
             } else {

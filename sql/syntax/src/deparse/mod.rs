@@ -1,6 +1,5 @@
-//! The tree back to SQL that parses to the same tree.
-//! Queries, expressions, types and data-changing statements have a text; for definitions the
-//! catalog keeps their parts instead.
+//! Prints a syntax tree as SQL that parses back to the same tree. Queries, expressions, type names
+//! and DML can be printed. DDL cannot, because the catalog stores its parts instead.
 
 mod data;
 mod expression;
@@ -12,7 +11,7 @@ use std::fmt;
 use crate::ast::*;
 use crate::{quote_identifier, quote_literal};
 
-/// Where the text goes.
+/// Accumulates the SQL text.
 pub(crate) struct Printer {
     pub output: String,
 }
@@ -93,7 +92,7 @@ pub fn deparse_operand(expr: &Expr) -> String {
     Printer::text(|printer| printer.operand(expr))
 }
 
-/// The text of a statement that can stand in WITH, PREPARE or a view; `None` for others.
+/// The text of a query, INSERT, UPDATE, DELETE or MERGE; `None` for other statements.
 pub fn deparse(statement: &Statement) -> Option<String> {
     Some(match statement {
         Statement::Query(query) => query.to_string(),

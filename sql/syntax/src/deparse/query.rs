@@ -123,7 +123,8 @@ impl Printer {
     }
 
     fn set_operation(&mut self, operation: &SetOperation) {
-        // The left spine of equal precedence is written flat, it may be long.
+        // A left-deep chain of equal precedence may be long, so it is printed in a loop, without
+        // parentheses.
         let tight = |operation: &SetOperation| operation.operator == SetOperator::Intersect;
         let mut spine = vec![operation];
         let mut left = &operation.left;

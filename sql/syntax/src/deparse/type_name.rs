@@ -1,4 +1,4 @@
-//! Types by the names that PostgreSQL's `format_type` gives them.
+//! Prints type names as PostgreSQL's `format_type` spells them.
 
 use super::Printer;
 use crate::ast::*;

@@ -176,7 +176,7 @@ impl<'a> Scanner<'a> {
             }
             end += 1;
         }
-        // `+` and `-` may only end an operator that has one of these characters.
+        // An operator may end in `+` or `-` only if it contains one of these characters.
         let allows_sign = |byte: &u8| b"~!@#^&|`?%".contains(byte);
         let keeps_sign = self.bytes[start..end].iter().any(allows_sign);
         while !keeps_sign && end - start > 1 && matches!(self.byte(end - 1), b'+' | b'-') {

@@ -1,4 +1,5 @@
-//! ALTER: tables and their kin, and the RENAME, OWNER and SCHEMA forms of everything.
+//! ALTER of relations, types, roles and databases, and the RENAME, OWNER and SET SCHEMA forms of
+//! all objects.
 
 use super::{Parse, Parser};
 use crate::ast::*;

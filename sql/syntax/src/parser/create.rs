@@ -1,4 +1,4 @@
-//! CREATE: which object, and relations other than tables, types and domains.
+//! The dispatch of CREATE, and CREATE of views, indexes, sequences, schemas, types and domains.
 
 use super::{Parse, Parser};
 use crate::ast::*;
@@ -161,7 +161,7 @@ impl Parser<'_> {
         } else {
             let at = self.location();
             match self.primary()? {
-                // A name with a dot is that of a function here.
+                // A qualified name is valid here only as a function call.
                 Expr::ColumnRef(_) => return Err(self.unexpected()),
                 Expr::Literal(_) | Expr::Parameter { .. } => {
                     return Err(self.error_at("42601", "syntax error", at));

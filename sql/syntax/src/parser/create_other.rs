@@ -178,7 +178,7 @@ impl Parser<'_> {
     pub fn function_option(&mut self) -> Parse<Option<FunctionOption>> {
         if self.at("as") {
             self.skip(1);
-            let start = self.start_of_text();
+            let start = self.string_contents_offset();
             return Ok(Some(FunctionOption::As(self.comma_list(Self::string)?, start)));
         }
         if self.accept("language") {

@@ -325,7 +325,7 @@ impl Parser<'_> {
             let message = "for a generated column, GENERATED ALWAYS must be specified";
             return Err(self.error_at("42601", message, at));
         }
-        // VIRTUAL, and nothing at all, are PostgreSQL 18's.
+        // PostgreSQL 18 also accepts VIRTUAL, or neither keyword.
         let stored = self.accept("stored");
         if !stored && self.token().text == "virtual" {
             self.skip(1);

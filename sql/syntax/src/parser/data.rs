@@ -113,7 +113,7 @@ impl Parser<'_> {
         })
     }
 
-    /// The alias of an UPDATE or DELETE target, which must not swallow SET.
+    /// The alias of an UPDATE or DELETE target. SET is not taken as an alias.
     fn target_alias(&mut self) -> Parse<Option<String>> {
         if self.accept("as") {
             return self.column_name().map(Some);
@@ -202,7 +202,7 @@ impl Parser<'_> {
             MergeMatch::Matched
         } else {
             self.expect_words(&["not", "matched"])?;
-            // SOURCE and TARGET are no key words of PostgreSQL 16.
+            // SOURCE and TARGET are not keywords in PostgreSQL 16, so they are matched by text.
             if self.at("by") && self.token_at(1).text == "source" {
                 self.skip(2);
                 MergeMatch::NotMatchedBySource

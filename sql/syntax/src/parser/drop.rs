@@ -5,7 +5,7 @@ use super::{Parse, Parser};
 use crate::ast::*;
 
 impl Parser<'_> {
-    /// The kind of object at the current words.
+    /// Parses the keywords of an object type, such as `MATERIALIZED VIEW`.
     pub fn object_type(&mut self) -> Parse<ObjectType> {
         use ObjectType::*;
         const KINDS: &[(&[&str], ObjectType)] = &[
@@ -61,7 +61,7 @@ impl Parser<'_> {
         Err(self.unexpected())
     }
 
-    /// The name of an object of that kind.
+    /// Parses a reference to an object of the given type.
     pub fn object_reference(&mut self, object_type: ObjectType) -> Parse<ObjectReference> {
         use ObjectType::*;
         match object_type {

@@ -5,7 +5,7 @@ use super::{Parse, Parser, starts_query};
 use crate::ast::*;
 use crate::lexer::TokenKind;
 
-/// What stands between a pair of parentheses.
+/// The contents of a pair of parentheses in an expression.
 pub enum Contents {
     Query(Query),
     /// At least one expression.
@@ -68,7 +68,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `( query )` or `( expr, ... )`, where a leading `(` may turn out to open either.
+    /// Parses `( query )` or `( expr, ... )`. A nested leading `(` may begin either.
     pub fn parenthesized_contents(&mut self) -> Parse<Contents> {
         self.enter()?;
         let ambiguous = self.parentheses_open_query();
@@ -254,8 +254,7 @@ impl Parser<'_> {
             return Ok(Expr::Subquery(Box::new(SubqueryExpr { kind, query, location })));
         }
         let array = self.array_elements(location)?;
-        // The constructor takes no subscripts of its own, as in PostgreSQL before a parenthesis;
-        // it does after: `(ARRAY[1])[1]`, and directly: `ARRAY[1][1]`.
+        // Subscripts may follow the constructor directly, as in `ARRAY[1][1]`.
         self.indirection(array)
     }
 
@@ -294,7 +293,8 @@ impl Parser<'_> {
             };
             !continues
         };
-        // `precision`, `varying` and the rest only continue their own types.
+        // WITH and WITHOUT continue a type name only in `time` or `timestamp` `WITH[OUT] TIME
+        // ZONE`.
         let is_type = !next_ends_name
             && match &*self.token_at(1).text {
                 "with" | "without" if self.token_at(1).kind == TokenKind::Keyword => {
@@ -329,7 +329,7 @@ impl Parser<'_> {
         }
         if may_be_function && self.token_at(1).kind == TokenKind::String {
             let type_name = self.simple_type(false)?;
-            return self.text_of_type(type_name);
+            return self.typed_literal(type_name);
         }
         if !may_be_column && !quoted_call {
             self.skip(1);
@@ -351,7 +351,7 @@ impl Parser<'_> {
         if !star && fields.len() > 1 && self.kind() == TokenKind::String {
             let mut type_name = TypeName::system("", location);
             type_name.names = fields;
-            return self.text_of_type(type_name);
+            return self.typed_literal(type_name);
         }
         let column = Expr::ColumnRef(ColumnRef { fields, star, location });
         if star {
@@ -364,8 +364,8 @@ impl Parser<'_> {
         self.indirection(column)
     }
 
-    /// `type 'text'`, the type being read.
-    pub fn text_of_type(&mut self, type_name: TypeName) -> Parse<Expr> {
+    /// Parses the string of `type 'text'`, after the type name.
+    pub fn typed_literal(&mut self, type_name: TypeName) -> Parse<Expr> {
         let location = self.location();
         let text = self.string()?;
         let expr = literal(LiteralValue::String(text), location);

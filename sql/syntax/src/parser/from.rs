@@ -3,7 +3,7 @@
 use super::{Parse, Parser, starts_query};
 use crate::ast::*;
 
-/// What a pair of parentheses in FROM holds.
+/// The contents of a pair of parentheses in FROM.
 enum Inside {
     Query(Query),
     Item(FromItem),
@@ -37,7 +37,7 @@ impl Parser<'_> {
             let Some(join_type) = join_type else {
                 return if natural { Err(self.unexpected_ahead(1)) } else { Ok(left) };
             };
-            self.lengthen(&mut chain)?;
+            self.extend_chain(&mut chain)?;
             self.skip(usize::from(natural));
             if word != "join" {
                 self.skip(1);
@@ -108,7 +108,8 @@ impl Parser<'_> {
         Ok(FromItem::Table(Box::new(TableReference { relation, alias, sample, location })))
     }
 
-    /// A function call, not a table: a name followed by `(`, or one of SQL's own functions.
+    /// Whether a function call starts here: a name followed by `(`, or a function with special SQL
+    /// syntax.
     fn at_function(&self) -> bool {
         let own = self.at_any(&[
             "current_date",
@@ -211,7 +212,7 @@ impl Parser<'_> {
         query: Query,
         location: Location,
     ) -> Parse<FromItem> {
-        // PostgreSQL 16 no longer asks for an alias.
+        // The alias is optional, as in PostgreSQL 16.
         let alias = self.optional_alias()?;
         Ok(FromItem::Subquery(Box::new(FromSubquery { lateral, query, alias, location })))
     }
@@ -251,7 +252,7 @@ impl Parser<'_> {
         } else {
             Inside::Item(self.from_item()?)
         };
-        // Only joins may stand in parentheses.
+        // A parenthesized FROM item must be a join.
         if matches!(&inside, Inside::Item(item) if !matches!(item, FromItem::Join(_))) {
             return Err(self.unexpected());
         }

@@ -1,4 +1,4 @@
-//! Function calls, and the functions that SQL writes in its own way.
+//! Function calls, including those with special SQL syntax, such as `EXTRACT(f FROM x)`.
 
 use super::expression::literal;
 use super::infix::sql_call;
@@ -7,7 +7,7 @@ use crate::ast::*;
 use crate::lexer::TokenKind;
 
 impl Parser<'_> {
-    /// A call at its `(`.
+    /// Parses a call, starting at the `(` after its name.
     pub fn call(&mut self, name: ObjectName) -> Parse<Expr> {
         let location = name.location;
         let mut call = FunctionCall::new(name, Vec::new());
@@ -32,7 +32,7 @@ impl Parser<'_> {
             type_name.names = call.name.parts;
             type_name.modifiers =
                 call.arguments.into_iter().map(|argument| argument.value).collect();
-            return self.text_of_type(type_name);
+            return self.typed_literal(type_name);
         }
         self.call_suffix(&mut call)?;
         Ok(Expr::Function(Box::new(call)))
@@ -212,7 +212,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A function with SQL's own syntax at the current key word, if it is one.
+    /// Parses a function with special SQL syntax, if the current keyword begins one.
     pub fn special_function(&mut self) -> Parse<Option<Expr>> {
         let location = self.location();
         let word = self.token().keyword.map_or("", |keyword| keyword.word);
@@ -290,7 +290,7 @@ impl Parser<'_> {
             _ => return Ok(None),
         };
         let expr = parse(self)?;
-        // These are function applications too: FILTER and OVER are refused by the analyzer.
+        // FILTER and OVER are not parsed after these functions.
         Ok(Some(expr))
     }
 
@@ -395,7 +395,8 @@ impl Parser<'_> {
             (Some(from), None) => vec![text, from],
             (Some(from), Some(length)) => vec![text, from, length],
             (None, Some(length)) => {
-                // PostgreSQL casts the length to int4, so that no other function is meant.
+                // PostgreSQL casts the length to int4, so that the call cannot resolve to another
+                // overload.
                 let cast = TypeCast {
                     expr: length,
                     type_name: TypeName::system("int4", location),
@@ -440,7 +441,7 @@ impl Parser<'_> {
         self.expect("as")?;
         let type_name = self.type_name()?;
         self.expect_symbol(")")?;
-        // PostgreSQL makes it a call of a function named like the type.
+        // As in PostgreSQL, TREAT becomes a call of the function named after the type.
         let parts = vec!["pg_catalog".to_owned(), type_name.name().to_owned()];
         let call = FunctionCall::new(ObjectName { parts, location }, vec![expr]);
         Ok(Expr::Function(Box::new(call)))

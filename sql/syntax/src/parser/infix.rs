@@ -5,7 +5,8 @@
 //!    < other operators < (+ -) < (* / %) < ^ < AT TIME ZONE < COLLATE < unary +- < [] < ::
 //! ```
 //!
-//! Comparison, LIKE and its kin, and IS do not associate: `a = b = c` is a syntax error.
+//! Comparisons, IS and the operators of LIKE's level do not associate: `a = b = c` is a syntax
+//! error.
 
 use super::{Parse, Parser};
 use crate::ast::*;
@@ -26,10 +27,11 @@ pub const COLLATE: u8 = 13;
 pub const SIGN: u8 = 14;
 pub const CAST: u8 = 16;
 
-/// How many operators a cast, test or collation counts for in a chain.
+/// The weight of a cast, IS test or COLLATE in a chain's length. An operator counts as 1.
 const OTHER_CHAIN_COST: u32 = 8;
 
-/// Which of PostgreSQL's two expression grammars: `b_expr` has no AND, IN, LIKE, IS NULL, ...
+/// Selects one of PostgreSQL's two expression grammars. The restricted `b_expr` has no AND, IN,
+/// LIKE, IS NULL, ...
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Grammar {
     Full,
@@ -104,7 +106,7 @@ impl Parser<'_> {
         self.primary()
     }
 
-    /// Continues an expression whose first operand is known.
+    /// Continues an expression whose first operand has been parsed.
     pub fn climb_from(&mut self, mut left: Expr, minimum: u8, grammar: Grammar) -> Parse<Expr> {
         let mut chain = 0;
         while let Some(precedence) = self.infix_precedence(grammar, &left) {
@@ -112,10 +114,11 @@ impl Parser<'_> {
                 break;
             }
             if !matches!(left, Expr::And(_) | Expr::Or(_)) {
-                self.lengthen(&mut chain)?;
+                self.extend_chain(&mut chain)?;
             }
             left = self.infix(left, precedence, grammar)?;
-            // Only chains of operators are cloned in a loop; others may be shorter.
+            // Only operator chains are cloned in a loop. Other nodes are cloned recursively, so
+            // their chains get a lower limit.
             if !matches!(left, Expr::Operator(_) | Expr::And(_) | Expr::Or(_)) {
                 chain += OTHER_CHAIN_COST - 1;
             }
@@ -169,7 +172,8 @@ impl Parser<'_> {
     /// The right operand of a non-associative operator.
     fn right_operand(&mut self, precedence: u8, grammar: Grammar) -> Parse<Expr> {
         let right = self.climb(precedence + 1, grammar)?;
-        // The probe's left side matters only for OVERLAPS, which does not have this precedence.
+        // `infix_precedence` uses its operand only to detect OVERLAPS, which has another
+        // precedence, so `right` can be passed.
         if self.infix_precedence(grammar, &right) == Some(precedence) {
             return Err(self.unexpected());
         }
@@ -445,7 +449,7 @@ pub fn operator(
     Expr::Operator(Box::new(OperatorExpr { schema, name, left, right, location }))
 }
 
-/// `- constant` is a constant, as in PostgreSQL.
+/// Folds `- constant` into a constant, as PostgreSQL does.
 fn negate(expr: Expr, location: Location) -> Expr {
     match expr {
         Expr::Literal(Literal { value: LiteralValue::Integer(value), .. }) => {
@@ -457,7 +461,7 @@ fn negate(expr: Expr, location: Location) -> Expr {
                 Some(positive) => positive.to_owned(),
                 None => format!("-{text}"),
             };
-            // 2147483648 is no integer, but its negative is.
+            // 2147483648 does not fit `int4`, but its negation does.
             let value = match text.parse() {
                 Ok(integer) => LiteralValue::Integer(integer),
                 Err(_) => LiteralValue::Numeric(text),
@@ -468,7 +472,7 @@ fn negate(expr: Expr, location: Location) -> Expr {
     }
 }
 
-/// A call that SQL has its own syntax for.
+/// Builds the call of a `pg_catalog` function that was written in special SQL syntax.
 pub fn sql_call(name: &str, arguments: Vec<Expr>, location: Location) -> Expr {
     let mut call = FunctionCall::new(
         ObjectName { parts: vec!["pg_catalog".to_owned(), name.to_owned()], location },

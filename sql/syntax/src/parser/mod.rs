@@ -28,19 +28,19 @@ use crate::lexer::{self, Token, TokenKind, Tokens};
 
 pub type Parse<T> = Result<T, SyntaxError>;
 
-/// How deep expressions, queries and joins may nest.
+/// The maximum nesting depth of expressions, queries and joins.
 pub const MAX_DEPTH: u32 = 500;
 
-/// With less stack than this left, the parser goes on on a new segment.
+/// With less stack than this left, the parser continues on a new stack segment.
 const STACK_RESERVE_BYTES: usize = 256 << 10;
 
-/// The size of such a segment.
 const STACK_SEGMENT_BYTES: usize = 2 << 20;
 
-/// How many terms a left-deep chain (`1 + 1 + ...`, `a UNION b ...`, `x::int::int ...`) may have.
+/// The maximum number of terms in a left-deep chain (`1 + 1 + ...`, `a UNION b ...`, `x::int::int
+/// ...`).
 pub const MAX_CHAIN: u32 = 2_000;
 
-/// How high a tree may grow when chains are nested in each other.
+/// The maximum height of a tree in which chains are nested in each other.
 const MAX_HEIGHT: u32 = 10_000;
 
 pub struct Parser<'a> {
@@ -49,9 +49,10 @@ pub struct Parser<'a> {
     lexer_error: Option<SyntaxError>,
     pub position: usize,
     depth: u32,
-    /// An upper bound on the height of what was parsed at the current depth.
+    /// An upper bound on the height of the subtrees parsed so far at the current depth.
     height: u32,
-    /// The end of the last run of `(` looked at, so that nested ones are scanned once.
+    /// The token range of the last run of `(` that was examined, so that a run is scanned only
+    /// once.
     parenthesis_run: (usize, usize),
 }
 
@@ -69,7 +70,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    // Looking.
+    // Lookahead.
 
     pub fn token_at(&self, ahead: usize) -> &Token<'a> {
         let last = self.tokens.len() - 1;
@@ -93,7 +94,7 @@ impl<'a> Parser<'a> {
         token.kind == TokenKind::Keyword && token.text == word
     }
 
-    /// At this key word.
+    /// Whether the current token is this keyword.
     pub fn at(&self, word: &str) -> bool {
         self.at_ahead(0, word)
     }
@@ -111,12 +112,12 @@ impl<'a> Parser<'a> {
         matches!(token.kind, TokenKind::Symbol | TokenKind::Operator) && token.text == symbol
     }
 
-    /// At this punctuation or operator.
+    /// Whether the current token is this punctuation or operator.
     pub fn at_symbol(&self, symbol: &str) -> bool {
         self.symbol_ahead(0, symbol)
     }
 
-    // Taking.
+    // Consuming tokens.
 
     pub fn advance(&mut self) -> Token<'a> {
         limits::check();
@@ -148,7 +149,7 @@ impl<'a> Parser<'a> {
         found
     }
 
-    /// Takes one of the words.
+    /// Consumes the current token and returns it, if it is one of these keywords.
     pub fn accept_any(&mut self, words: &[&'static str]) -> Option<&'static str> {
         let found = words.iter().copied().find(|word| self.at(word));
         if found.is_some() {
@@ -181,7 +182,7 @@ impl<'a> Parser<'a> {
         if self.accept_symbol(symbol) { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// One or more, separated by commas.
+    /// Parses one or more items separated by commas.
     pub fn comma_list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Parse<T>) -> Parse<Vec<T>> {
         let mut items = vec![item(self)?];
         while self.accept_symbol(",") {
@@ -190,7 +191,7 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
-    /// One or more in parentheses.
+    /// Parses a non-empty, comma-separated list in parentheses.
     pub fn parenthesized_list<T>(
         &mut self,
         item: impl FnMut(&mut Self) -> Parse<T>,
@@ -208,7 +209,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    // Failing.
+    // Errors and recursion limits.
 
     pub fn error_at(
         &self,
@@ -246,7 +247,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A statement of PostgreSQL that this grammar knows but has no tree for.
+    /// The error for valid PostgreSQL syntax that has no node in the syntax tree.
     pub fn unsupported(&self, what: &str, location: Location) -> SyntaxError {
         self.error_at("0A000", &format!("{what} is not supported"), location)
     }
@@ -262,14 +263,15 @@ impl<'a> Parser<'a> {
         error
     }
 
-    /// Goes one level deeper. A failed parse ends the whole text, so only success must `leave`.
+    /// Increments the nesting depth. An error aborts the whole parse, so callers need to `leave`
+    /// only on success.
     pub fn enter(&mut self) -> Parse<()> {
         limits::check();
         self.depth += 1;
         if self.depth > MAX_DEPTH { Err(self.too_deep()) } else { Ok(()) }
     }
 
-    /// Runs a rule one level deeper, with stack enough for it.
+    /// Runs a rule one nesting level deeper, growing the stack if necessary.
     pub fn deeper<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
         self.enter()?;
         let siblings = std::mem::take(&mut self.height);
@@ -284,7 +286,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Counts one more term of a left-deep chain.
-    pub fn lengthen(&mut self, chain: &mut u32) -> Parse<()> {
+    pub fn extend_chain(&mut self, chain: &mut u32) -> Parse<()> {
         *chain += 1;
         self.height += 1;
         if *chain > MAX_CHAIN || self.height > MAX_HEIGHT { Err(self.too_deep()) } else { Ok(()) }

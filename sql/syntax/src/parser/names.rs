@@ -1,4 +1,4 @@
-//! Names, labels, constants in fixed places, and generic option lists.
+//! Names, labels, plain constants and generic option lists.
 
 use super::{Parse, Parser};
 use crate::ast::*;
@@ -14,12 +14,12 @@ fn is_name(token: &Token<'_>, categories: &[Category]) -> bool {
 }
 
 impl<'a> Parser<'a> {
-    /// At something that may name a column or table.
+    /// Whether the token `ahead` positions on can name a column or table.
     pub fn is_column_name(&self, ahead: usize) -> bool {
         is_name(self.token_at(ahead), &[Category::Unreserved, Category::ColumnName])
     }
 
-    /// At something that may name a type or function.
+    /// Whether the token `ahead` positions on can name a type or function.
     pub fn is_type_or_function_name(&self, ahead: usize) -> bool {
         is_name(self.token_at(ahead), &[Category::Unreserved, Category::TypeOrFunctionName])
     }
@@ -35,7 +35,7 @@ impl<'a> Parser<'a> {
         matches!(self.token_at(ahead).kind, TokenKind::Identifier | TokenKind::Keyword)
     }
 
-    /// A label that needs no AS.
+    /// Whether the current token can be a column label without AS.
     pub fn is_bare_label(&self) -> bool {
         let token = self.token();
         token.kind == TokenKind::Identifier
@@ -113,7 +113,7 @@ impl<'a> Parser<'a> {
         self.parenthesized_list(Self::column_name)
     }
 
-    /// `(a, b)` if there.
+    /// Parses `(a, b)`, if present.
     pub fn optional_column_names(&mut self) -> Parse<Vec<String>> {
         if self.at_symbol("(") { self.column_names() } else { Ok(Vec::new()) }
     }
@@ -155,8 +155,9 @@ impl<'a> Parser<'a> {
         if self.kind() == TokenKind::String { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
 
-    /// Where the text of a string constant begins, behind its quote; 0 if it is not written as it is.
-    pub fn start_of_text(&self) -> Location {
+    /// The offset of the current string constant's contents, after its opening quote. Returns 0 if
+    /// the contents differ from the source text because of escapes.
+    pub fn string_contents_offset(&self) -> Location {
         let token = self.token();
         let written = &self.source[token.start as usize..token.end as usize];
         let quote = written.len().saturating_sub(token.text.len()) / 2;
@@ -287,7 +288,7 @@ impl<'a> Parser<'a> {
     pub fn utility_options(&mut self) -> Parse<Vec<OptionItem>> {
         self.parenthesized_list(|parser| {
             let location = parser.location();
-            // These names are reserved or not, but valid here.
+            // These keywords are valid option names although they are reserved.
             let name = match parser.nonreserved_word() {
                 Ok(name) => name,
                 Err(_) if parser.at_any(&["analyze", "analyse", "default", "null"]) => {

@@ -78,7 +78,7 @@ impl Parser<'_> {
         Ok(Statement::Grant(grant))
     }
 
-    /// Whether the list up to TO or FROM has no ON: roles, not privileges.
+    /// Whether the statement grants roles rather than privileges: no ON comes before TO or FROM.
     fn is_role_grant(&self) -> bool {
         let mut ahead = 0;
         loop {

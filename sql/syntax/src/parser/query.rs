@@ -22,12 +22,12 @@ impl Parser<'_> {
         self.query_clauses(with, body, location)
     }
 
-    /// After a query in parentheses: does the query go on?
+    /// Whether a set operation or a trailing clause follows a parenthesized query.
     pub fn continues_query(&self) -> bool {
         self.at_any(&["union", "intersect", "except", "order", "limit", "offset", "fetch", "for"])
     }
 
-    /// Goes on after a first operand that stood in parentheses.
+    /// Parses the rest of a query whose first operand was in parentheses.
     pub fn query_after_operand(&mut self, operand: Query) -> Parse<Query> {
         let location = operand.location;
         let body = self.set_operations(nested(operand), 0)?;
@@ -202,7 +202,7 @@ impl Parser<'_> {
             if precedence < minimum {
                 return Ok(left);
             }
-            self.lengthen(&mut chain)?;
+            self.extend_chain(&mut chain)?;
             let location = self.location();
             self.skip(1);
             let all = self.accept("all");
@@ -337,7 +337,7 @@ impl Parser<'_> {
         if self.accept("where") { self.expression().map(Some) } else { Ok(None) }
     }
 
-    /// Of UPDATE and DELETE: `WHERE CURRENT OF cursor` too.
+    /// The WHERE clause of UPDATE or DELETE, which may also be `WHERE CURRENT OF cursor`.
     pub fn where_or_current(&mut self) -> Parse<Option<Expr>> {
         if !(self.at("where") && self.at_ahead(1, "current") && self.at_ahead(2, "of")) {
             return self.where_clause();
@@ -435,7 +435,8 @@ impl Parser<'_> {
     }
 }
 
-/// A query in parentheses as an operand: without clauses of its own it is just its body.
+/// Turns a parenthesized query into an operand. A query without clauses of its own is reduced to
+/// its body.
 fn nested(query: Query) -> QueryBody {
     let bare = query.with.is_none()
         && query.order_by.is_empty()

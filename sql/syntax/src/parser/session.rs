@@ -239,7 +239,7 @@ impl Parser<'_> {
         Ok(SetItem::Word(self.nonreserved_word()?))
     }
 
-    /// The name in SHOW and RESET, with the forms in words.
+    /// The parameter name in SHOW and RESET, including multi-word forms such as `TIME ZONE`.
     fn shown_name(&mut self) -> Parse<String> {
         if self.accept_words(&["time", "zone"]) {
             return Ok("TimeZone".to_owned());

@@ -1,10 +1,9 @@
-//! Which statement is it.
+//! Dispatches on the first keyword of a statement.
 
 use super::{Parse, Parser};
 use crate::ast::*;
 
 impl Parser<'_> {
-    /// A statement at its first token.
     pub fn statement(&mut self) -> Parse<Statement> {
         let Some(keyword) = self.token().keyword else {
             if self.at_symbol("(") {

@@ -58,7 +58,7 @@ impl Parser<'_> {
         self.type_name()
     }
 
-    /// Whether the current key word begins a type with SQL's own spelling.
+    /// Whether the current keyword begins a type name with special SQL syntax.
     pub fn at_sql_type(&self) -> bool {
         self.at_any(&[
             "int",
@@ -207,7 +207,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `YEAR TO MONTH`, `SECOND(3)`, ... if there.
+    /// Parses `YEAR TO MONTH`, `SECOND(3)` and the like, if present.
     pub fn interval_fields(&mut self, type_name: &mut TypeName) -> Parse<()> {
         use IntervalFields::*;
         let Some(first) = self.accept_any(&["year", "month", "day", "hour", "minute", "second"])

@@ -153,7 +153,7 @@ impl Parser<'_> {
         let (mut language, mut body, mut body_start) = (None, None, 0);
         loop {
             if self.kind() == TokenKind::String {
-                body_start = self.start_of_text();
+                body_start = self.string_contents_offset();
                 body = Some(self.string()?);
             } else if self.accept("language") {
                 language = Some(self.nonreserved_word_or_string()?);

@@ -18,7 +18,7 @@ const NOT: u8 = 1;
 const AND: u8 = 2;
 const OR: u8 = 3;
 const PHRASE: u8 = 4;
-/// A `tsvector` position has its weight above this many bits.
+/// The weight of a `tsvector` position is stored above its low 14 bits.
 const WEIGHT_SHIFT: u16 = 14;
 
 pub(super) fn send_text(type_oid: Oid, text: &str, out: &mut BytesMut) -> SqlResult<()> {
@@ -140,7 +140,8 @@ impl Reader<'_> {
             }
             lexemes.push(Lexeme { word, positions });
         }
-        // Only what the text parser accepts may be stored.
+        // Parse the result again, so that binary input cannot store a value that text input
+        // rejects.
         let text = Vector::new(lexemes).to_string();
         Vector::parse(&text).map(|_| Datum::text(text))
     }
