@@ -21,7 +21,7 @@ const CATEGORIES: &[(char, &str)] = &[
     ('V', "Bit strings"),
     ('I', "Network addresses"),
     ('R', "Ranges"),
-    ('G', "Geometric types (not supported)"),
+    ('G', "Geometric types (no values)"),
     ('X', "Unknown"),
     ('Z', "Internal types"),
 ];
@@ -43,7 +43,8 @@ pub fn page() -> String {
         "# Types\n\n\
          The built-in types. `CREATE TYPE` and `CREATE DOMAIN` add enums, composites, ranges and domains.\n\
          The *compares* column shows whether a type has its own `=` and `<` operators. Casts to and from strings\n\
-         always exist. XML and geometric types appear in the catalog but are not supported.\n",
+         always exist.\n\n\
+         Columns can have a geometric type, but can hold only NULL. `xml` stores unchecked text, and has no functions.\n",
     );
     let implicit = targets(CastContext::Implicit);
     let assignment = targets(CastContext::Assignment);
