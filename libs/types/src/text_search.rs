@@ -8,7 +8,7 @@ mod order;
 mod query;
 mod vector;
 
-pub use matching::{Lookup, Places, holds, matches, places};
+pub use matching::{Lookup, MatchPositions, holds, matches, places};
 pub use order::{sort_key, word_checksum};
 pub use query::{Operand, Query, parse_query};
 pub use vector::{Lexeme, MAX_POSITION, Position, Vector};

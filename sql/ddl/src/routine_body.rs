@@ -3,7 +3,7 @@
 use catalog::Routine;
 use planner::PlanOptions;
 use planner::bind::Variable;
-use procedures::{Returns, Surroundings, Text};
+use procedures::{CompileContext, Returns, Text};
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
@@ -260,7 +260,7 @@ fn relocate_error(mut failure: SqlError, start: u32) -> SqlError {
 }
 
 /// The return kind and predeclared variables that the PL/pgSQL parser needs.
-fn surroundings(routine: &Routine) -> Surroundings {
+fn surroundings(routine: &Routine) -> CompileContext {
     let is_trigger = routine.result == oid::TRIGGER;
     let of_trigger = TRIGGER_VARIABLES.iter().filter(|_| is_trigger).map(|name| (*name).to_owned());
     let arguments = routine.arguments.iter().map(|argument| argument.name.clone());
@@ -271,7 +271,7 @@ fn surroundings(routine: &Routine) -> Surroundings {
         _ if routine.outputs().next().is_some() => Returns::Arguments,
         _ => Returns::Value,
     };
-    Surroundings { returns, variables: arguments.chain(of_trigger).collect() }
+    CompileContext { returns, variables: arguments.chain(of_trigger).collect() }
 }
 
 fn expects_one_column(is_row: bool, routine: &Routine) -> bool {

@@ -18,7 +18,7 @@ pub enum Returns {
 
 /// The properties of the function that a body is compiled for.
 #[derive(Clone, Debug)]
-pub struct Surroundings {
+pub struct CompileContext {
     pub returns: Returns,
     /// The names of the arguments, or of a trigger's special variables.
     pub variables: Vec<String>,

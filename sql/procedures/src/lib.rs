@@ -22,7 +22,7 @@ mod tree;
 mod variables;
 
 pub use call_stack::CallFrame;
-pub use compile::{Returns, Surroundings};
+pub use compile::{CompileContext, Returns};
 pub use host::{Binding, Command, Expression, Host, Mark, NewCursor, Rows, Shape, SliceBounds};
 pub use interpreter::{Argument, Interpreter, Signature};
 pub use options::VariableConflict;

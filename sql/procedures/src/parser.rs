@@ -3,7 +3,7 @@
 
 use types::{SqlError, sqlstate};
 
-use crate::compile::{Enclosing, Names, Returns, Surroundings};
+use crate::compile::{CompileContext, Enclosing, Names, Returns};
 use crate::conditions;
 use crate::scanner::{Token, scan};
 use crate::tree::{
@@ -53,11 +53,11 @@ pub fn parse(body: &str) -> Parse<Block> {
 }
 
 /// Parses and checks the body of a new function or of DO.
-pub fn compile(body: &str, context: &Surroundings) -> Parse<Block> {
+pub fn compile(body: &str, context: &CompileContext) -> Parse<Block> {
     parse_in(body, Some(context))
 }
 
-fn parse_in(body: &str, context: Option<&Surroundings>) -> Parse<Block> {
+fn parse_in(body: &str, context: Option<&CompileContext>) -> Parse<Block> {
     let names = context.map(|context| {
         let given = context.variables.iter().cloned().chain(["found".to_owned()]);
         given.map(|name| (name, false)).collect()

@@ -42,26 +42,29 @@ pub fn holds(query: &Query, lookup: Lookup<'_>) -> bool {
 /// The positions at which a subquery's matches end, or their complement if `negated`. `width` is
 /// the distance from a match's first word to its last.
 #[derive(Default)]
-pub struct Places {
+pub struct MatchPositions {
     pub at: Vec<i32>,
     pub width: i32,
     pub negated: bool,
 }
 
-impl Places {
+impl MatchPositions {
     pub fn is_nowhere(&self) -> bool {
         self.at.is_empty() && !self.negated
     }
 }
 
 /// `None` if the answer depends on unknown positions.
-pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<Places> {
+pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<MatchPositions> {
     limits::check();
     let (left, right) = match query {
-        Query::Empty | Query::Stop => return Some(Places::default()),
-        Query::Word(operand) => return Some(Places { at: lookup(operand)?, ..Places::default() }),
+        Query::Empty | Query::Stop => return Some(MatchPositions::default()),
+        Query::Word(operand) => {
+            return Some(MatchPositions { at: lookup(operand)?, ..MatchPositions::default() });
+        }
         Query::Not(inner) => {
-            return places(inner, lookup).map(|inner| Places { negated: !inner.negated, ..inner });
+            return places(inner, lookup)
+                .map(|inner| MatchPositions { negated: !inner.negated, ..inner });
         }
         Query::Phrase(left, right, _) | Query::And(left, right) | Query::Or(left, right) => {
             (places(left, lookup), places(right, lookup))
@@ -69,11 +72,11 @@ pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<Places> {
     };
     let both = !matches!(query, Query::Or(..));
     let (left, right) =
-        match [&left, &right].map(|side| side.as_ref().is_some_and(Places::is_nowhere)) {
+        match [&left, &right].map(|side| side.as_ref().is_some_and(MatchPositions::is_nowhere)) {
             [false, false] => (left?, right?),
             [false, true] if !both => return left,
             [true, false] if !both => return right,
-            _ => return Some(Places::default()),
+            _ => return Some(MatchPositions::default()),
         };
     if let Query::Phrase(.., distance) = query {
         let offset = i32::from(*distance) + right.width;
@@ -86,14 +89,14 @@ pub fn places(query: &Query, lookup: Lookup<'_>) -> Option<Places> {
 /// The intersection (if `both`) or union of two position sets, each shifted by its offset. Either
 /// set may be negated.
 fn combined(
-    left: &Places,
-    right: &Places,
+    left: &MatchPositions,
+    right: &MatchPositions,
     left_offset: i32,
     right_offset: i32,
     width: i32,
     both: bool,
-) -> Places {
-    let shifted = |places: &Places, offset: i32| -> Vec<i32> {
+) -> MatchPositions {
+    let shifted = |places: &MatchPositions, offset: i32| -> Vec<i32> {
         places.at.iter().map(|at| at + offset).collect()
     };
     let (one, other) = (shifted(left, left_offset), shifted(right, right_offset));
@@ -119,5 +122,5 @@ fn combined(
         (false, true, false) => (only(&other, &one), true),
         (true, false, false) => (only(&one, &other), true),
     };
-    Places { at, width, negated }
+    MatchPositions { at, width, negated }
 }

@@ -19,7 +19,7 @@ mod utility;
 use catalog::Routine;
 use functions::RoutineCall;
 use functions::type_catalog::{is_polymorphic, name_of};
-use procedures::{Argument, Interpreter, Returns, Signature, Surroundings};
+use procedures::{Argument, CompileContext, Interpreter, Returns, Signature};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
@@ -32,7 +32,7 @@ const MAXIMUM_DEPTH: u32 = 256;
 
 /// Runs the body of DO. Error positions are relative to the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
-    let surroundings = Surroundings { returns: Returns::Nothing, variables: Vec::new() };
+    let surroundings = CompileContext { returns: Returns::Nothing, variables: Vec::new() };
     let block = procedures::compile(&with_escapes(&environment.session, body), &surroundings)?;
     let mut inner = environment.for_routine(None);
     inner.modes.set_may_commit(environment.modes.may_commit());

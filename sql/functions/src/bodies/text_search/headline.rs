@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use limits::Checked;
 use types::json::Json;
-use types::text_search::{Lookup, MAX_POSITION, Operand, Places, Query, holds, places};
+use types::text_search::{Lookup, MAX_POSITION, MatchPositions, Operand, Query, holds, places};
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use super::configuration::Configuration;
@@ -163,7 +163,7 @@ fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
 }
 
 /// Sets of places of which a cover needs one each; `None` if the document does not match.
-fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<Places>> {
+fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<MatchPositions>> {
     limits::check();
     match query {
         Query::Not(inner) => required(inner, lookup).is_none().then(Vec::new),
@@ -172,10 +172,10 @@ fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<Places>> {
         }
         Query::Or(left, right) => match (required(left, lookup), required(right, lookup)) {
             (Some(left), Some(right)) if !left.is_empty() && !right.is_empty() => {
-                let either = |one: &Places, other: &Places| {
+                let either = |one: &MatchPositions, other: &MatchPositions| {
                     let mut at = [&one.at[..], &other.at].concat();
                     at.sort_unstable();
-                    Places { at, width: one.width.max(other.width), negated: false }
+                    MatchPositions { at, width: one.width.max(other.width), negated: false }
                 };
                 Some(
                     left.iter()
