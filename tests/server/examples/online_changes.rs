@@ -50,9 +50,9 @@ fn arguments() -> Arguments {
 }
 
 fn print(name: &str, outcome: &Outcome, after_kill: AfterKill, json: bool) {
-    let Outcome { took, course, refusals, wrong } = outcome;
-    let (gap, statement) = (course.longest_gap.as_millis(), course.longest_statement.as_millis());
-    let rate = course.commits as f64 / (took.as_secs_f64() + 1.0);
+    let Outcome { took, stats, refusals, wrong } = outcome;
+    let (gap, statement) = (stats.longest_gap.as_millis(), stats.longest_statement.as_millis());
+    let rate = stats.commits as f64 / (took.as_secs_f64() + 1.0);
     let after_kill = match after_kill {
         AfterKill::WasDone => "was done",
         AfterKill::Resumed => "resumed",
@@ -63,7 +63,7 @@ fn print(name: &str, outcome: &Outcome, after_kill: AfterKill, json: bool) {
             "{}",
             serde_json::json!({
                 "change": name, "seconds": took.as_secs_f64(), "commits_per_second": rate,
-                "conflicts": course.conflicts, "change_refused": refusals, "longest_gap_ms": gap,
+                "conflicts": stats.conflicts, "change_refused": refusals, "longest_gap_ms": gap,
                 "longest_statement_ms": statement, "after_kill": after_kill, "wrong": wrong,
             })
         );
@@ -72,7 +72,7 @@ fn print(name: &str, outcome: &Outcome, after_kill: AfterKill, json: bool) {
     println!(
         "{name:<24} {:>8.1} {rate:>10.0} {:>10} {gap:>8} {statement:>10}  {after_kill}",
         took.as_secs_f64(),
-        course.conflicts
+        stats.conflicts
     );
     wrong.iter().for_each(|wrong| println!("    WRONG: {wrong}"));
 }
@@ -97,12 +97,12 @@ async fn main() -> ExitCode {
     let is_wanted = |number: i64| only.is_none_or(|only| only == number);
     for (_, change) in (1..).zip(&CHANGES).filter(|(number, _)| is_wanted(*number)) {
         let (after_kill, wrong, mut outcome);
-        (model, after_kill, wrong) = change.survive(&mut server, model, clients).await;
+        (model, after_kill, wrong) = change.make_with_crash(&mut server, model, clients).await;
         (model, outcome) = change.make(&server, model, clients).await;
         outcome.wrong.extend(wrong);
-        let course = &outcome.course;
-        if course.longest_gap.max(course.longest_statement) > STALL_MAX {
-            outcome.wrong.push(format!("a client waited for too long: {}", course.slowest));
+        let stats = &outcome.stats;
+        if stats.longest_gap.max(stats.longest_statement) > STALL_MAX {
+            outcome.wrong.push(format!("a client waited for too long: {}", stats.slowest));
         }
         is_right &= outcome.wrong.is_empty();
         print(change.name, &outcome, after_kill, json);

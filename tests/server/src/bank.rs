@@ -34,8 +34,8 @@ pub struct Tally {
     pub acknowledged: Vec<i64>,
     pub conflicts: u64,
     /// Errors other than conflicts and disconnects. Each starts with its SQLSTATE.
-    pub strange: Vec<String>,
-    pub was_cut: bool,
+    pub unexpected_errors: Vec<String>,
+    pub was_disconnected: bool,
 }
 
 pub async fn create(server: &Server) -> Result<(), Error> {
@@ -90,7 +90,7 @@ pub async fn write_paced(
                 answered.fetch_add(1, Ordering::Relaxed);
             }
             Err(_) if server_client.is_closed() => {
-                tally.was_cut = true;
+                tally.was_disconnected = true;
                 break;
             }
             Err(error) => {
@@ -98,18 +98,18 @@ pub async fn write_paced(
                     Some("40001") => tally.conflicts += 1,
                     // The node is shutting down.
                     Some("57P01") => {
-                        tally.was_cut = true;
+                        tally.was_disconnected = true;
                         break;
                     }
-                    Some(code) => tally.strange.push(format!("{code}: {error:?}")),
+                    Some(code) => tally.unexpected_errors.push(format!("{code}: {error:?}")),
                     // The connection broke before the response arrived.
                     None => {
-                        tally.was_cut = true;
+                        tally.was_disconnected = true;
                         break;
                     }
                 }
                 if server_client.batch_execute("rollback").await.is_err() {
-                    tally.was_cut = true;
+                    tally.was_disconnected = true;
                     break;
                 }
             }
@@ -160,9 +160,12 @@ impl Load {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
             let tally = writer.await.expect("a writer does not panic");
-            let strange: Vec<&String> =
-                tally.strange.iter().filter(|error| !error.starts_with("08007")).collect();
-            assert!(strange.is_empty(), "{strange:?}");
+            let unexpected_errors: Vec<&String> = tally
+                .unexpected_errors
+                .iter()
+                .filter(|error| !error.starts_with("08007"))
+                .collect();
+            assert!(unexpected_errors.is_empty(), "{unexpected_errors:?}");
             acknowledged.extend(tally.acknowledged);
         }
     }
@@ -174,8 +177,8 @@ impl Load {
         let mut acknowledged = Vec::new();
         for writer in self.writers {
             let tally = writer.await.expect("a writer does not panic");
-            assert!(tally.strange.is_empty(), "{:?}", tally.strange);
-            assert!(!tally.was_cut, "a connection was lost");
+            assert!(tally.unexpected_errors.is_empty(), "{:?}", tally.unexpected_errors);
+            assert!(!tally.was_disconnected, "a connection was lost");
             acknowledged.extend(tally.acknowledged);
         }
         acknowledged

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use crate::connect::{connect, failure, rows, sqlstate};
 use crate::server::Server;
 use crate::wait::poll_async;
-use crate::writers::{Course, Model, Writers};
+use crate::writers::{Model, WriteStats, Writers};
 
 /// Attempts per change, which can fail with 40001 because of other DDL.
 const TRIES: usize = 5;
@@ -69,7 +69,7 @@ pub const CHANGES: [Change; 5] = [
 /// The result of one change: its duration, the writers' statistics and any violations.
 pub struct Outcome {
     pub took: Duration,
-    pub course: Course,
+    pub stats: WriteStats,
     /// How often the DDL itself failed with 40001.
     pub refusals: usize,
     pub wrong: Vec<String>,
@@ -104,7 +104,7 @@ impl Change {
         let client = connect(server).await;
         let writers = Writers::start(server, model, clients).await;
         let warm = poll_async(Duration::from_secs(60), || async {
-            (writers.course().await.commits > WARM_COMMITS).then_some(())
+            (writers.stats().await.commits > WARM_COMMITS).then_some(())
         });
         warm.await.expect("clients write");
         writers.reset().await;
@@ -112,15 +112,15 @@ impl Change {
         let refusals = run(&client, self.sql).await;
         let took = began.elapsed();
         // Writers must also succeed against the changed table.
-        let enough = writers.course().await.commits + WARM_COMMITS;
+        let enough = writers.stats().await.commits + WARM_COMMITS;
         let resumed = poll_async(Duration::from_secs(60), || async {
-            (writers.course().await.commits > enough).then_some(())
+            (writers.stats().await.commits > enough).then_some(())
         });
         resumed.await.expect("clients write after the change");
-        let (mut model, course) = writers.stop().await;
+        let (mut model, stats) = writers.stop().await;
         model.settle(&client).await;
         let mut wrong = model.check(&client).await;
-        wrong.extend(course.errors.iter().cloned());
+        wrong.extend(stats.errors.iter().cloned());
         if !holds(&client, self).await {
             wrong.push("the change is not in force".to_owned());
         }
@@ -130,12 +130,12 @@ impl Change {
                 wrong.push(format!("{sql}: {found}, not {expected}"));
             }
         }
-        (model, Outcome { took, course, refusals, wrong })
+        (model, Outcome { took, stats, refusals, wrong })
     }
 
     /// Kills the node in the middle of the change and restarts it. A change that took effect is
     /// undone before this returns.
-    pub async fn survive(
+    pub async fn make_with_crash(
         &self,
         server: &mut Server,
         model: Model,
@@ -163,10 +163,10 @@ impl Change {
             rows(&client, query).await.is_empty().then_some(())
         });
         ended.await.expect("the job ends");
-        let (mut model, course) = writers.stop().await;
+        let (mut model, stats) = writers.stop().await;
         model.settle(&client).await;
         let mut wrong = model.check(&client).await;
-        wrong.extend(course.errors);
+        wrong.extend(stats.errors);
         let is_there = holds(&client, self).await;
         if is_there {
             run(&client, self.undo).await;

@@ -31,7 +31,7 @@ pub fn config(server: &Server) -> Config {
     let mut config = Config::new();
     config.host(address.ip().to_string()).port(address.port());
     config.user("admin").dbname("postgres").connect_timeout(CONNECT_LIMIT);
-    if server.is_secure() && !server.is_foreign() {
+    if server.is_secure() && !server.is_external() {
         config.password(server.password());
     }
     config
@@ -44,7 +44,7 @@ pub async fn try_connect(server: &Server) -> Result<Client, Error> {
 
 /// Connects with the given settings, with TLS if the node is secure.
 pub async fn connect_as(server: &Server, config: &Config) -> Result<Client, Error> {
-    if !server.is_secure() || server.is_foreign() {
+    if !server.is_secure() || server.is_external() {
         let (client, connection) = config.connect(NoTls).await?;
         // An error of the connection reaches the test through its client.
         tokio::spawn(async move { drop(connection.await) });

@@ -98,7 +98,7 @@ impl Server {
     }
 
     /// Whether this has no child process, as for the server that `QUORATE_TEST_URL` names.
-    pub fn is_foreign(&self) -> bool {
+    pub fn is_external(&self) -> bool {
         self.process.is_none()
     }
 

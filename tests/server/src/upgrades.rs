@@ -140,7 +140,7 @@ async fn write(
         let (stop, next, answered) = (stop.clone(), next.clone(), answered.clone());
         let tally = bank::write_paced(client, seed, stop, next, answered, Some(PAUSE)).await;
         total.acknowledged.extend(tally.acknowledged);
-        total.strange.extend(tally.strange);
+        total.unexpected_errors.extend(tally.unexpected_errors);
     }
     total
 }

@@ -39,7 +39,7 @@ pub struct Model {
 
 /// Commit counts, errors and latencies of all writers.
 #[derive(Clone, Debug)]
-pub struct Course {
+pub struct WriteStats {
     pub commits: u64,
     /// Statements that failed with 40001.
     pub conflicts: u64,
@@ -53,9 +53,9 @@ pub struct Course {
     last: Instant,
 }
 
-impl Course {
-    fn begun() -> Course {
-        Course {
+impl WriteStats {
+    fn begun() -> WriteStats {
+        WriteStats {
             commits: 0,
             conflicts: 0,
             errors: Vec::new(),
@@ -86,7 +86,7 @@ impl Course {
 /// The running writer tasks.
 pub struct Writers {
     stop: Arc<AtomicBool>,
-    course: Arc<Mutex<Course>>,
+    stats: Arc<Mutex<WriteStats>>,
     tasks: Vec<JoinHandle<Model>>,
     model: Model,
 }
@@ -123,7 +123,7 @@ pub async fn fill(client: &Client, count: i64) -> Model {
 impl Writers {
     pub async fn start(server: &Server, model: Model, clients: i64) -> Writers {
         let stop = Arc::new(AtomicBool::new(false));
-        let course = Arc::new(Mutex::new(Course::begun()));
+        let stats = Arc::new(Mutex::new(WriteStats::begun()));
         let mut tasks = Vec::new();
         for number in 0..clients {
             // Each client gets the part of the model that covers its own rows.
@@ -135,26 +135,26 @@ impl Writers {
                 ..Model::default()
             };
             let client = connect(server).await;
-            let (stop, course) = (Arc::clone(&stop), Arc::clone(&course));
-            tasks.push(tokio::spawn(write(client, own, (number, clients), stop, course)));
+            let (stop, stats) = (Arc::clone(&stop), Arc::clone(&stats));
+            tasks.push(tokio::spawn(write(client, own, (number, clients), stop, stats)));
         }
-        Writers { stop, course, tasks, model }
+        Writers { stop, stats, tasks, model }
     }
 
     /// Resets the statistics.
     pub async fn reset(&self) {
-        *self.course.lock().await = Course::begun();
+        *self.stats.lock().await = WriteStats::begun();
     }
 
-    pub async fn course(&self) -> Course {
-        let mut course = self.course.lock().await.clone();
-        course.longest_gap = course.longest_gap.max(course.last.elapsed());
-        course
+    pub async fn stats(&self) -> WriteStats {
+        let mut stats = self.stats.lock().await.clone();
+        stats.longest_gap = stats.longest_gap.max(stats.last.elapsed());
+        stats
     }
 
     /// Stops the writers, and returns the updated model and the statistics.
-    pub async fn stop(self) -> (Model, Course) {
-        let course = self.course().await;
+    pub async fn stop(self) -> (Model, WriteStats) {
+        let stats = self.stats().await;
         self.stop.store(true, Ordering::Relaxed);
         let mut model = self.model;
         for task in self.tasks {
@@ -164,7 +164,7 @@ impl Writers {
             model.added.0 += own.added.0;
             model.added.1 += own.added.1;
         }
-        (model, course)
+        (model, stats)
     }
 }
 
@@ -173,7 +173,7 @@ async fn write(
     mut model: Model,
     (number, clients): (i64, i64),
     stop: Arc<AtomicBool>,
-    course: Arc<Mutex<Course>>,
+    stats: Arc<Mutex<WriteStats>>,
 ) -> Model {
     // Any seed works, because each run is checked against its own model.
     let mut random = StdRng::seed_from_u64(number.cast_unsigned());
@@ -201,7 +201,7 @@ async fn write(
         }
         let began = Instant::now();
         let result = client.batch_execute(&statement).await;
-        course.lock().await.note(&statement, began, &result);
+        stats.lock().await.note(&statement, began, &result);
         let is_in_doubt =
             result.as_ref().is_err_and(|error| error.code().is_none() || client.is_closed());
         match (after, &result) {

@@ -131,7 +131,7 @@ async fn blue_green_rollback_under_load_keeps_writes_made_on_green() {
     // An earlier build may not have the route.
     assert!(old_binary() != tests::server::program() || listed.contains("epoch"), "{listed}");
     let tally = load.end().await;
-    assert_eq!(tally.strange.iter().find(|error| !error.starts_with("25006")), None);
+    assert_eq!(tally.unexpected_errors.iter().find(|error| !error.starts_with("25006")), None);
     assert_eq!(rows(&connect(blue).await, "table on_green").await, ["42"]);
     assert_eq!(bank::violations(blue, &tally.acknowledged).await, [""; 0]);
 }

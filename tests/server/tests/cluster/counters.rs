@@ -32,7 +32,7 @@ struct Tally {
     unknown: i64,
     /// Ids of the acknowledged ledger rows.
     ledger_ids: Vec<i64>,
-    strange: Vec<String>,
+    unexpected_errors: Vec<String>,
 }
 
 #[derive(Default)]
@@ -95,7 +95,7 @@ async fn write(client: Client, shared: Arc<Shared>) -> Tally {
                 // 57P03: the shard had no leader. 40001: the transaction began before the new
                 // leader's election. In both cases the transaction had no effect.
                 if !is_in_doubt && !["57P03", "40001"].contains(&code.unwrap_or_default()) {
-                    tally.strange.push(format!("{}: {error:?}", sqlstate(&error)));
+                    tally.unexpected_errors.push(format!("{}: {error:?}", sqlstate(&error)));
                 }
                 if client.batch_execute("rollback").await.is_err() {
                     break;
@@ -139,7 +139,7 @@ impl Load {
         self.shared.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
             let tally = writer.await.expect("a writer does not panic");
-            assert!(tally.strange.is_empty(), "{:?}", tally.strange);
+            assert!(tally.unexpected_errors.is_empty(), "{:?}", tally.unexpected_errors);
             total.added += tally.added;
             total.unknown += tally.unknown;
             total.ledger_ids.extend(tally.ledger_ids);

@@ -176,7 +176,7 @@ async fn rollout_upgrades_three_rings_under_load_and_rolls_back_a_broken_binary(
         // The broken node may have led a journal before it was drained.
         let is_excused =
             |error: &&String| ["53100", "08007"].iter().any(|code| error.starts_with(code));
-        assert_eq!(tally.strange.iter().find(|error| !is_excused(error)), None);
+        assert_eq!(tally.unexpected_errors.iter().find(|error| !is_excused(error)), None);
         assert_eq!(bank::violations(&cluster.nodes[0], &tally.acknowledged).await, [""; 0]);
         assert!(!cluster.nodes[0].data_directory().join("rollout/launch.json").exists());
     }

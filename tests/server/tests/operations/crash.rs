@@ -57,7 +57,11 @@ async fn random_kills_lose_no_acknowledged_commit() {
         server.kill();
         for writer in writers {
             let tally: Tally = writer.await.expect("a writer does not panic");
-            assert!(tally.strange.is_empty(), "round {round}: {:?}", tally.strange);
+            assert!(
+                tally.unexpected_errors.is_empty(),
+                "round {round}: {:?}",
+                tally.unexpected_errors
+            );
             acknowledged.extend(tally.acknowledged);
             conflicts += tally.conflicts;
         }
@@ -97,9 +101,9 @@ async fn sigterm_under_load_loses_no_acknowledged_commit() {
     let mut acknowledged = Vec::new();
     for writer in writers {
         let tally = writer.await.expect("a writer does not panic");
-        let strange: Vec<&String> =
-            tally.strange.iter().filter(|error| !error.starts_with("57P01")).collect();
-        assert!(strange.is_empty(), "{strange:?}");
+        let unexpected_errors: Vec<&String> =
+            tally.unexpected_errors.iter().filter(|error| !error.starts_with("57P01")).collect();
+        assert!(unexpected_errors.is_empty(), "{unexpected_errors:?}");
         acknowledged.extend(tally.acknowledged);
     }
     server.restart();

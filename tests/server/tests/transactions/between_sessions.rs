@@ -278,7 +278,7 @@ async fn lock_table_waits_for_the_holder_and_checks_privileges() {
 #[tokio::test]
 async fn lock_table_conflicts_with_an_optimistic_writer_at_commit() {
     let server = Server::start(Options::default());
-    if server.is_foreign() {
+    if server.is_external() {
         return;
     }
     let (one, two) = (connect(&server).await, connect(&server).await);

@@ -276,7 +276,7 @@ async fn cancel_request_leaves_the_session_usable() {
 #[tokio::test]
 async fn max_transaction_size_rejects_larger_transactions() {
     let server = Server::start(Options::default().with(&["--max-transaction-size", "8MiB"]));
-    if server.is_foreign() {
+    if server.is_external() {
         return;
     }
     let client = connect(&server).await;

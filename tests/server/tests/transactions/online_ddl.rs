@@ -202,9 +202,9 @@ async fn run(client: &Client, sql: &str) {
 /// Stops the writers, and asserts that they saw only conflicts and that the table matches their
 /// model.
 async fn assert_matches_model(client: &Client, writers: Writers) -> Model {
-    let (mut model, course) = writers.stop().await;
-    assert_eq!(course.errors, Vec::<String>::new());
-    assert!(course.commits > 0, "clients wrote meanwhile");
+    let (mut model, stats) = writers.stop().await;
+    assert_eq!(stats.errors, Vec::<String>::new());
+    assert!(stats.commits > 0, "clients wrote meanwhile");
     model.settle(client).await;
     assert_eq!(model.check(client).await, Vec::<String>::new());
     model
@@ -250,13 +250,13 @@ async fn online_changes_cause_writers_no_errors_but_conflicts() {
     for (number, change) in CHANGES.iter().enumerate() {
         if number == KILLED {
             let wrong;
-            (model, _, wrong) = change.survive(&mut server, model, 4).await;
+            (model, _, wrong) = change.make_with_crash(&mut server, model, 4).await;
             assert_eq!(wrong, Vec::<String>::new(), "{}, killed", change.name);
         }
         let outcome;
         (model, outcome) = change.make(&server, model, 4).await;
         assert_eq!(outcome.wrong, Vec::<String>::new(), "{}", change.name);
-        assert!(outcome.course.commits > 0, "{}: clients wrote meanwhile", change.name);
+        assert!(outcome.stats.commits > 0, "{}: clients wrote meanwhile", change.name);
     }
 }
 

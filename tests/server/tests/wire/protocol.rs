@@ -623,7 +623,7 @@ fn first_row(wire: &mut Wire) {
 }
 
 fn memory(server: &Server) -> u64 {
-    match server.is_foreign() {
+    match server.is_external() {
         true => 0,
         false => server.memory_bytes().0,
     }
@@ -631,7 +631,7 @@ fn memory(server: &Server) -> u64 {
 
 /// CPU ticks that the node uses in a stretch of time.
 fn cpu(server: &Server, stretch: Duration) -> u64 {
-    if server.is_foreign() {
+    if server.is_external() {
         return 0;
     }
     let before = server.cpu_ticks();

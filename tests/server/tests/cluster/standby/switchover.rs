@@ -134,8 +134,11 @@ async fn switchover_of_multi_node_clusters_under_load_loses_nothing() {
         for writer in writers {
             let tally = writer.await.expect("no panic");
             assert!(
-                !tally.was_cut
-                    && tally.strange.iter().all(|error| ["25006", "57P03"].contains(&&error[..5])),
+                !tally.was_disconnected
+                    && tally
+                        .unexpected_errors
+                        .iter()
+                        .all(|error| ["25006", "57P03"].contains(&&error[..5])),
                 "{tally:?}"
             );
             acknowledged.extend(tally.acknowledged);

@@ -32,8 +32,8 @@ async fn check_passes_under_writers_and_ddl_on_every_node_role() {
         assert!(report["checked"]["index_entries"].as_u64() > Some(1_500), "{report:#}");
     }
     migration.await.expect("the migration finishes");
-    let (_, course) = writers.stop().await;
-    assert!(course.commits > 0 && course.errors.is_empty(), "{course:?}");
+    let (_, stats) = writers.stop().await;
+    assert!(stats.commits > 0 && stats.errors.is_empty(), "{stats:?}");
     assert_eq!(assert_intact(&others[1])["skipped"][0]["object"], "all tables");
 }
 
