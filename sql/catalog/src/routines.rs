@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use functions::definition::{
-    AggregateDef, FunctionBody, FunctionDef, FunctionKind, FunctionRef, MadeAggregate, Volatility,
+    AggregateDef, FunctionBody, FunctionDef, FunctionKind, FunctionRef, UserDefinedAggregate,
+    Volatility,
 };
 use types::{Oid, oid};
 
@@ -23,8 +24,8 @@ pub fn by_oid(catalog: &Catalog, function: Oid) -> Option<FunctionRef> {
 fn aggregate(
     catalog: &Catalog,
     parts: &AggregateParts,
-) -> Option<(FunctionBody, Arc<MadeAggregate>)> {
-    let functions = MadeAggregate {
+) -> Option<(FunctionBody, Arc<UserDefinedAggregate>)> {
+    let functions = UserDefinedAggregate {
         transition: by_oid(catalog, parts.transition)?,
         state: parts.state,
         initial: parts.initial.clone(),

@@ -670,7 +670,7 @@ impl TypeCatalog for Catalog {
         self.extensions().any(|known| known.name == extension)
     }
 
-    fn made_cast(&self, source: Oid, target: Oid) -> Option<CastDef> {
+    fn user_defined_cast(&self, source: Oid, target: Oid) -> Option<CastDef> {
         if let Some(cast) = crate::ranges::cast(self, source, target) {
             return Some(cast);
         }

@@ -69,7 +69,7 @@ pub fn calls_volatile_routine(expression: &Expr) -> bool {
     planner::walk::any(expression, &|part| {
         let function = match part {
             Expr::Call(call) => Some(&call.function),
-            Expr::Cast(cast) => cast.path.made_function(),
+            Expr::Cast(cast) => cast.path.user_defined_function(),
             Expr::Distinct { equal: function, .. }
             | Expr::NullIf { equal: function, .. }
             | Expr::InList { equal: function, .. }

@@ -130,7 +130,7 @@ impl<'a> Modification<'a> {
                     Expr::Cast(cast) if !matches!(cast.operand, Expr::Constant { .. }) => {
                         &cast.operand
                     }
-                    Expr::Cast(cast) if cast.path.made_function().is_none() => {
+                    Expr::Cast(cast) if cast.path.user_defined_function().is_none() => {
                         evaluate(value, &[], &self.context.scope())?;
                         break;
                     }

@@ -77,7 +77,8 @@ impl Lists {
         if prepared.len() != self.dimensions {
             return Some(0);
         }
-        nearest(self.class.gathers_by(), self.centres(), &prepared).map(|found| found.0 as u32)
+        nearest(self.class.clustering_class(), self.centres(), &prepared)
+            .map(|found| found.0 as u32)
     }
 
     /// All lists, the nearest first.
@@ -114,7 +115,8 @@ impl Lists {
                 if at % 256 == 0 {
                     check()?;
                 }
-                let chosen = nearest(class.gathers_by(), centres.iter().map(Vec::as_slice), vector);
+                let chosen =
+                    nearest(class.clustering_class(), centres.iter().map(Vec::as_slice), vector);
                 let Some((list, _)) = chosen else { continue };
                 sizes[list] += 1;
                 for (sum, value) in sums[list].iter_mut().zip(vector) {

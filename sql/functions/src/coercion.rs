@@ -42,13 +42,13 @@ pub enum CastPath {
 
 impl CastPath {
     /// The function that a user named for it.
-    pub fn made_function(&self) -> Option<&FunctionRef> {
+    pub fn user_defined_function(&self) -> Option<&FunctionRef> {
         match self {
             CastPath::Function {
                 cast: CastDef { method: CastMethod::UserDefined(function), .. },
             } => Some(function),
-            CastPath::Array { element, .. } => element.made_function(),
-            CastPath::Domain { base, .. } => base.made_function(),
+            CastPath::Array { element, .. } => element.user_defined_function(),
+            CastPath::Domain { base, .. } => base.user_defined_function(),
             _ => None,
         }
     }
@@ -57,7 +57,7 @@ impl CastPath {
     pub fn is_strict(&self) -> bool {
         match self {
             CastPath::Function { .. } => {
-                self.made_function().is_none_or(|function| function.strict)
+                self.user_defined_function().is_none_or(|function| function.strict)
             }
             CastPath::Domain { base, .. } => base.is_strict(),
             CastPath::Relabel { .. } | CastPath::InputOutput { .. } | CastPath::Array { .. } => {
@@ -85,7 +85,7 @@ pub fn find_cast(
         return Some(CastPath::InputOutput { source, target });
     }
     if let Some(cast) =
-        tables::cast(source, target).cloned().or_else(|| types.made_cast(source, target))
+        tables::cast(source, target).cloned().or_else(|| types.user_defined_cast(source, target))
     {
         if cast.context > context {
             return None;

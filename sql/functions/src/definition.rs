@@ -114,7 +114,7 @@ pub struct FunctionDef {
     /// Output columns of a function that returns a record: names and types; else empty.
     pub columns: Vec<(String, Oid)>,
     /// Of a user-defined aggregate.
-    pub aggregate: Option<Arc<MadeAggregate>>,
+    pub aggregate: Option<Arc<UserDefinedAggregate>>,
     pub kind: FunctionKind,
     pub strict: bool,
     pub volatility: Volatility,
@@ -285,7 +285,7 @@ impl AggregateDef {
 }
 
 /// What CREATE AGGREGATE said. The types of its state and of its result stand behind the argument types of each call.
-pub struct MadeAggregate {
+pub struct UserDefinedAggregate {
     /// Of the state and the arguments: the next state.
     pub transition: FunctionRef,
     pub state: Oid,

@@ -25,7 +25,7 @@ pub mod user_defined_ranges;
 pub mod vector_index;
 
 pub use bodies::aggregates_ordered::column_orders;
-pub use bodies::comparison::moment;
+pub use bodies::comparison::comparable_timestamp;
 pub use bodies::hashing::partition_hash;
 pub use coercion::{CastPath, apply_cast, apply_modifier, can_coerce, common_type, find_cast};
 pub use context::{EvalContext, RoutineCall};
@@ -35,7 +35,7 @@ pub use definition::{
 };
 pub use invoke::invoke;
 pub use resolve::{
-    ArgumentSource, Call, MadeOperators, Resolution, ResolveError, ResolvedFunction,
-    ResolvedOperator, resolve_function, resolve_operator, resolve_operator_among,
+    ArgumentSource, Call, Resolution, ResolveError, ResolvedFunction, ResolvedOperator,
+    UserDefinedOperators, resolve_function, resolve_operator, resolve_operator_among,
 };
 pub use type_catalog::{BuiltinTypes, TypeCatalog, TypeFacts, TypeKind};

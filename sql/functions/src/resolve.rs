@@ -440,12 +440,12 @@ pub fn resolve_operator(
     left: Option<Oid>,
     right: Oid,
 ) -> Result<ResolvedOperator, ResolveError> {
-    resolve_operator_among(types, name, left, right, &MadeOperators::default())
+    resolve_operator_among(types, name, left, right, &UserDefinedOperators::default())
 }
 
 /// Operators of one name that users made, those of earlier schemas first.
 #[derive(Clone, Debug, Default)]
-pub struct MadeOperators {
+pub struct UserDefinedOperators {
     pub operators: Vec<OperatorDef>,
     /// A schema was named that is not the system's: built-in operators are not meant.
     pub only: bool,
@@ -457,7 +457,7 @@ pub fn resolve_operator_among(
     name: &str,
     left: Option<Oid>,
     right: Oid,
-    user_defined: &MadeOperators,
+    user_defined: &UserDefinedOperators,
 ) -> Result<ResolvedOperator, ResolveError> {
     let given: Vec<Oid> = left.into_iter().chain(Some(right)).collect();
     let built_in: &[&OperatorDef] =

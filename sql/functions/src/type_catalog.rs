@@ -59,7 +59,7 @@ pub trait TypeCatalog {
     }
 
     /// The cast that a user made between two types.
-    fn made_cast(&self, _source: Oid, _target: Oid) -> Option<CastDef> {
+    fn user_defined_cast(&self, _source: Oid, _target: Oid) -> Option<CastDef> {
         None
     }
 }

@@ -9,13 +9,13 @@ use types::{Datum, Oid, SqlResult};
 
 use crate::bodies::aggregates_collect::datum_bytes;
 use crate::context::EvalContext;
-use crate::definition::{Accumulator, MadeAggregate};
+use crate::definition::{Accumulator, UserDefinedAggregate};
 use crate::input_output;
 use crate::invoke::invoke;
 
 /// The running state of one group.
 pub(crate) struct UserDefinedAccumulator {
-    aggregate: Arc<MadeAggregate>,
+    aggregate: Arc<UserDefinedAggregate>,
     /// Of the state, then of the arguments.
     types: Vec<Oid>,
     result: Oid,
@@ -28,7 +28,7 @@ pub(crate) struct UserDefinedAccumulator {
 
 impl UserDefinedAccumulator {
     /// The types are those of the arguments, of the state and of the result.
-    pub fn new(aggregate: Arc<MadeAggregate>, types: &[Oid]) -> UserDefinedAccumulator {
+    pub fn new(aggregate: Arc<UserDefinedAggregate>, types: &[Oid]) -> UserDefinedAccumulator {
         let (arguments, appended) = types.split_at(types.len().saturating_sub(2));
         let state = appended.first().copied().unwrap_or(aggregate.state);
         UserDefinedAccumulator {

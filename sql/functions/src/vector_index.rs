@@ -63,7 +63,7 @@ impl VectorClass {
 
     /// The distance by which rows belong together. With the inner product, what is near to a row is not what is like it,
     /// but rows that are like each other have like products with all others.
-    pub fn gathers_by(self) -> VectorClass {
+    pub fn clustering_class(self) -> VectorClass {
         match self {
             VectorClass::InnerProduct => VectorClass::Euclidean,
             other => other,
@@ -104,9 +104,9 @@ mod tests {
             let far: Vec<f32> = query.iter().rev().map(|value| -value).collect();
             let [query, near, far] = [query, near, far].map(|vector| prepared(&vector));
             assert!(class.distance(&query, &near) < class.distance(&query, &far), "{class:?}");
-            let gathered = class.gathers_by();
+            let clustering = class.clustering_class();
             assert!(
-                gathered.distance(&near, &near) <= gathered.distance(&near, &query),
+                clustering.distance(&near, &near) <= clustering.distance(&near, &query),
                 "{class:?}"
             );
         }

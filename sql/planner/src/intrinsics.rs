@@ -122,14 +122,16 @@ fn as_timestamp(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     if arguments[0].is_null() {
         return Ok(Datum::Null);
     }
-    functions::moment(&arguments[0], false, &Zone::of(session.formats())).map(Datum::Timestamp)
+    functions::comparable_timestamp(&arguments[0], false, &Zone::of(session.formats()))
+        .map(Datum::Timestamp)
 }
 
 fn as_timestamptz(session: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     if arguments[0].is_null() {
         return Ok(Datum::Null);
     }
-    functions::moment(&arguments[0], true, &Zone::of(session.formats())).map(Datum::TimestampTz)
+    functions::comparable_timestamp(&arguments[0], true, &Zone::of(session.formats()))
+        .map(Datum::TimestampTz)
 }
 
 /// Around a change of the zone's offset, local times are not in the order of their instants. So the bound takes the least

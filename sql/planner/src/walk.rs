@@ -264,7 +264,7 @@ pub fn volatility(expr: &Expr) -> Volatility {
 fn own_volatility(expr: &Expr) -> Volatility {
     match expr {
         Expr::Call(call) => call.function.volatility,
-        Expr::Cast(cast) => match cast.path.made_function() {
+        Expr::Cast(cast) => match cast.path.user_defined_function() {
             Some(function) => function.volatility,
             // A cast through text may depend on settings.
             None if matches!(cast.path, functions::CastPath::InputOutput { .. }) => {

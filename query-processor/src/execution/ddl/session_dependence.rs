@@ -60,7 +60,7 @@ fn dependence(types: &dyn TypeCatalog, node: &Expr) -> Dependence {
             && [type_of(&cast.operand).oid, cast.ty.oid]
                 .iter()
                 .any(|ty| may_hold_names(types, *ty));
-        match cast.path.made_function() {
+        match cast.path.user_defined_function() {
             Some(function) => of_function(types, function),
             None if converts_names => Dependence::Session,
             None => Dependence::None,

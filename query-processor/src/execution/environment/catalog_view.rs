@@ -50,8 +50,8 @@ impl TypeCatalog for StatementEnvironment {
         self.catalog.is_installed(extension)
     }
 
-    fn made_cast(&self, source: Oid, target: Oid) -> Option<CastDef> {
-        self.catalog.made_cast(source, target)
+    fn user_defined_cast(&self, source: Oid, target: Oid) -> Option<CastDef> {
+        self.catalog.user_defined_cast(source, target)
     }
 }
 

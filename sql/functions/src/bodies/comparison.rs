@@ -94,7 +94,7 @@ fn same(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering>
 
 /// Microseconds of a date or timestamp, as operators compare it with a `timestamptz` (if `zoned`) or a `timestamp`. What lies
 /// beyond the range of timestamps falls between the finite ones and infinity.
-pub fn moment(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
+pub fn comparable_timestamp(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
     let (converted, is_negative) = match *value {
         Datum::Date(date) if zoned => (datetime::date_to_timestamptz(date, zone), date < 0),
         Datum::Date(date) => (datetime::date_to_timestamp(date), date < 0),
@@ -111,7 +111,7 @@ pub fn moment(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
 fn moments(context: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
     let zoned = matches!(left, Datum::TimestampTz(_)) || matches!(right, Datum::TimestampTz(_));
     let zone = Zone::of(context.formats());
-    Ok(moment(left, zoned, &zone)?.cmp(&moment(right, zoned, &zone)?))
+    Ok(comparable_timestamp(left, zoned, &zone)?.cmp(&comparable_timestamp(right, zoned, &zone)?))
 }
 
 const _: [Comparison; 6] = [integers, floats, texts, padded, same, moments];

@@ -110,7 +110,7 @@ fn cast_node(
     location: u32,
 ) -> Expr {
     let explicit = context == CastContext::Explicit;
-    let user_function = path.made_function();
+    let user_function = path.user_defined_function();
     if let Some(function) = user_function {
         privileges.require_execute(function);
     }

@@ -3,7 +3,7 @@
 
 use functions::resolve::operator_signature;
 use functions::{
-    FunctionRef, MadeOperators, ResolveError, ResolvedOperator, resolve_operator_among,
+    FunctionRef, ResolveError, ResolvedOperator, UserDefinedOperators, resolve_operator_among,
 };
 use syntax::ast;
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
@@ -227,7 +227,7 @@ pub(super) fn lookup_operator(
     {
         operators.clear();
     }
-    let candidates = MadeOperators { operators, only: schema.is_some() };
+    let candidates = UserDefinedOperators { operators, only: schema.is_some() };
     let types = binder.catalog.types();
     let shown = schema.map(|schema| format!("{schema}.{name}"));
     let undefined = || ResolveError::UndefinedOperator {

@@ -56,7 +56,9 @@ fn of_all<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Effort {
 fn of_expression(expr: &Expr) -> Effort {
     let mut effort = match expr {
         Expr::Call(call) => of_function(&call.function),
-        Expr::Cast(cast) => highest(cast.path.made_function().map(|made| of_function(made))),
+        Expr::Cast(cast) => {
+            highest(cast.path.user_defined_function().map(|made| of_function(made)))
+        }
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }

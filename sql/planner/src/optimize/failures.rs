@@ -51,7 +51,7 @@ pub fn is_recoverable(expr: &Expr) -> bool {
     !walk::any(expr, &|part| match part {
         Expr::Call(call) => !is_builtin(&call.function),
         Expr::Cast(cast) => {
-            cast.path.made_function().is_some()
+            cast.path.user_defined_function().is_some()
                 || matches!(&cast.path, CastPath::Array { element, .. }
                     if matches!(**element, CastPath::Domain { .. }))
         }
@@ -148,6 +148,6 @@ fn is_total_call(call: &Call) -> bool {
 }
 
 fn is_total_cast(cast: &Cast) -> bool {
-    let is_output = cast.ty.oid == oid::TEXT && cast.path.made_function().is_none();
+    let is_output = cast.ty.oid == oid::TEXT && cast.path.user_defined_function().is_none();
     cast.ty.modifier < 0 && (is_output || leakproof::cast(&cast.path))
 }

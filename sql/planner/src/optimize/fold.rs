@@ -145,7 +145,7 @@ fn fold_call(call: &Call, context: &dyn EvalContext) -> Option<Expr> {
 
 fn fold_cast(cast: &Cast, context: &dyn EvalContext) -> Option<Expr> {
     let Expr::Constant { value, .. } = &cast.operand else { return None };
-    let immutable = match cast.path.made_function() {
+    let immutable = match cast.path.user_defined_function() {
         Some(function) => function.volatility == Volatility::Immutable,
         None => !matches!(cast.path, functions::CastPath::InputOutput { .. }),
     };

@@ -111,7 +111,7 @@ fn is_side_effect_free(call: &Call) -> bool {
 fn is_built_in(path: &CastPath) -> bool {
     match path {
         CastPath::Relabel { .. } => true,
-        CastPath::Function { .. } => path.made_function().is_none(),
+        CastPath::Function { .. } => path.user_defined_function().is_none(),
         CastPath::InputOutput { target, .. } => *target < oid::FIRST_USER_OID,
         CastPath::Array { element, .. } => is_built_in(element),
         CastPath::Domain { .. } => false,

@@ -27,7 +27,7 @@ fn is_mutable(types: &dyn TypeCatalog, path: &CastPath) -> bool {
                 || has_mutable_text(types, *target)
                 || matches!(*target, oid::TIME | oid::TIMETZ)
         }
-        CastPath::Function { .. } if path.made_function().is_some() => false,
+        CastPath::Function { .. } if path.user_defined_function().is_some() => false,
         CastPath::Function { cast } => match (cast.source, cast.target) {
             (oid::TIME, oid::TIMETZ) | (oid::TEXT | oid::VARCHAR, oid::REGCLASS) => true,
             (source, target) => {
@@ -166,7 +166,7 @@ fn depends_on_cast(builder: &mut Builder<'_>, source: Oid, target: Oid) -> Optio
         let cast = catalog.cast_between(source, target);
         builder.references.extend(cast.map(|cast| Reference::Cast(cast.oid)));
     }
-    builder.properties.functions.extend(path.made_function().cloned());
+    builder.properties.functions.extend(path.user_defined_function().cloned());
     Some(path)
 }
 
