@@ -1,4 +1,4 @@
-//! What the functions compute, one module per subject.
+//! Implementations of the built-in functions, one module per subject.
 
 pub(crate) mod aggregates;
 pub(crate) mod aggregates_collect;

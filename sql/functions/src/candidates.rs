@@ -7,7 +7,7 @@ use crate::coercion::can_coerce;
 use crate::definition::CastContext;
 use crate::type_catalog::{TypeCatalog, base_type, category, is_preferred};
 
-/// Of these argument lists, those that the given types can be coerced to implicitly.
+/// The indexes of the candidates whose argument types accept `given` through implicit casts.
 pub fn matching(types: &dyn TypeCatalog, given: &[Oid], candidates: &[&[Oid]]) -> Vec<usize> {
     (0..candidates.len())
         .filter(|&index| {
@@ -63,7 +63,7 @@ pub fn select(
             return kept.pop();
         }
     }
-    // If all known arguments are of one type, take the unknown ones for that type too.
+    // If all known arguments have the same type, assume that the unknown ones have it too.
     let first = bases[*known.first()?];
     if known.iter().any(|&position| bases[position] != first) {
         return None;

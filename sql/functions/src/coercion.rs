@@ -1,4 +1,4 @@
-//! Which type may become which, and how: the rules of `pg_cast`, of strings, of arrays and of domains.
+//! Type coercion: finds and applies casts by the rules of `pg_cast`, text I/O, arrays and domains.
 
 use types::{Array, Datum, Oid, SqlResult, oid};
 
@@ -13,27 +13,28 @@ use crate::type_catalog::{
     TypeCatalog, TypeKind, base_type, category, element_type, is_polymorphic, is_preferred, name_of,
 };
 
-/// How a value of one type becomes one of another.
+/// The steps that convert a value from one type to another.
 #[derive(Clone)]
 pub enum CastPath {
-    /// The datum is the same.
+    /// Binary-coercible: the datum is unchanged.
     Relabel {
         target: Oid,
     },
     Function {
         cast: CastDef,
     },
-    /// Through the text form.
+    /// Calls the source type's output function, then the target type's input function.
     InputOutput {
         source: Oid,
         target: Oid,
     },
-    /// Each element by `element`; the result is an array over `target_element`.
+    /// Casts each element with `element`, giving an array of `target_element`.
     Array {
         element: Box<CastPath>,
         target_element: Oid,
     },
-    /// As `base`, and then the conditions of the domain; for elements of arrays, where nobody else checks them.
+    /// Applies `base`, then checks the domain's constraints. Used for array elements, which the
+    /// caller does not check.
     Domain {
         base: Box<CastPath>,
         domain: Oid,
@@ -41,7 +42,7 @@ pub enum CastPath {
 }
 
 impl CastPath {
-    /// The function that a user named for it.
+    /// The function of a cast defined by CREATE CAST, if the path calls one.
     pub fn user_defined_function(&self) -> Option<&FunctionRef> {
         match self {
             CastPath::Function {
@@ -53,7 +54,8 @@ impl CastPath {
         }
     }
 
-    /// Whether NULL always becomes NULL. Only a user's function can give it another value.
+    /// Whether NULL always casts to NULL. Only a user-defined cast function can return something
+    /// else.
     pub fn is_strict(&self) -> bool {
         match self {
             CastPath::Function { .. } => {
@@ -67,8 +69,8 @@ impl CastPath {
     }
 }
 
-/// How `source` becomes `target` in this context, if it may. Domains count as the type under them: whoever asks checks
-/// the constraints of the target domain.
+/// Finds the cast from `source` to `target`, if `context` allows one. Domains are reduced to their
+/// base types; the caller must check the constraints of a target domain.
 pub fn find_cast(
     types: &dyn TypeCatalog,
     source: Oid,
@@ -96,7 +98,8 @@ pub fn find_cast(
             CastMethod::InputOutput => CastPath::InputOutput { source, target },
         });
     }
-    // The vectors of the catalogs look like arrays, but nothing casts to them element by element.
+    // `int2vector` and `oidvector` have element types, but cannot be the target of an element-wise
+    // cast.
     if target != oid::INT2VECTOR && target != oid::OIDVECTOR {
         let (source_element, target_element) =
             (element_type(types, source), element_type(types, target));
@@ -124,7 +127,7 @@ pub fn find_cast(
     through_text.then_some(CastPath::InputOutput { source, target })
 }
 
-/// Does the cast, then fits the value to the type modifier (−1 for none).
+/// Applies the cast, then the type modifier (−1 for none).
 pub fn apply_cast(
     context: &dyn EvalContext,
     path: &CastPath,
@@ -159,7 +162,8 @@ pub fn apply_cast(
         }
         CastPath::InputOutput { source, target } => {
             let text = input_output::output(context, *source, value)?;
-            // An input function refuses a value of another length, which an explicit cast cuts or pads.
+            // The input function rejects a value of the wrong length, but an explicit cast must
+            // truncate or pad it, so the modifier is applied afterwards.
             let element = types::builtin::element_of(*target).unwrap_or(*target);
             if !explicit || !matches!(element, oid::BIT | oid::VARBIT | oid::BPCHAR | oid::VARCHAR)
             {
@@ -187,7 +191,7 @@ pub fn apply_cast(
     apply_modifier(context, target, converted, modifier, explicit)
 }
 
-/// Fits a value to its type's modifier: cuts or pads strings, rounds numbers and times.
+/// Applies a type modifier: truncates or pads strings, and rounds numbers and times.
 pub fn apply_modifier(
     context: &dyn EvalContext,
     type_oid: Oid,
@@ -220,7 +224,7 @@ pub fn apply_modifier(
     }
 }
 
-/// May arguments of these types be given where those are declared?
+/// Whether arguments of the `actual` types can be coerced to the `declared` types.
 pub fn can_coerce(
     types: &dyn TypeCatalog,
     actual: &[Oid],
@@ -261,8 +265,8 @@ pub(crate) fn can_coerce_one(
     find_cast(types, given, wanted, context).is_some()
 }
 
-/// The one type that UNION, CASE, VALUES, ARRAY, COALESCE, GREATEST … give their parts; `construct` is the word in the
-/// error message ("UNION", "CASE").
+/// The common type of the inputs of UNION, CASE, VALUES, ARRAY, COALESCE, GREATEST and so on.
+/// `construct` names the construct in the error message.
 pub fn common_type(
     types: &dyn TypeCatalog,
     members: &[Oid],

@@ -1,14 +1,16 @@
-//! Collations: which there are, how ICU's order text, and the functions that queries under them are made of.
+//! The built-in collations, ICU sort keys, and the internal functions that implement collated
+//! queries.
 //!
-//! Stored text, its keys and everything that is not asked for otherwise sort by bytes. A collation of ICU comes in where a
-//! query orders: the binder puts [`KEY`] around what is ordered, a sort key whose bytes compare as the collation orders, and
-//! from then on the query is one over bytes. All collations are deterministic, so strings are equal only if their bytes
-//! are: the key ends with the string itself, and [`VALUE`] reads it back. No key is ever stored, so a new version of the
-//! library's data needs no index rebuilt.
+//! Stored text and index keys sort by bytes, as does any expression without an ICU collation. For
+//! an ICU collation, the binder wraps each ordered expression in [`KEY`], which returns a sort key
+//! whose byte order is the collation's order. The rest of the query then compares bytes. All
+//! collations are deterministic, so strings are equal only if their bytes are: the key ends with
+//! the string itself, which [`VALUE`] extracts. Sort keys are never stored, so new ICU data does
+//! not require rebuilding indexes.
 //!
 //! ```text
 //! WHERE name < 'b'  →  key(name, 'de') < key('b', 'de')        max(name)  →  value(max(key(name, 'de')))
-//! key: sort key of the locale (holds no zero byte), 0x00, the string's own bytes
+//! key: sort key of the locale (contains no zero byte), 0x00, the string's own bytes
 //! ```
 
 pub mod ascii;
@@ -34,20 +36,20 @@ pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
 /// Byte order with the case and character classes of Unicode.
 const C_UTF8: Oid = 12_341;
-/// The root locale under the name of the standard.
+/// The OID of `unicode`, the SQL standard's name for the root locale.
 pub const UNICODE: Oid = 963;
-/// The first of the collations named after a locale; the others follow in the order of the list.
+/// The OID of the first collation in [`LOCALES`]. The others are numbered consecutively.
 const FIRST_LOCALE: Oid = 12_342;
-/// `collversion`: of the library that compares.
+/// `pg_collation.collversion`: the version of the ICU library.
 pub const VERSION: &str = "icu4x 2.4";
 
-/// The library cannot be interrupted, so its input is bounded.
+/// An ICU call cannot be cancelled, so its input is limited to this length.
 const MAXIMUM_BYTES: usize = 4 << 20;
 
-/// One locale a line, in the order in which PostgreSQL's initdb numbers them.
+/// One locale per line, in the order in which PostgreSQL's initdb numbers them.
 const LOCALES: &str = include_str!("collation_locales.txt");
 
-/// A collation that the library computes.
+/// A built-in ICU collation.
 pub struct IcuCollation {
     pub oid: Oid,
     pub name: String,
@@ -55,7 +57,7 @@ pub struct IcuCollation {
     pub locale: &'static str,
 }
 
-/// All collations of ICU.
+/// All built-in ICU collations.
 pub fn icu() -> &'static [IcuCollation] {
     static COLLATIONS: OnceLock<Vec<IcuCollation>> = OnceLock::new();
     COLLATIONS.get_or_init(|| {
@@ -69,7 +71,8 @@ pub fn icu() -> &'static [IcuCollation] {
     })
 }
 
-/// How descriptors refer to a collation; `None` is the default. A user's is a NUL, which no name contains, and its OID.
+/// The name under which descriptors store a collation; `None` for the default. A user-defined
+/// collation is stored as NUL, which no name contains, followed by its OID.
 pub fn stored_name(collation: Oid) -> Option<String> {
     match collation {
         0 | DEFAULT => None,
@@ -78,12 +81,12 @@ pub fn stored_name(collation: Oid) -> Option<String> {
     }
 }
 
-/// The user's collation that a [`stored_name`] refers to.
+/// The OID in the [`stored_name`] of a user-defined collation.
 pub fn user_oid(stored: &str) -> Option<Oid> {
     stored.strip_prefix('\0')?.parse().ok()
 }
 
-/// The number of a collation, by its built-in name or its [`stored_name`].
+/// The OID of a collation, by its built-in name or its [`stored_name`].
 pub fn by_name(name: &str) -> Option<Oid> {
     static NAMES: OnceLock<HashMap<&'static str, Oid>> = OnceLock::new();
     match name {
@@ -100,7 +103,7 @@ pub fn by_name(name: &str) -> Option<Oid> {
     }
 }
 
-/// The name of a collation, by its number.
+/// The name of a built-in collation.
 pub fn name_of(collation: Oid) -> &'static str {
     match collation {
         C => "C",
@@ -111,7 +114,7 @@ pub fn name_of(collation: Oid) -> &'static str {
     }
 }
 
-/// The collation of ICU of this number; `None` if it is one that compares bytes.
+/// The built-in ICU collation with this OID, if there is one.
 pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
     match collation {
         UNICODE => icu().first(),
@@ -122,9 +125,9 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
     }
 }
 
-/// A locale ready to compare; made once each for the collations in use.
+/// The collator for a locale, from a process-wide cache.
 fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
-    /// Users can name any number of locales, so the cache starts over when it has this many.
+    /// Users can name any number of locales, so the cache is cleared when it reaches this size.
     const MAXIMUM_COLLATORS: usize = 1_024;
     static CACHE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
         OnceLock::new();
@@ -170,7 +173,8 @@ fn bounded(value: &str) -> SqlResult<&str> {
     Ok(value)
 }
 
-/// The key of a string: its bytes order as the locale does, equal ones belong to equal strings.
+/// The sort key of a string. Keys compare bytewise in the locale's order, and are equal only for
+/// equal strings.
 pub fn sort_key(locale: &str, value: &str) -> SqlResult<Vec<u8>> {
     limits::reserve(bounded(value)?.len() * 3);
     let mut key = Vec::with_capacity(value.len() * 3 + 8);
@@ -235,9 +239,9 @@ const fn extreme(oid: Oid, name: &'static str, body: &'static AggregateDef) -> F
     function
 }
 
-// None of these can be named in a query; the numbers are ones that PostgreSQL and the tables leave free.
+// Queries cannot call these functions by name. Their OIDs are unused by PostgreSQL and by `tables`.
 
-/// The key of (string, locale).
+/// Returns the sort key for (string, locale).
 pub static KEY: FunctionDef = internal(
     9_990,
     "collation_key",
@@ -245,7 +249,7 @@ pub static KEY: FunctionDef = internal(
     oid::BYTEA,
     FunctionBody::Scalar(key),
 );
-/// The string of a key.
+/// Extracts the string from a sort key.
 pub static VALUE: FunctionDef =
     internal(9_991, "collation_value", &[oid::BYTEA], oid::TEXT, FunctionBody::Scalar(value));
 /// `lower` and `upper` of (string, locale).
@@ -253,7 +257,7 @@ pub static LOWER: FunctionDef =
     internal(9_994, "lower", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(lower));
 pub static UPPER: FunctionDef =
     internal(9_995, "upper", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(upper));
-/// The keys of a `tsvector` and a `tsquery`, which are stored as text but do not order as text.
+/// The sort keys of `tsvector` and `tsquery`, which are stored as text but do not sort as text.
 pub static TSVECTOR_KEY: FunctionDef = internal(
     15_520,
     "tsvector_key",
@@ -283,14 +287,14 @@ mod tests {
     }
 
     #[test]
-    fn languages_order_the_same_letters_differently() {
+    fn sort_key_order_depends_on_locale() {
         let words = ["Zebra", "ähnlich", "Apfel", "zoo", "o", "ö"];
         assert_eq!(sorted("de", &words), ["ähnlich", "Apfel", "o", "ö", "Zebra", "zoo"]);
         assert_eq!(sorted("sv", &words), ["Apfel", "o", "Zebra", "zoo", "ähnlich", "ö"]);
     }
 
     #[test]
-    fn keys_order_as_the_library_compares_and_give_their_strings_back() {
+    fn sort_keys_match_icu_order_and_round_trip() {
         let words =
             ["", "a", "A", "á", "ab", "a b", "a-b", "ß", "ss", "é", "e\u{301}", "日本", "1"];
         for locale in ["und", "de", "fr-CA", "ja", "th"] {
@@ -310,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn every_listed_locale_can_be_used_and_has_one_number() {
+    fn icu_collations_are_usable_and_have_unique_oids() {
         for known in icu() {
             assert!(sort_key(known.locale, "a").is_ok(), "{}", known.locale);
             assert_eq!(by_name(&known.name), Some(known.oid));
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn turkish_letters_change_case_as_in_turkish() {
+    fn case_mapping_follows_turkish_locale() {
         let session = crate::context::NoSession::default();
         let both = [Datum::text("Iiß"), Datum::text("tr")];
         assert!(matches!(upper(&session, &both), Ok(Datum::Text(text)) if &*text == "IİSS"));

@@ -1,22 +1,22 @@
-//! What a function may ask of the session it runs in.
+//! The interface through which functions access their session.
 
 pub use types::formats::{ByteaFormat, DateFormat, DateOrder, Formats, IntervalFormat};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::bodies::text_search::{Dictionary, Mappings};
 
-/// A call of a function that a user made.
+/// A call of a user-defined function.
 pub struct RoutineCall<'a> {
     pub routine: Oid,
     pub arguments: &'a [Datum],
-    /// What the arguments are where the function takes any type.
+    /// The actual argument types, which polymorphic functions need.
     pub argument_types: &'a [Oid],
     pub result: Oid,
-    /// Types of the columns that the call is to answer with; empty for one value.
+    /// The types of the result columns; empty for a scalar result.
     pub columns: &'a [types::SqlType],
 }
 
-/// What a user-defined type is made of.
+/// The structure of a user-defined type.
 pub enum TypeLayout {
     Domain {
         base: Oid,
@@ -27,8 +27,8 @@ pub enum TypeLayout {
     Composite(Vec<(String, Oid, i32)>),
 }
 
-/// The session, transaction and statement around an expression. Every method has a default that suits a constant
-/// expression outside of any session, so that tests and constant folding need no session.
+/// The session, transaction and statement in which an expression is evaluated. The default methods
+/// suit a constant expression, so that tests and constant folding need no session.
 pub trait EvalContext: Send + Sync {
     fn formats(&self) -> &Formats;
 
@@ -51,7 +51,7 @@ pub trait EvalContext: Send + Sync {
         self.transaction_time()
     }
 
-    /// A uniformly random number; the session's own generator (`setseed`).
+    /// A uniformly distributed number from the session's generator, which `setseed` seeds.
     fn random(&self) -> u64 {
         0
     }
@@ -72,7 +72,7 @@ pub trait EvalContext: Send + Sync {
         "postgres".to_owned()
     }
 
-    /// Schemas of `search_path` that exist; with the implicit `pg_catalog` first if asked for.
+    /// The schemas in `search_path` that exist, optionally preceded by the implicit `pg_catalog`.
     fn search_path(&self, _with_implicit: bool) -> Vec<String> {
         vec!["public".to_owned()]
     }
@@ -92,7 +92,7 @@ pub trait EvalContext: Send + Sync {
         0
     }
 
-    /// Fails with 57014 once the statement was cancelled or ran out of time. Long loops call it.
+    /// Fails with 57014 if the statement was cancelled or timed out. Long loops must call it.
     fn check_interrupts(&self) -> SqlResult<()> {
         Ok(())
     }
@@ -102,7 +102,8 @@ pub trait EvalContext: Send + Sync {
         (1 << 30) - 1
     }
 
-    /// Functions that ask the catalog or the session (sequences, descriptions, privileges, advisory locks, cancel …).
+    /// Runs a function that needs the catalog or session state: sequences, comments, privileges,
+    /// advisory locks, cancellation and so on.
     fn catalog_function(&self, name: &str, _arguments: &[Datum]) -> SqlResult<Datum> {
         Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
@@ -117,7 +118,8 @@ pub trait EvalContext: Send + Sync {
         ))
     }
 
-    /// Runs a query for a function that is given its text: the types of its columns, and its rows.
+    /// Runs SQL text on behalf of a function such as `ts_stat`. Returns the column types and the
+    /// rows.
     fn query(&self, _sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {
         Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
@@ -125,7 +127,7 @@ pub trait EvalContext: Send + Sync {
         ))
     }
 
-    /// Runs a function that a user made; each row has one datum per output column.
+    /// Runs a user-defined function. Each row has one datum per output column.
     fn call_routine(&self, call: &RoutineCall<'_>) -> SqlResult<Vec<Row>> {
         Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
@@ -133,23 +135,23 @@ pub trait EvalContext: Send + Sync {
         ))
     }
 
-    /// `'name'::regclass` and its like: the object of kind `reg_type` named by `text`.
+    /// Input of `regclass` and the other OID alias types: looks up the object that `text` names.
     fn object_by_name(&self, _reg_type: Oid, text: &str) -> SqlResult<Oid> {
         Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("\"{text}\" does not exist")))
     }
 
-    /// The text form of `oid::regclass` and its like; `None` if there is no such object (PostgreSQL then prints the
-    /// number).
+    /// Output of `regclass` and the other OID alias types. `None` if the object does not exist, in
+    /// which case PostgreSQL prints the OID.
     fn object_name(&self, _reg_type: Oid, _object: Oid) -> Option<String> {
         None
     }
 
-    /// For a type a user made (enum, domain, composite): its input function.
+    /// Parses the text form of a user-defined type (enum, domain, composite).
     fn user_type_input(&self, type_oid: Oid, _text: &str) -> SqlResult<Datum> {
         Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type {type_oid} does not exist")))
     }
 
-    /// As [`EvalContext::user_type_input`], of the binary form.
+    /// Like [`EvalContext::user_type_input`], for the binary format.
     fn user_type_receive(&self, type_oid: Oid, _bytes: &[u8]) -> SqlResult<Datum> {
         Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type {type_oid} does not exist")))
     }
@@ -159,7 +161,7 @@ pub trait EvalContext: Send + Sync {
         -1
     }
 
-    /// Fails (23502, 23514) if a value of the type under a domain is none of the domain.
+    /// Checks a value against a domain's constraints. Fails with 23502 or 23514.
     fn check_domain(&self, _domain: Oid, _value: &Datum) -> SqlResult<()> {
         Ok(())
     }
@@ -179,12 +181,13 @@ pub trait EvalContext: Send + Sync {
         None
     }
 
-    /// The labels of an enum (or a domain over one) with their sort positions; `None` if it is none.
+    /// The labels of an enum, or of a domain over one, with their sort positions. `None` for other
+    /// types.
     fn enum_labels(&self, _type_oid: Oid) -> Option<Vec<(String, f32)>> {
         None
     }
 
-    /// The type of the bounds of a range or multirange type that a user made.
+    /// The subtype of a user-defined range or multirange type.
     fn range_element(&self, _type_oid: Oid) -> Option<Oid> {
         None
     }
@@ -194,12 +197,12 @@ pub trait EvalContext: Send + Sync {
         None
     }
 
-    /// A client message below an error: NOTICE, WARNING …
-    /// Whether the current user may read a column, by its relation and number: then errors may show it.
+    /// Whether the current user may read a column, so that error messages may include its value.
     fn may_read(&self, _relation: types::Oid, _column: i16) -> bool {
         true
     }
 
+    /// Sends a NOTICE or WARNING to the client.
     fn notice(&self, _notice: SqlError) {}
 }
 

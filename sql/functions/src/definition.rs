@@ -1,4 +1,4 @@
-//! What an entry of the function, operator, cast and aggregate tables is.
+//! The entry types of the function, operator, cast and aggregate tables.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use types::{Datum, Oid, Row, SqlResult};
 use crate::context::EvalContext;
 use crate::user_defined_aggregate::UserDefinedAccumulator;
 
-/// How far a result may be reused, as in `pg_proc.provolatile`.
+/// A function's volatility, as in `pg_proc.provolatile`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Volatility {
     Immutable,
@@ -17,7 +17,7 @@ pub enum Volatility {
     Volatile,
 }
 
-/// What a function is, as in `pg_proc.prokind`.
+/// A function's kind, as in `pg_proc.prokind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FunctionKind {
     Scalar,
@@ -27,11 +27,12 @@ pub enum FunctionKind {
     Procedure,
 }
 
-/// A function of values. Arguments have exactly the declared types (variadic ones are gathered into one array unless
-/// the declared variadic type is "any"); a strict function is never called with a NULL.
+/// A scalar function. The arguments have exactly the declared types, and variadic ones are packed
+/// into one array unless their type is "any". A strict function is never called with NULL.
 pub type ScalarFn = fn(&dyn EvalContext, &[Datum]) -> SqlResult<Datum>;
 
-/// A function that makes rows: calls back with each; `false` from the callback means stop. Rows have one datum per output column.
+/// A set-returning function. It passes each row, with one datum per output column, to the callback,
+/// and stops when that returns `false`.
 pub type SetFn =
     fn(&dyn EvalContext, &[Datum], &mut dyn FnMut(Row) -> SqlResult<bool>) -> SqlResult<()>;
 
@@ -48,19 +49,20 @@ pub enum FunctionBody {
     Aggregate(&'static AggregateDef),
     /// Computed by the executor's window node, by name.
     Window,
-    /// Asks the catalog of the session: `pg_get_indexdef`, `obj_description`, `has_table_privilege` …; answered by
-    /// [`EvalContext::catalog_function`] under this function's name.
+    /// Needs the session's catalog, like `pg_get_indexdef` or `has_table_privilege`. Dispatched by
+    /// name to [`EvalContext::catalog_function`].
     Catalog,
     /// As [`FunctionBody::Catalog`], but returns rows.
     CatalogSet,
-    /// Made by CREATE FUNCTION; run by [`EvalContext::call_routine`], rows if `set`.
+    /// Defined by CREATE FUNCTION and run by [`EvalContext::call_routine`]. Returns a set if `set`.
     Routine {
         set: bool,
         leakproof: bool,
     },
 }
 
-/// A built-in [`FunctionDef`] as the tables write it. It owns nothing, which struct update syntax in a constant requires.
+/// The table form of a built-in [`FunctionDef`]. It has no destructor, so constants can use struct
+/// update syntax.
 pub(crate) struct FunctionRow {
     pub oid: Oid,
     pub name: &'static str,
@@ -106,14 +108,14 @@ pub struct FunctionDef {
     pub arguments: Cow<'static, [Oid]>,
     /// Names of the input arguments, if callers may use `name => value`; else empty.
     pub argument_names: Vec<String>,
-    /// How many trailing arguments have defaults, and these defaults as SQL text.
+    /// The defaults of the trailing arguments, as SQL text.
     pub defaults: Vec<String>,
     /// The element type of a trailing VARIADIC array argument (or `oid::ANY`); 0 if not variadic.
     pub variadic: Oid,
     pub result: Oid,
     /// Output columns of a function that returns a record: names and types; else empty.
     pub columns: Vec<(String, Oid)>,
-    /// Of a user-defined aggregate.
+    /// `Some` for a user-defined aggregate.
     pub aggregate: Option<Arc<UserDefinedAggregate>>,
     pub kind: FunctionKind,
     pub strict: bool,
@@ -122,7 +124,8 @@ pub struct FunctionDef {
 }
 
 impl FunctionDef {
-    /// Whether a call answers with a row of several fields, or of the one that its composite type has.
+    /// Whether the result is a row: the function has several output columns, or returns a composite
+    /// type with one field.
     pub fn gives_row(&self) -> bool {
         match self.columns.as_slice() {
             [] => false,
@@ -131,7 +134,7 @@ impl FunctionDef {
         }
     }
 
-    /// The state of a group without rows, for the aggregate whose body is `definition`.
+    /// Creates the initial state of one group. `definition` is this aggregate's body.
     pub fn accumulator(
         &self,
         definition: &AggregateDef,
@@ -152,7 +155,8 @@ impl std::fmt::Debug for FunctionDef {
     }
 }
 
-/// A function as plans refer to it. A user-defined one is freed with the last plan that calls it.
+/// A plan's reference to a function. A user-defined function is freed with the last plan that calls
+/// it.
 #[derive(Clone)]
 pub enum FunctionRef {
     BuiltIn(&'static FunctionDef),
@@ -177,15 +181,15 @@ impl From<&'static FunctionDef> for FunctionRef {
     }
 }
 
-/// Whether both are one function, given that they were resolved in one catalog.
+/// Compares by identity. Both functions must have been resolved in the same catalog snapshot.
 impl PartialEq for FunctionRef {
     fn eq(&self, other: &FunctionRef) -> bool {
         match (self, other) {
-            // The variants for other locales share the OID of their function.
+            // Compare addresses, because a C-locale variant has the same OID as its original.
             (FunctionRef::BuiltIn(left), FunctionRef::BuiltIn(right)) => {
                 std::ptr::eq(*left, *right)
             }
-            // The constructors of range types have no OID.
+            // Compare signatures too, because the constructors of range types have no OID.
             (FunctionRef::UserDefined(left), FunctionRef::UserDefined(right)) => {
                 left.oid == right.oid
                     && left.result == right.result
@@ -212,17 +216,17 @@ pub struct OperatorDef {
     pub left: Oid,
     pub right: Oid,
     pub result: Oid,
-    /// The function that computes it: `pg_proc` oid.
+    /// The `pg_proc` OID of the implementing function.
     pub function: Oid,
     /// 0 if none.
     pub commutator: Oid,
     pub negator: Oid,
-    /// May be used for hash joins, merge joins.
+    /// Whether hash joins and merge joins can use the operator.
     pub hashes: bool,
     pub merges: bool,
 }
 
-/// Where a cast may be used without being asked for, as in `pg_cast.castcontext`.
+/// The contexts in which a cast applies, as in `pg_cast.castcontext`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CastContext {
     Implicit,
@@ -233,14 +237,14 @@ pub enum CastContext {
 /// How a cast is done.
 #[derive(Clone)]
 pub enum CastMethod {
-    /// The datum is the same.
+    /// Binary-coercible: the datum is unchanged.
     Binary,
-    /// By this function of (value, type modifier, is-explicit).
+    /// A built-in function of (value, type modifier, whether the cast is explicit).
     Function(fn(&dyn EvalContext, &Datum, i32, bool) -> SqlResult<Datum>),
-    /// Through the text form.
+    /// Calls the source type's output function, then the target type's input function.
     InputOutput,
-    /// By a function that CREATE CAST named, of the value and, as far as it takes them, the type modifier and whether the
-    /// cast is explicit.
+    /// The function named in CREATE CAST. It receives the value and, if it declares them, the type
+    /// modifier and whether the cast is explicit.
     UserDefined(FunctionRef),
 }
 
@@ -255,9 +259,9 @@ pub struct CastDef {
     pub function: Oid,
 }
 
-/// How an aggregate starts.
+/// The implementation of an aggregate.
 pub struct AggregateDef {
-    /// Makes the state of one group; gets the types of the arguments.
+    /// Creates the state of one group, given the argument types.
     pub start: fn(&[Oid]) -> Box<dyn Accumulator>,
     /// Rows in which an argument is NULL are skipped.
     pub skips_null: bool,
@@ -284,18 +288,20 @@ impl AggregateDef {
     }
 }
 
-/// What CREATE AGGREGATE said. The types of its state and of its result stand behind the argument types of each call.
+/// The definition from CREATE AGGREGATE. Each call appends the resolved state and result types to
+/// its argument types.
 pub struct UserDefinedAggregate {
-    /// Of the state and the arguments: the next state.
+    /// SFUNC: computes the next state from the state and the arguments.
     pub transition: FunctionRef,
     pub state: Oid,
-    /// The state of a group without rows as text; `None` is NULL.
+    /// INITCOND: the initial state as text; `None` is NULL.
     pub initial: Option<String>,
-    /// Makes the result of the state; else the state is the result.
+    /// FINALFUNC: computes the result from the state. Without one, the state is the result.
     pub finish: Option<FunctionRef>,
-    /// The final function has an argument for each of the aggregate's too, all NULL.
+    /// FINALFUNC_EXTRA: the final function also receives a NULL for each aggregated argument.
     pub finish_extra: bool,
-    /// Arguments that come first in each row and go to the final function only.
+    /// The number of direct arguments. They come first in each row and go only to the final
+    /// function.
     pub direct: usize,
 }
 
@@ -303,7 +309,8 @@ pub struct UserDefinedAggregate {
 pub trait Accumulator: Send {
     fn add(&mut self, context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()>;
 
-    /// Takes back a row added before, for moving window frames; `false` if this aggregate cannot.
+    /// Removes a previously added row, for moving window frames. Returns `false` if the aggregate
+    /// does not support this.
     fn remove(&mut self, _context: &dyn EvalContext, _arguments: &[Datum]) -> SqlResult<bool> {
         Ok(false)
     }
@@ -314,13 +321,14 @@ pub trait Accumulator: Send {
     /// Bytes held, for the memory budget.
     fn size_bytes(&self) -> usize;
 
-    /// The whole state as values that [`Accumulator::merge`] of another state of the same aggregate accepts, where what is
-    /// merged does not depend on how the rows were divided. `None` if this aggregate cannot.
+    /// Serializes the state for [`Accumulator::merge`] on another accumulator of the same
+    /// aggregate. `None` unless the aggregate can be merged with a result that is independent of
+    /// how the rows were partitioned.
     fn state(&self) -> Option<Row> {
         None
     }
 
-    /// Takes in the state of rows that come after those added here.
+    /// Merges the state of rows that follow the rows added so far.
     fn merge(&mut self, _context: &dyn EvalContext, _state: &[Datum]) -> SqlResult<()> {
         Ok(())
     }

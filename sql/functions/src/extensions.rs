@@ -1,5 +1,6 @@
-//! Which extension brings a built-in object. Quorate has all of them built in, but users and dumps name them by the schema
-//! that the extension was created in, and other servers know them there only.
+//! Maps built-in objects to the extensions that provide them in PostgreSQL. Quorate has them all
+//! built in, but users and dumps qualify them with the extension's schema, which is the only place
+//! where other servers have them.
 
 use types::{Oid, oid};
 
@@ -14,12 +15,14 @@ const LTREE: &str = "ltree";
 const TUPLES: &str = "pgstattuple";
 pub const UNACCENT: &str = "unaccent";
 
-/// Whether the extension's objects exist only after CREATE EXTENSION. Those of the others are always usable.
+/// Whether the extension's objects exist only after CREATE EXTENSION. The objects of other
+/// extensions are always usable.
 pub fn needs_creation(extension: &str) -> bool {
     matches!(extension, FUZZY | HSTORE | LTREE | TUPLES | UNACCENT)
 }
 
-/// Whether names may resolve to an object of this extension, or of none.
+/// Whether name resolution may use an object of this extension. `None` means a core object, which
+/// is always usable.
 pub fn is_usable(catalog: &dyn TypeCatalog, extension: Option<&str>) -> bool {
     extension.is_none_or(|extension| !needs_creation(extension) || catalog.is_installed(extension))
 }
@@ -34,11 +37,12 @@ pub fn of_type(type_oid: Oid) -> Option<&'static str> {
     }
 }
 
-/// Functions and operators of extensions have numbers of our own, which say whose they are.
+/// The extension of a function. Quorate assigns each extension's functions and operators fixed
+/// ranges of OIDs.
 pub fn of_function(function: Oid) -> Option<&'static str> {
     match function {
         9_710..=9_719 => Some("pgcrypto"),
-        // The first is uuid_generate_v4.
+        // 9001 is uuid_generate_v4.
         9_001 | 9_720..=9_729 => Some("uuid-ossp"),
         9_730..=9_739 | 15_480..=15_489 => Some(TRIGRAMS),
         9_810..=9_849 => Some(VECTOR),
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_and_operators_belong_to_the_extension_of_their_types() {
+    fn extension_oid_ranges_match_signature_types() {
         for function in tables::all_functions() {
             let of_arguments = function.arguments.iter().find_map(|argument| of_type(*argument));
             let from_type = of_arguments.or(of_type(function.result));

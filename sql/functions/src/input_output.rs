@@ -1,4 +1,5 @@
-//! Text form of any value, in and out. Types that name catalog objects ask the session.
+//! Text and binary input and output for any type. OID alias types, enums and other user-defined
+//! types are resolved through the session.
 
 use types::formats::LocaleSetting;
 use types::io::InputContext;
@@ -26,7 +27,7 @@ pub fn names_an_object(type_oid: Oid) -> bool {
     )
 }
 
-/// An array whose elements are each replaced.
+/// Maps each element of an array, keeping its dimensions.
 fn mapped(
     array: &Array,
     element: Oid,
@@ -42,7 +43,7 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
     limits::check();
     match value {
         Datum::Oid(object) if names_an_object(type_oid) => Ok(match *object {
-            // No operator is `0`, as `-` is one.
+            // An invalid operator prints as `0`, because `-` is an operator name.
             0 if matches!(type_oid, oid::REGOPER | oid::REGOPERATOR) => "0".to_owned(),
             0 => "-".to_owned(),
             object => context
@@ -50,7 +51,7 @@ pub fn output(context: &dyn EvalContext, type_oid: Oid, value: &Datum) -> SqlRes
                 .or_else(|| text_search::builtin_name(type_oid, object))
                 .unwrap_or_else(|| object.to_string()),
         }),
-        // Names of objects need the session, so an array of them is first made one of texts.
+        // Object names need the session, so convert the elements to text first.
         Datum::Array(array) if names_an_object(array.element) => {
             let texts = mapped(array, oid::TEXT, |item| match item {
                 Datum::Null => Ok(Datum::Null),
@@ -83,7 +84,8 @@ fn label(context: &dyn EvalContext, type_oid: Oid, position: f32) -> SqlResult<S
         })
 }
 
-/// The value with enums and, if wanted, names of objects inside of it as text; `None` if there are none.
+/// Replaces the enums nested in a value with their labels and, if `with_objects`, OID aliases with
+/// their names. `None` if there is nothing to replace.
 fn with_labels(
     context: &dyn EvalContext,
     value: &Datum,
@@ -135,7 +137,7 @@ fn with_labels(
     }
 }
 
-/// The range with the text forms of its bounds.
+/// Applies `named` to both bounds of a range.
 fn named_bounds(
     range: &Range,
     named: &dyn Fn(Oid, &Datum) -> SqlResult<Option<Datum>>,
@@ -164,7 +166,8 @@ pub fn receive(
     types::io::receive(type_oid, bytes, modifier)
 }
 
-/// What to send in the binary form instead of a value: enums are sent as their labels. `None` is the value itself.
+/// Prepares a value for binary output by replacing enums with their labels. `None` if the value can
+/// be sent unchanged.
 pub fn sendable(
     context: &dyn EvalContext,
     type_oid: Oid,
@@ -193,7 +196,7 @@ fn contains_enums(value: &Datum) -> bool {
     }
 }
 
-/// Reads a value of this type from its text form and fits it to the modifier.
+/// Parses the text form of a value and applies the type modifier.
 pub fn input(
     context: &dyn EvalContext,
     type_oid: Oid,

@@ -1,21 +1,22 @@
-//! What an inverted index holds of a value, and what a condition asks of it.
+//! Inverted indexes: extracts index entries from values, and translates conditions into entry
+//! queries.
 //!
-//! A value has any number of *entries*, byte strings that are compared for equality and by their
-//! beginning. A condition becomes an [`EntryQuery`] that every value for which the condition holds
-//! satisfies. It may be satisfied by others: who reads such an index tests the condition again.
+//! A value has any number of *entries*: byte strings that are searched by equality, prefix or
+//! range. A condition becomes an [`EntryQuery`] that matches every value satisfying the condition.
+//! The query may also match other values, so an index scan must recheck the condition.
 //!
 //! | class | entries of a value | operators |
 //! | --- | --- | --- |
-//! | `array_ops` | its elements, NULL, or that it is empty | `@>` `<@` `&&` `=` |
-//! | `jsonb_ops` | keys and scalars, apart from each other | `@>` `?` `?|` `?&` `@?` `@@` |
+//! | `array_ops` | its elements, including NULL, or an empty-array marker | `@>` `<@` `&&` `=` |
+//! | `jsonb_ops` | keys and scalars, as separate entries | `@>` `?` `?|` `?&` `@?` `@@` |
 //! | `jsonb_path_ops` | a hash of each scalar with its path | `@>` `@?` `@@` |
 //! | `tsvector_ops` | its words | `@@` |
-//! | `gin_trgm_ops` | three letters in a row, of each word | `%` `~~` `~~*` `=` |
+//! | `gin_trgm_ops` | the trigrams of each word | `%` `~~` `~~*` `=` |
 //! | `gin_hstore_ops` | its keys, and its pairs | `@>` `?` `?|` `?&` |
 //! | `gist_ltree_ops` | the path | `<@` `@>` `=` `~` |
 //! | btree_gin, btree_gist, minmax | the value | `=` `<` `<=` `>` `>=` |
-//! | `range_ops` | its start and the size of its length | `&&` `@>` `<@` `=`, adjacency |
-//! | `inet_ops` | the same, of its network | `&&` `<<` `<<=` `>>` `>>=` `=` |
+//! | `range_ops` | its start and the magnitude of its length | `&&` `@>` `<@` `=`, adjacency |
+//! | `inet_ops` | as `range_ops`, for the network's addresses | `&&` `<<` `<<=` `>>` `>>=` `=` |
 
 mod classes;
 mod extensions;
@@ -33,11 +34,11 @@ pub use classes::OperatorClass;
 use crate::bodies::arguments::wrong_kind;
 use crate::bodies::extensions::trigrams;
 
-/// Longer entries are cut, and a hash of all of the entry put behind.
+/// A longer entry is truncated to `CUT_ENTRY_BYTES`, followed by a hash of the whole entry.
 const MAXIMUM_ENTRY_BYTES: usize = 96;
 const CUT_ENTRY_BYTES: usize = 64;
 
-/// How a column of an inverted index takes its values apart: an operator class.
+/// The operator class of an inverted index column, which determines the entries of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvertedClass {
     Array,
@@ -45,7 +46,7 @@ pub enum InvertedClass {
     JsonbPath,
     TextSearch,
     Trigram,
-    /// Whole values of this type, in their order.
+    /// One entry per value of this type, in the type's sort order.
     Scalar(Oid),
     Range,
     Network,
@@ -55,15 +56,15 @@ pub enum InvertedClass {
     Opaque,
 }
 
-/// What a condition asks of an index.
+/// A condition on the entries of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryQuery {
-    /// Any row may do: the index is of no use.
+    /// Any row can match, so the index cannot narrow the scan.
     All,
-    /// No row does.
+    /// No row matches.
     Nothing,
     Entry(Vec<u8>),
-    /// Any entry that begins so.
+    /// Any entry with this prefix.
     Prefix(Vec<u8>),
     /// Any entry from the first to the second, both included.
     Between(Vec<u8>, Vec<u8>),
@@ -115,7 +116,7 @@ impl EntryQuery {
     }
 }
 
-/// 64 bits of Fowler, Noll and Vo (FNV-1a): the same on every machine, as what is stored must be.
+/// 64-bit FNV-1a. Indexes store the result, so it must be the same on every machine.
 fn hash(seed: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(seed, |state, byte| (state ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
@@ -131,7 +132,7 @@ fn shortened(mut entry: Vec<u8>) -> Vec<u8> {
     entry
 }
 
-/// First bytes of the entries of arrays.
+/// The tag bytes that start the entries of an array.
 const ELEMENT: u8 = 0;
 const NULL_ELEMENT: u8 = 1;
 const EMPTY_ARRAY: u8 = 2;
@@ -147,7 +148,7 @@ impl InvertedClass {
         !matches!(self, InvertedClass::Scalar(own) if family(own) != family(operand))
     }
 
-    /// Whether the class answers this operator, the indexed value on its left.
+    /// Whether the class supports this operator, with the indexed value on the left.
     pub fn has_operator(self, name: &str) -> bool {
         let names: &[&str] = match self {
             InvertedClass::Array => &["@>", "<@", "&&", "="],
@@ -193,7 +194,7 @@ impl InvertedClass {
         Ok(entries)
     }
 
-    /// What `value operator argument` asks for.
+    /// The entry query for the condition `value operator argument`.
     pub fn query(self, operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
         match (self, argument) {
             // All these operators are strict.
@@ -240,7 +241,7 @@ fn array_query(operator: &str, array: &Array) -> SqlResult<EntryQuery> {
         present.push(EntryQuery::entry(element_entry(element, array.element)?));
     }
     Ok(match operator {
-        // Nothing contains a NULL.
+        // For `@>`, a NULL element never matches.
         "@>" if has_null => EntryQuery::Nothing,
         "@>" => EntryQuery::and(present),
         "&&" => EntryQuery::or(present),
@@ -277,7 +278,7 @@ fn trigram_entry(letters: [char; 3]) -> Vec<u8> {
 }
 
 fn trigram_query(operator: &str, text: &str) -> EntryQuery {
-    // Its lower case depends on what follows, which a pattern does not tell.
+    // The lower case of `Σ` depends on whether it ends a word, which a pattern leaves open.
     if text.contains('Σ') {
         return EntryQuery::All;
     }
@@ -295,8 +296,8 @@ fn trigram_query(operator: &str, text: &str) -> EntryQuery {
     }
 }
 
-/// Trigrams that every text has that is LIKE the pattern. A word is filled up with blanks only
-/// where the pattern says that it ends there.
+/// The trigrams that every text matching the LIKE pattern contains. A word is padded with blanks
+/// only at an end that is not next to a wildcard.
 fn pattern_trigrams(pattern: &str) -> Vec<[char; 3]> {
     let mut pieces: Vec<Option<char>> = Vec::new();
     let mut letters = pattern.chars();

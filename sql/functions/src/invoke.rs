@@ -1,11 +1,11 @@
-//! Calls of functions, whoever made them.
+//! Calls built-in and user-defined scalar functions.
 
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::context::{EvalContext, RoutineCall};
 use crate::definition::{FunctionBody, FunctionDef};
 
-/// Calls a scalar function; strict ones answer NULL to NULL.
+/// Calls a scalar function. A strict function returns NULL if any argument is NULL.
 pub fn invoke(
     function: &FunctionDef,
     arguments: &[Datum],

@@ -1,12 +1,13 @@
-//! Functions that tell nobody anything about their arguments but by their result: no error, no message, no effect. Only
-//! conditions made of them may look at rows before it is known that the user may see these, as in PostgreSQL.
+//! Leakproof functions reveal their arguments only through their result: they raise no errors, send
+//! no messages and have no side effects. As in PostgreSQL, only leakproof conditions may be
+//! evaluated on a row before it is known to be visible to the user.
 
 use types::Oid;
 
 use crate::coercion::CastPath;
 use crate::definition::{FunctionBody, FunctionDef};
 
-/// `pg_proc.proleakproof` of PostgreSQL 16, as ranges of numbers.
+/// The functions that have `pg_proc.proleakproof` in PostgreSQL 16, as inclusive OID ranges.
 const LEAKPROOF: &[(Oid, Oid)] = &[
     (56, 74),
     (84, 84),
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparisons_are_leakproof_and_what_can_fail_is_not() {
+    fn leakproof_list_is_sorted_and_excludes_fallible_functions() {
         // int4eq, texteq, int8lt, md5; int4div, to_char, numeric_eq, int4(int8).
         assert!([65, 67, 469, 2_311].into_iter().all(is_listed));
         assert!(![154, 1_772, 1_718, 480].into_iter().any(is_listed));

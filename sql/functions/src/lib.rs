@@ -1,8 +1,8 @@
 //! PostgreSQL's functions, operators, casts and aggregates as tables of data, and the rules that choose among them.
 //!
-//! [`definition`] says what an entry is; [`context`] what an implementation may ask of its session; the lists live in
-//! one module per subject below [`tables`]. [`resolve`] finds what a name means for given types, [`coercion`] how one type
-//! becomes another. Nothing here knows of tables of rows or plans.
+//! [`definition`] has the entry types, and [`tables`] the entries, in one module per subject.
+//! [`context`] is a function's interface to its session. [`resolve`] performs overload resolution,
+//! and [`coercion`] finds and applies casts. This crate does not depend on relations or plans.
 
 pub mod bodies;
 pub mod candidates;

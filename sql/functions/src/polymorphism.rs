@@ -1,5 +1,5 @@
-//! Polymorphic types: one call binds `anyelement` and its relatives to one real type, and `anycompatible` and its
-//! relatives to the common type of their arguments.
+//! Resolves polymorphic types. A call binds the `anyelement` family to one concrete type, and the
+//! `anycompatible` family to the common type of its arguments.
 
 use types::{Oid, oid};
 
@@ -10,7 +10,7 @@ use crate::type_catalog::{
     is_polymorphic_compatible, is_polymorphic_simple, name_of,
 };
 
-/// What the polymorphic types of one call stand for; 0 where nothing said so.
+/// The concrete types of one call's polymorphic types; 0 if undetermined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bindings {
     pub element: Oid,
@@ -24,7 +24,7 @@ pub struct Bindings {
 }
 
 impl Bindings {
-    /// The real type in place of `declared`.
+    /// Replaces a polymorphic type with its concrete type.
     pub fn apply(&self, declared: Oid) -> Oid {
         match declared {
             oid::ANYELEMENT | oid::ANYNONARRAY | oid::ANYENUM => self.element,
@@ -71,8 +71,9 @@ fn pseudo_name(declared: Oid) -> &'static str {
     }
 }
 
-/// Binds the polymorphic types of `declared` to those of `actual`. With `lenient`, a call of which nothing but unknown
-/// literals is known passes: whether a candidate fits is asked before literals have a type.
+/// Binds the polymorphic types in `declared` to the `actual` types. `lenient` accepts a call whose
+/// polymorphic arguments are all unknown literals, because candidates are tested before literals
+/// get a type.
 pub fn bind(
     types: &dyn TypeCatalog,
     actual: &[Oid],
@@ -184,7 +185,8 @@ fn bind_simple(
     Ok(())
 }
 
-/// Ranges say what their multiranges and values are, and the other way round.
+/// Derives the range type from a bound multirange, then the element and multirange types from the
+/// range, and checks that they agree.
 fn bind_ranges(types: &dyn TypeCatalog, bindings: &mut Bindings) -> Result<(), ResolveError> {
     if bindings.multirange != 0 {
         let row = types.range_row(bindings.multirange).filter(|row| row.2 == bindings.multirange);
@@ -280,7 +282,7 @@ fn bind_compatible(
         if lenient {
             return Ok(());
         }
-        // Nothing but literals: they are text.
+        // If all arguments are unknown literals, they resolve to text.
         bindings.compatible = oid::TEXT;
         bindings.compatible_array = oid::TEXT_ARRAY;
         return Ok(());

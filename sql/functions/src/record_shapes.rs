@@ -1,10 +1,12 @@
-//! Names of the fields of rows that have no type of their own: `SELECT row_to_json(s) FROM (SELECT 1 AS a) s`.
+//! The field names of anonymous records, as in `SELECT row_to_json(s) FROM (SELECT 1 AS a) s`.
 //!
-//! The type of such a row is `record`, and its type modifier says which names its fields have, as in PostgreSQL. Where only
-//! the identifier of a type is passed on, it is [`FIRST_RECORD_SHAPE`] plus that modifier; it never leaves the process.
+//! Such a row has type `record`. As in PostgreSQL, its type modifier is the number of a registered
+//! *shape*, which holds the field names. Where only an OID can be passed, the OID is
+//! [`FIRST_RECORD_SHAPE`] plus that number; it never leaves the process.
 //!
-//! Plans and values carry only the number, so a shape is owned by the sessions and jobs that have asked for it, and is removed
-//! when the last of them ends. Numbers are issued in rotation, so a number is not reused soon.
+//! Plans and values carry only the number, so a shape is owned by the sessions and jobs that
+//! registered it, and is removed when the last of them ends. Numbers are issued in rotation, so a
+//! number is not reused soon.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
@@ -12,13 +14,13 @@ use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWrite
 use types::oid::{FIRST_RECORD_SHAPE, RECORD};
 use types::{Oid, SqlType};
 
-/// The highest number that has an identifier.
+/// The highest shape number whose OID fits in 32 bits.
 const LAST_NUMBER: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
 
 /// Field names, and their types if these are known.
 type Shape = Arc<(Vec<String>, Option<Vec<SqlType>>)>;
 
-/// An index of the shapes in use. It does not keep them in use.
+/// An index of the registered shapes. Its references to the registrations are weak.
 #[derive(Default)]
 struct Shapes {
     numbers: HashMap<Shape, (i32, Weak<Registration>)>,
@@ -36,7 +38,8 @@ fn write() -> RwLockWriteGuard<'static, Shapes> {
     SHAPES.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps a shape in [`SHAPES`]. It must not be dropped while that is locked.
+/// Keeps a shape in [`SHAPES`]. Dropping it takes the write lock, so it must not be dropped under
+/// that lock.
 struct Registration {
     number: i32,
     shape: Shape,
@@ -93,7 +96,7 @@ pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType
     intern(Arc::new((names, Some(types))))
 }
 
-/// The fields of a type that [`typed_row`] made.
+/// The fields of a type returned by [`typed_row`].
 pub fn fields(ty: SqlType) -> Option<Vec<(String, SqlType)>> {
     let shape = shape_of(identifier(ty))?;
     let types = shape.1.clone()?;
@@ -113,7 +116,7 @@ fn shape_of(type_oid: Oid) -> Option<Shape> {
     read().by_number.get(&number).cloned()
 }
 
-/// The identifier that stands for a type and, if it is a row with names, for these.
+/// The OID of a type or, for a record with a registered shape, the OID of that shape.
 pub fn identifier(ty: SqlType) -> Oid {
     match ty.modifier {
         0.. if ty.oid == RECORD => FIRST_RECORD_SHAPE + ty.modifier as Oid,
@@ -121,7 +124,7 @@ pub fn identifier(ty: SqlType) -> Oid {
     }
 }
 
-/// The names behind an identifier that [`identifier`] made.
+/// The field names of a shape, by the OID from [`identifier`].
 pub fn names(type_oid: Oid) -> Option<Vec<String>> {
     shape_of(type_oid).map(|shape| shape.0.clone())
 }
@@ -133,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_names_are_the_same_type() {
+    fn record_shapes_with_equal_names_share_a_type() {
         let list = || vec!["shape a".to_owned(), "shape b".to_owned()];
         let first = row_type(list());
         assert_eq!(first, row_type(list()));
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_keep_their_names_however_many_there_are() {
+    fn record_shapes_keep_names_beyond_65536_shapes() {
         let owner = Retained::default();
         let list = |number: usize| vec![format!("field {number}")];
         let types: Vec<SqlType> =

@@ -1,8 +1,8 @@
-//! Which function or operator a call means, and what its arguments must become.
+//! Overload resolution: selects the function or operator of a call, and the types of its arguments.
 //!
-//! The binder asks [`resolve_function`] and [`resolve_operator`] with the types of the arguments ([`types::oid::UNKNOWN`]
-//! for literals whose type is not known yet) and then coerces each argument to the type it is told. Nothing here looks at
-//! values.
+//! The binder calls [`resolve_function`] and [`resolve_operator`] with the argument types
+//! ([`types::oid::UNKNOWN`] for untyped literals), then coerces each argument to the resolved type.
+//! Resolution never looks at values.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,7 @@ use crate::type_catalog::{
     TypeCatalog, TypeKind, base_type, builtin_type_by_name, category, is_polymorphic, name_of,
 };
 
-/// Why a name could not be resolved; [`SqlError::from`] words it as PostgreSQL does.
+/// Why a call could not be resolved. [`SqlError::from`] produces PostgreSQL's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResolveError {
     /// The call as PostgreSQL prints it: `f(integer, b => text)`.
@@ -36,7 +36,7 @@ pub enum ResolveError {
     AmbiguousOperator {
         signature: String,
     },
-    /// Arguments of a polymorphic function do not go together.
+    /// The arguments of a polymorphic function have inconsistent types.
     Polymorphic {
         message: String,
         detail: Option<String>,
@@ -49,8 +49,8 @@ pub enum ResolveError {
 }
 
 impl ResolveError {
-    /// The error as PostgreSQL reports it for a call at `location`. It points at nothing when polymorphic types do not go
-    /// together: that is found out after the call is parsed.
+    /// The error as PostgreSQL reports it for a call at `location`. PostgreSQL gives no position
+    /// for a polymorphic type mismatch.
     pub fn located(self, location: u32) -> SqlError {
         match self {
             ResolveError::Polymorphic { .. } => self.into(),
@@ -122,9 +122,9 @@ pub struct Call<'a> {
     pub names: &'a [&'a str],
     /// The last argument was written `VARIADIC array`.
     pub variadic: bool,
-    /// Functions of this name that users made, those of earlier schemas first.
+    /// The user-defined functions of this name, in search path order.
     pub routines: &'a [FunctionRef],
-    /// The name was qualified: built-in functions are not meant.
+    /// Excludes built-in functions, because the name is qualified with a user schema.
     pub routines_only: bool,
 }
 
@@ -137,7 +137,7 @@ pub enum ArgumentSource {
     Default(usize),
 }
 
-/// A function call with every choice made.
+/// The result of resolving a function call.
 #[derive(Clone)]
 pub struct ResolvedFunction {
     pub definition: FunctionRef,
@@ -146,15 +146,15 @@ pub struct ResolvedFunction {
     /// For each of `sources`: the type to coerce it to. `oid::ANY` is never among them: such an argument keeps its type,
     /// an unknown literal becomes text.
     pub argument_types: Vec<Oid>,
-    /// Pack the arguments from this index on into one array with this element type. `None` too for VARIADIC "any",
-    /// whose function takes them one by one.
+    /// The arguments from this index on are packed into one array of this element type. `None` for
+    /// VARIADIC "any", which takes them separately.
     pub pack: Option<(usize, Oid)>,
     pub result: SqlType,
     /// Output columns if the function returns several, polymorphic types replaced.
     pub columns: Vec<(String, Oid)>,
 }
 
-/// What a name with arguments means.
+/// A call resolves to a function or to a cast.
 #[derive(Clone)]
 pub enum Resolution {
     Function(ResolvedFunction),
@@ -164,7 +164,7 @@ pub enum Resolution {
     },
 }
 
-/// An operator with every choice made.
+/// The result of resolving an operator.
 #[derive(Clone)]
 pub struct ResolvedOperator {
     pub definition: OperatorDef,
@@ -196,7 +196,7 @@ impl Candidate {
     }
 }
 
-/// Resolves a call of a built-in function.
+/// Resolves a call among the built-in functions and `call.routines`.
 pub fn resolve_function(
     types: &dyn TypeCatalog,
     call: &Call<'_>,
@@ -215,7 +215,7 @@ pub fn resolve_function(
             insert_candidate(types, &mut found, candidate);
         }
     }
-    // Defaults take no part in the choice.
+    // Defaulted arguments do not affect the choice.
     let declared: Vec<Vec<Oid>> = found.iter().map(Candidate::in_call_order).collect();
     let mut exact = (0..found.len()).filter(|position| declared[*position] == call.arguments);
     if let Some(position) = exact.next() {
@@ -237,7 +237,8 @@ pub fn resolve_function(
     finish(types, call, found.swap_remove(chosen)).map(Resolution::Function)
 }
 
-/// Types given for each declared argument; a default brings its own declared type.
+/// The actual type of each declared argument. A defaulted argument has its declared type, or is
+/// unknown if that is polymorphic.
 fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
     candidate
         .sources
@@ -251,7 +252,8 @@ fn given_types(candidate: &Candidate, call: &Call<'_>) -> Vec<Oid> {
         .collect()
 }
 
-/// The ways this function could be meant by the call: as declared, or with its variadic part spread out.
+/// The candidates that a function contributes: its declared signature, and the signature with its
+/// variadic argument expanded.
 fn candidates_of(definition: &FunctionRef, call: &Call<'_>) -> Vec<Candidate> {
     let mut found = Vec::new();
     if let Some(candidate) = plain_candidate(definition, call) {
@@ -266,7 +268,8 @@ fn candidates_of(definition: &FunctionRef, call: &Call<'_>) -> Vec<Candidate> {
         let spread = call.arguments.len() - fixed;
         let mut declared = definition.arguments[..fixed].to_vec();
         declared.extend(std::iter::repeat_n(definition.variadic, spread));
-        // Without the VARIADIC key word, a user's function takes the array whole only if its type is exactly the declared one.
+        // Without the VARIADIC keyword, a user-defined function accepts an array for its variadic
+        // argument only if the type matches exactly.
         let is_inexact = definition.oid >= oid::FIRST_USER_OID
             && definition.arguments.last() != call.arguments.last();
         if definition.variadic == oid::ANY || is_inexact {
@@ -319,10 +322,12 @@ fn plain_candidate(definition: &FunctionRef, call: &Call<'_>) -> Option<Candidat
     })
 }
 
-/// Settles between candidates that look alike to this call. Both stay if neither wins, which makes the call ambiguous.
+/// Adds a candidate, breaking ties with one that has the same argument types. Both stay if neither
+/// wins, which makes the call ambiguous.
 ///
-/// Of user-defined functions the one in the earlier schema wins, then the one that is not spread out. Against a built-in
-/// function, fewer defaults win too.
+/// Among user-defined functions, the earlier schema wins, then the non-variadic signature. If a
+/// built-in function is involved, the non-variadic signature wins, then the one with fewer
+/// defaults.
 fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candidate: Candidate) {
     let key = candidate.in_call_order();
     let Some(index) = found.iter().position(|other| other.in_call_order() == key) else {
@@ -388,7 +393,7 @@ fn finish(
         .iter()
         .zip(&given)
         .map(|(&declared, &given)| match declared {
-            // The one function that tells a literal from a text.
+            // Only `pg_typeof` must see that a literal is `unknown` and not text.
             oid::ANY if given == oid::UNKNOWN && definition.name == "pg_typeof" => given,
             oid::ANY if given == oid::UNKNOWN => oid::TEXT,
             oid::ANY => given,
@@ -443,15 +448,15 @@ pub fn resolve_operator(
     resolve_operator_among(types, name, left, right, &UserDefinedOperators::default())
 }
 
-/// Operators of one name that users made, those of earlier schemas first.
+/// The user-defined operators of one name, in search path order.
 #[derive(Clone, Debug, Default)]
 pub struct UserDefinedOperators {
     pub operators: Vec<OperatorDef>,
-    /// A schema was named that is not the system's: built-in operators are not meant.
+    /// Excludes built-in operators, because the name is qualified with a user schema.
     pub only: bool,
 }
 
-/// As [`resolve_operator`], also among those that users made.
+/// Like [`resolve_operator`], but also considers user-defined operators.
 pub fn resolve_operator_among(
     types: &dyn TypeCatalog,
     name: &str,
@@ -509,7 +514,8 @@ pub fn resolve_operator_among(
     })
 }
 
-/// An operator on exactly these types; an unknown literal is first taken for the type of the other side.
+/// Finds an operator with exactly these operand types. An unknown literal is assumed to have the
+/// type of the other operand.
 fn exact_operator(types: &dyn TypeCatalog, given: &[Oid], declared: &[Vec<Oid>]) -> Option<usize> {
     let find = |wanted: &[Oid]| declared.iter().position(|declared| declared == wanted);
     if let [left, right] = *given {
@@ -549,7 +555,8 @@ pub fn operator_signature(
     }
 }
 
-/// Whether this name has an aggregate, a window function or only others: the binder words its errors by it.
+/// The distinct kinds of the built-in functions with this name. The binder uses them to choose an
+/// error message.
 pub fn kinds_of(name: &str) -> Vec<FunctionKind> {
     let mut kinds: Vec<FunctionKind> = Vec::new();
     for definition in tables::functions_named(name) {

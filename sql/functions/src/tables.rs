@@ -1,4 +1,5 @@
-//! The indexes over all tables; built once.
+//! Looks up built-in functions, operators and casts by OID or name. The indexes are built on first
+//! use.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
@@ -132,7 +133,7 @@ fn indexes() -> &'static Indexes {
     })
 }
 
-/// Every row of `pg_proc` we have.
+/// All built-in rows of `pg_proc`.
 pub fn all_functions() -> impl Iterator<Item = &'static FunctionDef> {
     static FUNCTIONS: LazyLock<Vec<FunctionDef>> = LazyLock::new(|| {
         FUNCTION_TABLES.iter().flat_map(|table| table.iter()).map(FunctionRow::definition).collect()
@@ -140,12 +141,12 @@ pub fn all_functions() -> impl Iterator<Item = &'static FunctionDef> {
     FUNCTIONS.iter()
 }
 
-/// Every row of `pg_operator` we have.
+/// All built-in rows of `pg_operator`.
 pub fn all_operators() -> impl Iterator<Item = &'static OperatorDef> {
     OPERATOR_TABLES.iter().flat_map(|table| table.iter())
 }
 
-/// Every row of `pg_cast` we have.
+/// All built-in rows of `pg_cast`.
 pub fn all_casts() -> impl Iterator<Item = &'static CastDef> {
     CAST_TABLES.iter().flat_map(|table| table.iter())
 }

@@ -1,4 +1,5 @@
-//! What the resolution rules ask about a type: its category, whether it is preferred, its element.
+//! The type properties that overload resolution needs, such as category, preference and element
+//! type.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -8,7 +9,7 @@ use types::{Oid, oid};
 
 use crate::definition::CastDef;
 
-/// What a type is, as in `pg_type.typtype`.
+/// A type's kind, as in `pg_type.typtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TypeKind {
     Base,
@@ -31,24 +32,24 @@ pub struct TypeFacts {
     /// The array type over this type, or 0.
     pub array: Oid,
     pub kind: TypeKind,
-    /// The type under a domain, else 0.
+    /// The base type if this is a domain, else 0.
     pub base: Oid,
 }
 
-/// Answers questions about types. The catalog implements it for types that users made and asks [`BuiltinTypes`] for
-/// the others.
+/// Looks up type properties. The catalog implements it for user-defined types and delegates the
+/// others to [`BuiltinTypes`].
 pub trait TypeCatalog {
     fn facts(&self, type_oid: Oid) -> Option<TypeFacts>;
 
     /// The name as `format_type` prints it without a modifier.
     fn type_name(&self, type_oid: Oid) -> Option<String>;
 
-    /// Of a range or a multirange type: the range, the type of its bounds, and the multirange.
+    /// The (range, subtype, multirange) OIDs of a range or multirange type.
     fn range_row(&self, type_oid: Oid) -> Option<(Oid, Oid, Oid)> {
         builtin::RANGES.iter().find(|row| row.0 == type_oid || row.2 == type_oid).copied()
     }
 
-    /// Whether CREATE EXTENSION has run for it in this database.
+    /// Whether the extension is installed in this database.
     fn is_installed(&self, _extension: &str) -> bool {
         false
     }
@@ -58,13 +59,13 @@ pub trait TypeCatalog {
         None
     }
 
-    /// The cast that a user made between two types.
+    /// The user-defined cast between two types.
     fn user_defined_cast(&self, _source: Oid, _target: Oid) -> Option<CastDef> {
         None
     }
 }
 
-/// The types every database has.
+/// A [`TypeCatalog`] of the built-in types only.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BuiltinTypes;
 
@@ -77,7 +78,7 @@ impl TypeCatalog for BuiltinTypes {
             'm' => TypeKind::Multirange,
             _ => TypeKind::Base,
         };
-        // The vectors of the catalogs have elements too, though they are no arrays.
+        // `int2vector` and `oidvector` have element types, although they are not true arrays.
         let element = match type_oid {
             oid::INT2VECTOR | oid::OIDVECTOR => info.element,
             _ => builtin::element_of(type_oid).unwrap_or(0),
@@ -88,14 +89,15 @@ impl TypeCatalog for BuiltinTypes {
 
     fn type_name(&self, type_oid: Oid) -> Option<String> {
         match type_oid {
-            // `character` would mean `character(1)` in a cast, but messages say it.
+            // Error messages print `character`, although in a cast that name would mean
+            // `character(1)`.
             oid::BPCHAR => Some("character".to_owned()),
             _ => builtin::format_type(type_oid, -1),
         }
     }
 }
 
-/// The name of a type for an error message; of an unknown one its number.
+/// The name of a type for an error message, or its OID if the type does not exist.
 pub fn name_of(types: &dyn TypeCatalog, type_oid: Oid) -> String {
     types.type_name(type_oid).unwrap_or_else(|| match type_oid {
         0 => "-".to_owned(),
@@ -103,7 +105,7 @@ pub fn name_of(types: &dyn TypeCatalog, type_oid: Oid) -> String {
     })
 }
 
-/// The type under any number of domains.
+/// The base type of a domain, following nested domains. Any other type is returned unchanged.
 pub fn base_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
     let mut current = type_oid;
     // Domains over domains cannot be circular; the bound only keeps a broken catalog from hanging a session.

@@ -1,7 +1,9 @@
-//! Aggregates that users made: a state, a function that takes the next row into it, and one that makes the result of it.
+//! Runs user-defined aggregates, which consist of a state, a transition function and an optional
+//! final function.
 //!
-//! A strict transition function is not called for rows with a NULL. If the state begins as NULL, too, the first row's
-//! argument becomes the state; if the function ever answers NULL, the state stays so.
+//! A strict transition function is not called for rows with a NULL. If the initial state is also
+//! NULL, the first row's argument becomes the state. Once a strict function returns NULL, the state
+//! stays NULL.
 
 use std::sync::Arc;
 
@@ -16,18 +18,18 @@ use crate::invoke::invoke;
 /// The running state of one group.
 pub(crate) struct UserDefinedAccumulator {
     aggregate: Arc<UserDefinedAggregate>,
-    /// Of the state, then of the arguments.
+    /// The state type, followed by the argument types.
     types: Vec<Oid>,
     result: Oid,
-    /// `None` until the first row, or the result of no rows, is asked for.
+    /// `None` until the first call of `add` or `result`.
     state: Option<Datum>,
-    /// The state is NULL because no row was there to become it.
+    /// The initial state is NULL, and no row has replaced it yet.
     awaits_first_row: bool,
     direct: Vec<Datum>,
 }
 
 impl UserDefinedAccumulator {
-    /// The types are those of the arguments, of the state and of the result.
+    /// `types` holds the argument types, followed by the state type and the result type.
     pub fn new(aggregate: Arc<UserDefinedAggregate>, types: &[Oid]) -> UserDefinedAccumulator {
         let (arguments, appended) = types.split_at(types.len().saturating_sub(2));
         let state = appended.first().copied().unwrap_or(aggregate.state);

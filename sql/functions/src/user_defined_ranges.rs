@@ -1,4 +1,4 @@
-//! What comes with a range type that a user made: the functions that make its values, and its cast to the multirange.
+//! The constructor functions of a user-defined range type, and its cast to the multirange type.
 
 use types::Oid;
 
@@ -7,14 +7,14 @@ use crate::definition::{
     CastContext, CastDef, CastMethod, FunctionBody, FunctionDef, FunctionKind, Volatility,
 };
 
-/// A range type with its multirange, both of which functions are named after.
+/// The OIDs of a user-defined range type and its related types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RangeType {
     pub range: Oid,
-    /// The type of its bounds.
+    /// The subtype.
     pub element: Oid,
     pub multirange: Oid,
-    /// Arrays of the range.
+    /// The array type of the range.
     pub array: Oid,
 }
 
@@ -68,7 +68,7 @@ pub fn of_multirange(name: &str, ty: &RangeType) -> Vec<FunctionDef> {
     ]
 }
 
-/// A range as the multirange of itself.
+/// The cast from a range to a multirange with one member.
 pub fn cast(ty: &RangeType) -> CastDef {
     CastDef {
         source: ty.range,

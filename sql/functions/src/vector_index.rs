@@ -2,7 +2,7 @@
 
 use types::Oid;
 
-/// The distance by which an index finds neighbours.
+/// The distance metric of a vector index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VectorClass {
     /// `<->`
@@ -27,7 +27,7 @@ impl VectorClass {
         })
     }
 
-    /// The function whose order the class finds.
+    /// The OID of the distance function by which the index orders rows.
     pub fn distance_function(self) -> Oid {
         match self {
             VectorClass::Euclidean => 9810,
@@ -37,8 +37,8 @@ impl VectorClass {
         }
     }
 
-    /// A vector as it is compared with others; `None` if the class has no place for it: nothing is near a vector without
-    /// direction.
+    /// Prepares a vector for [`VectorClass::distance`]. The cosine class normalizes it, and returns
+    /// `None` if its norm is zero or not finite.
     pub fn prepared(self, vector: &[f32]) -> Option<Vec<f32>> {
         match self {
             VectorClass::Cosine => {
@@ -50,7 +50,7 @@ impl VectorClass {
         }
     }
 
-    /// How far two prepared vectors are apart; only the order of such numbers means something.
+    /// The distance between two prepared vectors. Only the ordering of the results is meaningful.
     pub fn distance(self, left: &[f32], right: &[f32]) -> f32 {
         match self {
             VectorClass::Euclidean => {
@@ -61,8 +61,8 @@ impl VectorClass {
         }
     }
 
-    /// The distance by which rows belong together. With the inner product, what is near to a row is not what is like it,
-    /// but rows that are like each other have like products with all others.
+    /// The metric for clustering rows into lists. The inner product does not measure similarity,
+    /// but vectors that are close in Euclidean distance have similar inner products with any query.
     pub fn clustering_class(self) -> VectorClass {
         match self {
             VectorClass::InnerProduct => VectorClass::Euclidean,
@@ -75,7 +75,8 @@ fn product(left: &[f32], right: &[f32]) -> f32 {
     sum(left, right, |left, right| left * right)
 }
 
-/// Summed in eight lanes and a fixed order: quick, and the same on every machine, as what is stored depends on it.
+/// Sums in eight lanes and in a fixed order. Stored indexes depend on the result, so it must be the
+/// same on every machine.
 fn sum(left: &[f32], right: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
     let mut lanes = [0.0_f32; 8];
     let (left_parts, right_parts) = (left.chunks_exact(8), right.chunks_exact(8));
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nearer_is_less() {
+    fn vector_class_distance_orders_near_before_far() {
         let classes = ["vector_l2_ops", "vector_ip_ops", "vector_cosine_ops", "vector_l1_ops"];
         for class in classes.map(|name| VectorClass::named(name).expect("a class")) {
             let prepared =

@@ -1,4 +1,5 @@
-//! Aggregates of numbers, truth values and extremes; their definitions.
+//! The definitions of the core aggregates, and the accumulators for count, sum, avg, min, max, and
+//! the boolean and bitwise aggregates.
 
 use std::cmp::Ordering;
 
@@ -265,7 +266,8 @@ struct SingleSum {
 impl Accumulator for SingleSum {
     fn add(&mut self, _: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<()> {
         let value = crate::bodies::arguments::float4(arguments, 0)?;
-        // The first value is the sum: a negative zero stays one.
+        // Start from the first value, not from 0, so that the sum of negative zeros is negative
+        // zero.
         let Some(before) = self.sum else {
             self.sum = Some(value);
             return Ok(());
@@ -350,7 +352,8 @@ impl Accumulator for IntervalSum {
     }
 }
 
-/// The value that comes first in an order, or (for `Equal`) simply the first one.
+/// `min` (`wanted` is `Less`), `max` (`Greater`) and `any_value` (`Equal`), which keeps the first
+/// value.
 struct MinMax {
     value: Datum,
     wanted: Ordering,

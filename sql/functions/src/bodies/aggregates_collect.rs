@@ -1,4 +1,4 @@
-//! Aggregates that keep what they saw: strings, arrays and JSON.
+//! Aggregates that collect their inputs into a string, an array or a JSON value.
 
 use types::json::Json;
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
@@ -8,7 +8,7 @@ use crate::bodies::json_values::{json_key, key_text, to_json_text, to_json_value
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
-/// About how many bytes a datum holds outside of itself.
+/// Estimates the heap memory of a datum, in bytes.
 pub(crate) fn datum_bytes(value: &Datum) -> usize {
     limits::check();
     match value {
@@ -141,7 +141,7 @@ impl Accumulator for ArrayOfValues {
     }
 }
 
-/// `array_agg` of arrays: one more dimension; all must have the same bounds.
+/// `array_agg` of arrays. The result has one more dimension; all inputs must have the same bounds.
 pub(super) struct ArrayOfArrays {
     element: Oid,
     inner: Vec<ArrayDimension>,

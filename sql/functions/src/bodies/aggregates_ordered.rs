@@ -1,6 +1,6 @@
-//! Aggregates over sorted rows: percentiles, the mode, and places of a hypothetical row.
+//! Ordered-set and hypothetical-set aggregates: percentiles, `mode` and the rank functions.
 //!
-//! The executor feeds rows in the order of WITHIN GROUP; direct arguments come first in each.
+//! The executor supplies rows in WITHIN GROUP order, each with the direct arguments first.
 
 use types::compare::{compare, equal};
 use types::{Array, Datum, SqlError, SqlResult, datetime, oid, sqlstate};
@@ -101,7 +101,8 @@ impl Accumulator for Percentile {
     }
 }
 
-/// The most frequent value; of several the first. Equal values arrive together, so only runs are counted.
+/// The most frequent value; the first one wins a tie. The input is sorted, so counting runs is
+/// enough.
 #[derive(Default)]
 pub(super) struct Mode {
     best: Datum,
@@ -146,8 +147,8 @@ pub(super) enum RankFunction {
     CumulativeDistribution,
 }
 
-/// Where the direct arguments would stand among the rows. The first argument says in two bits per column how it is
-/// sorted: whether it falls, and whether NULL comes first.
+/// Ranks the hypothetical row (the direct arguments) among the aggregated rows. The first argument
+/// gives the sort order; see [`column_orders`].
 pub(super) struct Hypothetical {
     place: RankFunction,
     orders: i64,
@@ -156,7 +157,8 @@ pub(super) struct Hypothetical {
     bytes: usize,
 }
 
-/// How the columns of a hypothetical-set aggregate are sorted, as its first argument.
+/// Encodes the sort order of a hypothetical-set aggregate for its first argument. Each column has
+/// two bits: descending, and NULLS FIRST.
 pub fn column_orders(columns: impl Iterator<Item = (bool, bool)>) -> i64 {
     columns.enumerate().fold(0, |orders, (index, (descending, nulls_first))| {
         orders | (i64::from(descending) | i64::from(nulls_first) << 1) << (2 * index.min(31))
@@ -192,7 +194,8 @@ impl Accumulator for Hypothetical {
                 .map(|(column, (item, direct))| {
                     let bits = self.orders >> (2 * column.min(31));
                     let (is_descending, nulls_first) = (bits & 1 != 0, bits & 2 != 0);
-                    // NULL is above all, so it comes first where the order falls.
+                    // `compare` sorts NULL last. NULLS FIRST reverses a comparison with NULL; DESC
+                    // reverses the others.
                     let by_null = item.is_null() != direct.is_null();
                     let order = compare(item, direct);
                     if (by_null && nulls_first) || (!by_null && is_descending) {

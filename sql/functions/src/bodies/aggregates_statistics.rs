@@ -1,4 +1,4 @@
-//! Variance, deviation, correlation and regression.
+//! Variance, standard deviation, correlation and regression.
 
 use types::numeric::Numeric;
 use types::{Datum, SqlResult};
@@ -13,14 +13,16 @@ const EXACT_SQUARE_SCALE: u16 = 8_191;
 /// The most digits that a quotient has after the point.
 const QUOTIENT_SCALE: i32 = 1_000;
 
-/// Exact: the count, the sum and the sum of squares.
+/// Exact variance and standard deviation, from the count, the sum and the sum of squares.
 pub(super) struct NumericVariance {
     rows: i64,
-    /// The first value. The sums are of distances from it, so that large values do not overflow them.
+    /// The first value. Every value is summed as its distance from this one, so that large values
+    /// do not overflow the sums.
     origin: Option<Numeric>,
     sum: Numeric,
     squares: Numeric,
-    /// The power of ten that distances are multiplied by, once one of them is too fine to be squared exactly.
+    /// A power of ten that scales all distances, once a distance has too many fractional digits to
+    /// be squared exactly.
     factor: Option<Numeric>,
     sample: bool,
     root: bool,
@@ -74,7 +76,7 @@ impl Accumulator for NumericVariance {
             return Ok(Datum::Numeric(Numeric::nan()));
         }
         let rows = Numeric::from(self.rows);
-        // n·Σx² − (Σx)², which rounding cannot make negative because nothing is rounded.
+        // n·Σx² − (Σx)². The arithmetic is exact, so the result is never negative.
         let spread = rows.mul(&self.squares)?.sub(&self.sum.mul(&self.sum)?)?;
         if spread.signum() <= 0 {
             return Ok(Datum::Numeric(Numeric::zero()));
@@ -102,7 +104,8 @@ impl Accumulator for NumericVariance {
     }
 }
 
-/// Youngs and Cramer's running sums: count, sum, and the sum of squared distances from the mean.
+/// Variance and standard deviation by the Youngs-Cramer algorithm, from the count, the sum, and the
+/// sum of squared distances from the mean.
 pub(super) struct FloatVariance {
     rows: f64,
     sum: f64,

@@ -1,5 +1,5 @@
-//! Taking arguments apart. A datum of another kind than declared is a bug of the planner; it becomes an internal error,
-//! not a crash of the session.
+//! Typed access to function arguments. A datum that does not have the declared type is a planner
+//! bug, and causes an internal error instead of a panic.
 
 use types::{Array, Datum, Interval, SqlError, SqlResult, sqlstate};
 
@@ -82,7 +82,7 @@ pub(crate) fn array(arguments: &[Datum], position: usize) -> SqlResult<&Array> {
     }
 }
 
-/// Any of the three integer types, and `oid`.
+/// Reads a `smallint`, `integer`, `bigint` or `oid`.
 pub(crate) fn integer(value: &Datum) -> SqlResult<i64> {
     match value {
         Datum::Int2(value) => Ok(i64::from(*value)),
@@ -97,7 +97,7 @@ pub(crate) fn two_integers(arguments: &[Datum]) -> SqlResult<(i64, i64)> {
     Ok((integer(&arguments[0])?, integer(&arguments[1])?))
 }
 
-/// Either float type as the wider.
+/// Reads a `real` or `double precision` as `f64`.
 pub(crate) fn float(value: &Datum) -> SqlResult<f64> {
     match value {
         Datum::Float4(value) => Ok(f64::from(*value)),
@@ -125,7 +125,7 @@ pub(crate) fn invalid_parameter(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
 }
 
-/// Refuses to build a value longer than a value may be.
+/// Fails with 54000 if `bytes` exceeds the maximum length of a value.
 pub(crate) fn check_length(context: &dyn EvalContext, bytes: usize) -> SqlResult<()> {
     if bytes > context.maximum_value_bytes() {
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
@@ -134,14 +134,15 @@ pub(crate) fn check_length(context: &dyn EvalContext, bytes: usize) -> SqlResult
     Ok(())
 }
 
-/// As [`check_length`], before the value is allocated or copied from its buffer: it must also fit the memory budgets.
+/// Like [`check_length`], and also checks the memory budgets. Call it before allocating or copying
+/// the value.
 pub(crate) fn reserve_length(context: &dyn EvalContext, bytes: usize) -> SqlResult<()> {
     check_length(context, bytes)?;
     limits::reserve(bytes);
     Ok(())
 }
 
-/// Calls `check_interrupts` every 4,096 rounds of a loop.
+/// Calls `check_interrupts` every 4,096 iterations of a loop.
 pub(crate) fn check_every(context: &dyn EvalContext, round: usize) -> SqlResult<()> {
     if round % 4096 == 4095 { context.check_interrupts() } else { Ok(()) }
 }

@@ -149,7 +149,7 @@ macro_rules! bit_functions {
     )*};
 }
 
-// Shifts by more than the width wrap around, as the processors PostgreSQL runs on do.
+// The shift count is taken modulo the width, as in PostgreSQL on common CPUs.
 bit_functions! {
     int2and: narrow2, left, right => left & right;
     int4and: narrow4, left, right => left & right;

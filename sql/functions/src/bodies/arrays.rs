@@ -74,7 +74,7 @@ pub(crate) fn array_cardinality(_: &dyn EvalContext, arguments: &[Datum]) -> Sql
     int4_result(array(arguments, 0)?.elements.len())
 }
 
-/// The array argument at a position; NULL counts as the empty array of the result's element type.
+/// The array argument at `position`; `None` if it is NULL.
 fn optional(arguments: &[Datum], position: usize) -> SqlResult<Option<&Array>> {
     match &arguments[position] {
         Datum::Null => Ok(None),
@@ -207,7 +207,7 @@ pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     Ok(array_datum(left.element, dimensions, elements))
 }
 
-/// NULL elements are never equal for containment.
+/// The containment test, in which NULL matches nothing.
 fn has_element(list: &Array, wanted: &Datum) -> bool {
     !wanted.is_null() && list.elements.iter().any(|item| found_equal(list, item, wanted))
 }
@@ -236,7 +236,8 @@ pub(crate) fn arrayoverlap(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     Ok(Datum::Bool(right.elements.iter().any(|wanted| has_element(left, wanted))))
 }
 
-/// For searches NULL is found by NULL.
+/// The equality of `array_position`, `array_remove` and `array_replace`, in which NULL matches
+/// NULL.
 fn found_equal(list: &Array, item: &Datum, wanted: &Datum) -> bool {
     compare_as(list.element, item, wanted).is_eq()
 }
@@ -392,7 +393,7 @@ pub(crate) fn trim_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
         return Ok(array_datum(value.element, Vec::new(), Vec::new()));
     }
     dimensions[0].length = kept;
-    // As of any slice, subscripts of what is left start with 1.
+    // The result is a slice, so its lower bounds are 1.
     dimensions.iter_mut().for_each(|dimension| dimension.lower = 1);
     let per_row = value.elements.len() / length as usize;
     let elements = value.elements[..per_row * kept as usize].to_vec();
@@ -442,7 +443,7 @@ fn filled(
     }
     let mut total: usize = 1;
     for &length in &lengths {
-        // A length below zero is far too large, as PostgreSQL sees it.
+        // PostgreSQL reports a negative length as too large.
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         total = total.saturating_mul(length);
     }

@@ -16,7 +16,7 @@ fn blob(value: impl Into<std::sync::Arc<[u8]>>) -> Datum {
     Datum::Bytea(value.into())
 }
 
-/// A large value in pieces, with a check for cancellation before each.
+/// Splits a value into chunks and checks for cancellation before each one.
 pub(crate) fn pieces(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.chunks(1 << 16).checked()
 }
@@ -262,7 +262,7 @@ fn decode_hexadecimal(value: &str) -> SqlResult<Vec<u8>> {
     let mut digits = Vec::with_capacity(value.len());
     for character in value.chars() {
         limits::check();
-        // Space may stand between bytes, not within one.
+        // Whitespace is allowed between bytes, but not between the two digits of a byte.
         if matches!(character, ' ' | '\n' | '\t' | '\r') && digits.len() % 2 == 0 {
             continue;
         }
@@ -332,7 +332,7 @@ pub(crate) fn pg_convert(context: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     pg_convert_to(context, &[decoded, arguments[2].clone()])
 }
 
-/// Characters of a byte string in an encoding.
+/// The number of characters in a byte string of the given encoding.
 pub(crate) fn length_in_encoding(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -343,7 +343,8 @@ pub(crate) fn length_in_encoding(
     }
 }
 
-/// Only encodings that this server never has could be turned into ASCII.
+/// Always fails: PostgreSQL's `to_ascii` accepts only single-byte server encodings, and ours is
+/// UTF8.
 pub(crate) fn to_ascii(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
     Err(SqlError::new(
         sqlstate::FEATURE_NOT_SUPPORTED,

@@ -43,7 +43,8 @@ pub(crate) fn bitcmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datu
     let (left, right) = (bits(arguments, 0)?, bits(arguments, 1)?);
     let order = left.cmp(right) as i32;
     let by_bytes = super::comparison::byte_order(left.bytes(), right.bytes());
-    // Of strings of different lengths with the same beginning the longer is greater.
+    // Like PostgreSQL, return the difference of the first unequal bytes. If one string is a prefix
+    // of the other, the longer is greater.
     Ok(Datum::Int4(if order.signum() == by_bytes.signum() { by_bytes } else { order }))
 }
 

@@ -1,4 +1,5 @@
-//! `citext`: comparison, patterns and the string functions that ignore case for it. Named as the extension names them.
+//! `citext`: case-insensitive comparison, pattern matching and string functions. Functions are
+//! named as in PostgreSQL's extension.
 
 use std::cmp::Ordering;
 
@@ -16,7 +17,7 @@ fn value(arguments: &[Datum], position: usize) -> SqlResult<&str> {
     }
 }
 
-/// Arguments as functions of text take them.
+/// Converts `citext` arguments to `text`.
 fn as_text(arguments: &[Datum]) -> Vec<Datum> {
     let plain = |argument: &Datum| match argument {
         Datum::Citext(value) => Datum::Text(value.clone()),
@@ -25,7 +26,8 @@ fn as_text(arguments: &[Datum]) -> Vec<Datum> {
     arguments.iter().map(plain).collect()
 }
 
-/// As [`as_text`], with the flag that ignores case at `position`, unless the flags there ask for the opposite.
+/// Like [`as_text`], and adds `i` to the regular expression flags at `position` unless they contain
+/// `c` (case-sensitive).
 fn insensitive(arguments: &[Datum], position: usize) -> Vec<Datum> {
     let mut plain = as_text(arguments);
     match plain.get(position) {
@@ -51,7 +53,7 @@ pub(crate) fn to_text(_: &dyn EvalContext, value: &Datum) -> SqlResult<Datum> {
     }
 }
 
-/// `citext(character)`, which loses its blanks, and of boolean and inet.
+/// The casts from `character`, which drops trailing blanks, and from `boolean` and `inet`.
 pub(crate) fn citext(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     match &arguments[0] {
         Datum::Text(text) => Ok(Datum::Citext(text.trim_end_matches(' ').into())),
@@ -150,7 +152,7 @@ pub(crate) fn regexp_replace(context: &dyn EvalContext, arguments: &[Datum]) -> 
     expressions::textregexreplace(context, &insensitive(arguments, 3))
 }
 
-/// A regular expression that stands for the text itself.
+/// Escapes `text` into a regular expression that matches it literally.
 fn literal_pattern(text: &str) -> Datum {
     let mut pattern = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -185,7 +187,7 @@ pub(crate) fn strpos(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     strings::textpos(context, &[folded(0)?, folded(1)?])
 }
 
-/// Letters of the second argument are replaced in either case.
+/// Replaces both the lower-case and the upper-case form of each letter in the second argument.
 pub(crate) fn translate(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let from = value(arguments, 1)?;
     let (lower, upper) = (from.to_lowercase(), from.to_uppercase());

@@ -1,4 +1,5 @@
-//! Comparison operators. Functions are named as `pg_proc.prosrc`; the orders themselves belong to the types.
+//! Comparison operators. Functions are named as `pg_proc.prosrc`; the `types` crate defines the
+//! orderings.
 
 use std::cmp::Ordering;
 
@@ -55,12 +56,12 @@ fn integers(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Order
     Ok(integer(left)?.cmp(&integer(right)?))
 }
 
-/// An integer compares by its bits.
+/// Compares `xid` values. An `integer` operand is reinterpreted as unsigned.
 fn transaction_ids(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering> {
     Ok((integer(left)? as u32).cmp(&(integer(right)? as u32)))
 }
 
-/// NaN equals itself and is above everything else.
+/// NaN equals itself and is greater than every other value.
 pub(crate) fn order_floats(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
@@ -92,8 +93,9 @@ fn same(_: &dyn EvalContext, left: &Datum, right: &Datum) -> SqlResult<Ordering>
     Ok(types::compare::compare(left, right))
 }
 
-/// Microseconds of a date or timestamp, as operators compare it with a `timestamptz` (if `zoned`) or a `timestamp`. What lies
-/// beyond the range of timestamps falls between the finite ones and infinity.
+/// Converts a date or timestamp to microseconds for comparison with a `timestamptz` (if `zoned`) or
+/// a `timestamp`. A value outside the timestamp range sorts between the finite timestamps and
+/// infinity.
 pub fn comparable_timestamp(value: &Datum, zoned: bool, zone: &Zone) -> SqlResult<i64> {
     let (converted, is_negative) = match *value {
         Datum::Date(date) if zoned => (datetime::date_to_timestamptz(date, zone), date < 0),
@@ -193,7 +195,8 @@ order_functions! {
     btrecordcmp: same;
 }
 
-/// As PostgreSQL's `memcmp` has it: the difference of the first two bytes that differ, else that of the lengths.
+/// Compares like PostgreSQL's use of `memcmp`: returns the difference of the first unequal bytes,
+/// or else the order of the lengths.
 pub(super) fn byte_order(left: &[u8], right: &[u8]) -> i32 {
     let differing = left.iter().zip(right).find(|(left, right)| left != right);
     differing.map_or(left.len().cmp(&right.len()) as i32, |(left, right)| {
@@ -227,7 +230,7 @@ pub(crate) fn bpcharcmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
     Ok(Datum::Int4(byte_order(without_blanks(left), without_blanks(right))))
 }
 
-/// The difference, as of numbers that are small.
+/// Compares `smallint` or `"char"` values by subtraction, as PostgreSQL does.
 fn difference(arguments: &[Datum]) -> SqlResult<Datum> {
     match arguments {
         [Datum::Int2(left), Datum::Int2(right)] => {

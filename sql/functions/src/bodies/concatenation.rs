@@ -1,4 +1,4 @@
-//! `concat`, `concat_ws` and `format`: functions of any number of values of any type.
+//! `concat`, `concat_ws` and `format`: variadic functions over values of any type.
 
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -7,8 +7,9 @@ use crate::bodies::strings::identifier_for;
 use crate::context::EvalContext;
 use crate::input_output::output;
 
-/// The values of a VARIADIC "any" call after the first `fixed`: given one by one, or as one array (`VARIADIC array`),
-/// which the binder shows by one type more than there are arguments. `None` if that array is NULL.
+/// The values and types of a VARIADIC "any" call, after the first `fixed` arguments. A `VARIADIC
+/// array` argument is expanded; the binder marks such a call by passing one more type than there
+/// are arguments. Returns `None` if that array is NULL.
 pub(crate) fn spread(
     arguments: &[Datum],
     types: &[Oid],
@@ -90,7 +91,7 @@ struct Specifier {
 enum Width {
     None,
     Fixed(i32),
-    /// From the next argument, or from the one at this position.
+    /// The width comes from the argument at this position, or from the next argument if `None`.
     Argument(Option<usize>),
 }
 
@@ -168,7 +169,7 @@ pub(crate) fn text_format(
     let Datum::Text(pattern) = &arguments[0] else {
         return Ok(Datum::Null);
     };
-    // A NULL array is no arguments at all.
+    // A NULL variadic array counts as no arguments.
     let (values, types) = spread(arguments, types, 1).unwrap_or_default();
     let mut result = String::with_capacity(pattern.len());
     let mut scanner = Scanner { rest: pattern.chars().peekable() };

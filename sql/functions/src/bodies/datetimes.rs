@@ -1,4 +1,5 @@
-//! Dates, times and intervals. Functions are named as `pg_proc.prosrc`; the arithmetic is the types' own.
+//! Dates, times and intervals. Functions are named as `pg_proc.prosrc`; the arithmetic is in
+//! `types::datetime`.
 
 use types::datetime::{self, Zone};
 use types::numeric::Numeric;
@@ -355,7 +356,7 @@ datetime_functions! {
     overlaps_timetz(c, a) => overlaps(c, a);
 }
 
-/// A precision that no type can have is an error where there is something to round.
+/// Rejects a precision outside 0 to 6, unless the timestamp is infinite and needs no rounding.
 fn precision_in_range(value: &Datum, precision: i32) -> SqlResult<()> {
     let is_infinite = matches!(
         value,
@@ -415,7 +416,7 @@ fn seconds_to_timestamptz(seconds: f64) -> SqlResult<Datum> {
         let bound = if seconds > 0.0 { i64::MAX } else { i64::MIN };
         return Ok(Datum::TimestampTz(bound));
     }
-    // The first and the last year that timestamps can hold.
+    // The range of `timestamptz`, in seconds since the Unix epoch.
     if !(-210_866_803_200.0..9_224_318_016_000.0).contains(&seconds) {
         return Err(SqlError::new(
             sqlstate::DATETIME_FIELD_OVERFLOW,
@@ -426,8 +427,8 @@ fn seconds_to_timestamptz(seconds: f64) -> SqlResult<Datum> {
     Ok(Datum::TimestampTz(microseconds.round_ties_even() as i64))
 }
 
-/// `(s1, e1) OVERLAPS (s2, e2)`, with SQL's rules for missing ends.
-/// An end that is an interval is counted from its start.
+/// `(s1, e1) OVERLAPS (s2, e2)`, with SQL's rules for NULL endpoints. An end given as an interval
+/// is added to its start.
 pub(crate) fn overlaps_interval(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -468,7 +469,7 @@ fn overlaps(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     };
     let order = compare(&first.0, &second.0);
     if order.is_eq() {
-        // Both begin together: with both ends known they overlap; a missing end makes it unknown.
+        // The periods start together, so they overlap, unless a NULL end makes the result unknown.
         let known = !first.1.is_null() && !second.1.is_null();
         return Ok(if known { Datum::Bool(true) } else { Datum::Null });
     }

@@ -1,4 +1,4 @@
-//! Functions of enum types; the labels and their order are asked of the session's catalog.
+//! Functions of enum types. The labels and their order come from the session's catalog.
 
 use types::{Array, Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -56,7 +56,7 @@ pub(crate) fn enum_range_all(
     Ok(listed(types, positions(context, types)?.into_iter()))
 }
 
-/// From one value to another; NULL is the end of the type.
+/// `enum_range(low, high)`. A NULL bound means the first or last label.
 pub(crate) fn enum_range_bounds(
     context: &dyn EvalContext,
     arguments: &[Datum],

@@ -16,7 +16,7 @@ use crate::bodies::arguments::{int4, invalid_parameter, text, wrong_kind};
 use crate::bodies::binary::{digest, pieces};
 use crate::context::EvalContext;
 
-/// Either of the types a function takes its message or key in.
+/// The bytes of a `bytea` or `text` argument.
 fn octets(value: &Datum) -> SqlResult<&[u8]> {
     match value {
         Datum::Bytea(value) => Ok(value),
@@ -92,7 +92,7 @@ fn bcrypt_base64() -> base64::engine::GeneralPurpose {
     )
 }
 
-/// `gen_salt(type [, rounds])`: of `bf` only; the others are long broken.
+/// `gen_salt(type [, rounds])`. Only `bf` is supported, because the other algorithms are insecure.
 pub(crate) fn pg_gen_salt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let kind = text(arguments, 0)?;
     let rounds = if arguments.len() > 1 { int4(arguments, 1)? } else { 6 };
@@ -112,7 +112,8 @@ pub(crate) fn pg_gen_salt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     }
 }
 
-/// The most rounds, as a power of two, that one call may take; more would keep a thread for minutes.
+/// The highest bcrypt cost (log2 of the iterations). A higher one would occupy a thread for
+/// minutes.
 const MAXIMUM_ROUNDS: u32 = 16;
 const MINIMUM_ROUNDS: u32 = 4;
 
@@ -193,7 +194,7 @@ constant_uuids! {
     uuid_ns_x500 = NAMESPACES[3].1;
 }
 
-/// A name in a namespace, hashed (RFC 9562, sections 5.3 and 5.5).
+/// A name-based UUID of version 3 or 5 (RFC 9562, sections 5.3 and 5.5).
 fn name_based_uuid(arguments: &[Datum], version: u8) -> SqlResult<Datum> {
     let Datum::Uuid(namespace) = &arguments[0] else {
         return Err(wrong_kind("uuid", &arguments[0]));
@@ -219,7 +220,7 @@ pub(crate) fn uuid_generate_v5(_: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     name_based_uuid(arguments, 5)
 }
 
-/// By time, with a random node marked as such: nothing is told about the machine.
+/// A time-based UUID with a random multicast address, which reveals nothing about the host.
 pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
     /// From 1582-10-15 to 2000-01-01, in units of 100 nanoseconds.
     const GREGORIAN: u64 = 131_659_776_000_000_000;
@@ -234,7 +235,8 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     Ok(uuid(Uuid::from_bytes(bytes)))
 }
 
-/// [`str::to_lowercase`] in pieces that can be cancelled. No stored value is longer than one piece.
+/// [`str::to_lowercase`] in chunks, so that it can be cancelled. Any stored value fits in one
+/// chunk.
 fn lower_words(mut value: &str) -> String {
     let mut lower = String::new();
     while let Some((piece, rest)) =
@@ -247,7 +249,7 @@ fn lower_words(mut value: &str) -> String {
     lower
 }
 
-/// The sets of three neighbouring characters of each word, with two blanks before it and one after.
+/// The trigrams of each word, after padding the word with two blanks before and one after.
 pub(crate) fn trigrams(value: &str) -> BTreeSet<[char; 3]> {
     let mut set = BTreeSet::new();
     let lower = lower_words(value);
@@ -296,7 +298,7 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
                 let all = wanted.len() + seen.len() - shared;
                 best = best.max(shared as f32 / all as f32);
             }
-            // A run this long cannot get better than what was found.
+            // A run this long is too dissimilar to improve the result.
             if seen.len() > wanted.len().saturating_mul(8) + 64 {
                 break;
             }

@@ -1,5 +1,5 @@
-//! `to_char`, `to_date`, `to_timestamp` and `to_number`: values written and read by templates. Here are templates of
-//! dates and how they are written; numbers and reading have modules of their own.
+//! `to_char`, `to_date`, `to_timestamp` and `to_number`. This module parses date/time templates and
+//! formats dates and times; `reading` parses them, and `numbers` handles numbers.
 
 mod numbers;
 mod reading;
@@ -33,7 +33,8 @@ const DAYS: [&str; 7] =
 const ROMAN: [&str; 12] =
     ["I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"];
 
-/// Template words, longest first where one begins another. Upper and lower case of a word are told apart afterwards.
+/// Template keywords, longest first, so that a keyword is tried before its prefixes. Matching
+/// ignores case.
 const WORDS: &[&str] = &[
     "SSSSS", "Y,YYY", "MONTH", "SSSS", "YYYY", "IYYY", "HH24", "HH12", "A.D.", "B.C.", "A.M.",
     "P.M.", "IDDD", "YYY", "IYY", "MON", "DAY", "DDD", "FF1", "FF2", "FF3", "FF4", "FF5", "FF6",
@@ -56,7 +57,7 @@ enum Piece<'a> {
     },
 }
 
-/// Refuses a template that asks for the names of days or months in a language other than English.
+/// Rejects a template that needs day or month names in a language other than English.
 fn require_language(context: &dyn EvalContext, template: &str) -> SqlResult<()> {
     let supported = context.formats().require_locale(types::formats::LocaleSetting::Time);
     let translates = |bare: &str| {
@@ -102,7 +103,7 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
         }
         if starts("FX") || starts("TM") {
             list.extend(starts("FX").then_some(Piece::Fixed));
-            // A name in the language of the session is never padded.
+            // Localized (`TM`) names are never padded.
             if starts("TMMON") || starts("TMDAY") || starts("TMDY") {
                 fill = false;
             }
@@ -128,7 +129,7 @@ fn pieces(template: &str) -> Vec<Piece<'_>> {
     list
 }
 
-/// The parts of a moment or an interval that templates show.
+/// The fields of a timestamp or an interval that a template can print.
 struct Fields {
     year: i64,
     month: i64,

@@ -1,7 +1,7 @@
 //! The extension fuzzystrmatch: edit distances and phonetic codes.
 //!
-//! Indexes store these results, so they must be PostgreSQL's to the letter. Phonetic libraries follow other variants of the
-//! same algorithms.
+//! Indexes store these results, so they must match PostgreSQL's exactly. Phonetic libraries
+//! implement other variants of the same algorithms.
 
 mod daitch_mokotoff;
 mod double_metaphone;
@@ -16,7 +16,7 @@ use crate::context::EvalContext;
 /// The longest argument of `levenshtein`, in characters, and of `metaphone`, in bytes.
 const MAXIMUM_LENGTH: usize = 255;
 
-/// A word in upper case with a position in it. Everything outside the word is a space.
+/// An upper-case word with a cursor. Positions outside the word read as a space.
 struct Letters {
     bytes: Vec<u8>,
     at: isize,
@@ -27,13 +27,13 @@ impl Letters {
         Letters { bytes: word.as_bytes().to_ascii_uppercase(), at: 0 }
     }
 
-    /// The letter at this distance from the position.
+    /// The letter at `offset` from the cursor.
     fn get(&self, offset: isize) -> u8 {
         let index = usize::try_from(self.at + offset).ok();
         index.and_then(|index| self.bytes.get(index)).copied().unwrap_or(b' ')
     }
 
-    /// Whether one of `alternatives`, which are separated by `|`, starts at this distance from the position.
+    /// Whether one of the `|`-separated `alternatives` starts at `offset` from the cursor.
     fn has(&self, offset: isize, alternatives: &str) -> bool {
         self.at + offset >= 0
             && alternatives
@@ -45,7 +45,7 @@ impl Letters {
         self.has(-self.at, alternatives)
     }
 
-    /// How many letters follow the position.
+    /// The number of letters after the cursor.
     fn remaining(&self) -> isize {
         self.bytes.len() as isize - self.at - 1
     }
@@ -79,14 +79,14 @@ fn distance(arguments: &[Datum]) -> SqlResult<i32> {
     i32::try_from(total).map_err(|_| out_of_range("integer"))
 }
 
-/// Any distance above the bound, which is the last argument, is reported as one more than it.
+/// The last argument is a bound. Any greater distance is reported as the bound plus one.
 fn bounded_distance(arguments: &[Datum]) -> SqlResult<i32> {
     let (found, bound) = (distance(arguments)?, int4(arguments, arguments.len() - 1)?);
     let is_empty = text(arguments, 0)?.is_empty() || text(arguments, 1)?.is_empty();
     Ok(if bound < 0 || is_empty { found } else { found.min(bound.saturating_add(1)) })
 }
 
-/// A letter and three digits; nothing if the word has no letter.
+/// A letter and three digits, or the empty string if the word has no letter.
 fn soundex_code(word: &str) -> String {
     const DIGITS: &[u8; 26] = b"01230120022455012623010202";
     let digit = |byte: u8| match byte.to_ascii_uppercase() {

@@ -1,4 +1,5 @@
-//! `hashtext` and its relatives: Bob Jenkins's lookup3 as PostgreSQL uses it, so that the numbers are PostgreSQL's.
+//! `hashtext` and the other hash functions: Bob Jenkins's lookup3, with the same results as
+//! PostgreSQL.
 
 use types::json::Json;
 use types::{Datum, SqlError, SqlResult, sqlstate};
@@ -38,7 +39,7 @@ fn start(length: usize, seed: u64) -> [u32; 3] {
     mix([initial.wrapping_add((seed >> 32) as u32), initial.wrapping_add(seed as u32), initial])
 }
 
-/// All 64 bits; the 32-bit hash is the low half with seed 0.
+/// The 64-bit hash. The 32-bit hash is its low half, with seed 0.
 fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let mut state = start(bytes.len(), seed);
     let mut chunks = bytes.chunks_exact(12);
@@ -54,7 +55,7 @@ fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let rest = chunks.remainder();
     state[0] = state[0].wrapping_add(word(&rest[..rest.len().min(4)]));
     state[1] = state[1].wrapping_add(word(rest.get(4..rest.len().min(8)).unwrap_or_default()));
-    // The lowest byte of the last word belongs to the length.
+    // The lowest byte of the last word is reserved for the length.
     state[2] = state[2].wrapping_add(word(rest.get(8..).unwrap_or_default()) << 8);
     let [_, high, low] = finish(state);
     u64::from(high) << 32 | u64::from(low)
@@ -132,7 +133,7 @@ hash_functions! {
     };
 }
 
-/// The hash of a value by the function of its type; `None` if the type has none here.
+/// Hashes a value with its type's hash function; `None` if that is not implemented.
 fn hash_value(value: &Datum, seed: u64) -> SqlResult<Option<u64>> {
     Ok(Some(match value {
         Datum::Bool(value) => hash_word(u32::from(*value), seed),
@@ -197,7 +198,8 @@ fn add_json(sum: u64, value: &Json, seed: u64) -> u64 {
     }
 }
 
-/// Where rows of a table partitioned by hash go: the hashes of the key's values, mixed as PostgreSQL mixes them.
+/// The hash that selects a row's hash partition. Combines the hashes of the key columns as
+/// PostgreSQL does.
 pub fn partition_hash(key: &[Datum]) -> SqlResult<u64> {
     const SEED: u64 = 0x7A5B_2236_7996_DCFD;
     let mut sum: u64 = 0;

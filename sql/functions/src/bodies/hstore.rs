@@ -197,7 +197,7 @@ fn json_text(map: &Hstore, write_value: fn(&str, &mut String)) -> String {
     out + "}"
 }
 
-/// Writes what looks like a Boolean or a number without quotes.
+/// Writes a value as JSON, unquoted if it looks like a boolean or a number.
 fn write_guessed(value: &str, out: &mut String) {
     match value.as_bytes() {
         b"t" => out.push_str("true"),

@@ -1,4 +1,4 @@
-//! Values of any type as `json` and `jsonb`.
+//! Converts values of any type to `json` and `jsonb`.
 
 use types::json::Json;
 use types::numeric::Numeric;
@@ -9,14 +9,14 @@ use crate::bodies::concatenation::spread;
 use crate::context::EvalContext;
 use crate::input_output::output;
 
-/// Deeper values are refused, so that no recursion here can exhaust the stack.
+/// Deeper nesting is rejected, so that recursion cannot exhaust the stack.
 const MAXIMUM_DEPTH: usize = 512;
 
 fn jsonb_result(value: Json) -> Datum {
     Datum::Jsonb(value.into())
 }
 
-/// A datum as JSON, by its type.
+/// Converts a datum of the given type to JSON.
 pub(crate) fn to_json_value(
     context: &dyn EvalContext,
     value: &Datum,
@@ -69,7 +69,7 @@ pub(crate) fn to_json_value(
     })
 }
 
-/// Dates in JSON are ISO 8601 whatever `DateStyle` says.
+/// Dates in JSON are ISO 8601, regardless of `DateStyle`.
 fn iso_text(context: &dyn EvalContext, value: &Datum, type_oid: Oid) -> SqlResult<String> {
     let formats = types::formats::Formats {
         date_format: types::formats::DateFormat::Iso,
@@ -146,7 +146,7 @@ fn write_json(
     }
     let separator = if layout == Layout::Lines { ",\n " } else { "," };
     match value {
-        // `json` keeps what was written; a record keeps the order of its fields.
+        // `json` text is copied verbatim, and a record keeps the order of its fields.
         Datum::Text(text) if type_oid == oid::JSON => out.push_str(text),
         Datum::Record(fields) => {
             let names = context.field_names(type_oid);
@@ -169,7 +169,7 @@ fn write_json(
     Ok(())
 }
 
-/// One dimension of an array; the inner ones have no lines of their own.
+/// Writes one dimension of an array. Inner dimensions never get line breaks.
 fn write_array(
     context: &dyn EvalContext,
     value: &Array,
@@ -197,7 +197,7 @@ fn field_name(names: Option<&[String]>, position: usize) -> String {
     named.cloned().unwrap_or_else(|| format!("f{}", position + 1))
 }
 
-/// The last argument says whether lines are wanted.
+/// `row_to_json` and `array_to_json` with the second argument, which requests line breaks.
 fn laid_out(context: &dyn EvalContext, arguments: &[Datum], types: &[Oid]) -> SqlResult<Datum> {
     let layout = if boolean(arguments, 1)? { Layout::Lines } else { Layout::Compact };
     let mut out = String::new();

@@ -1,4 +1,5 @@
-//! JSON objects and `hstore` values as rows: `json_populate_record`, `json_to_recordset` and their relatives.
+//! Converts JSON objects and `hstore` values to rows: `json_populate_record`, `json_to_recordset`
+//! and similar functions.
 //!
 //! The binder appends the shape of the result to the arguments as `[function, [[name, type, modifier], …], row type]`.
 //! Nested types are looked up in the session.
@@ -20,7 +21,7 @@ const MAXIMUM_DIMENSIONS: usize = 6;
 type Field = (String, Oid, i32);
 type Emit<'a> = &'a mut dyn FnMut(Row) -> SqlResult<bool>;
 
-/// A `jsonb` value, or a `json` value as it was written.
+/// A parsed `jsonb` value, or the original text of a `json` value.
 #[derive(Clone, Copy)]
 enum Value<'a> {
     Tree(&'a Json),
@@ -60,7 +61,7 @@ impl<'a> Value<'a> {
         Err(invalid_parameter(format!("cannot call {function} on {what}")))
     }
 
-    /// The member for each field.
+    /// Looks up the object's member for each field, by name.
     fn members(self, fields: &[Field]) -> SqlResult<Vec<Option<Value<'a>>>> {
         self.expect(Shape::Object, "populate_composite")?;
         let names = fields.iter().checked().map(|field| &field.0);
@@ -97,7 +98,7 @@ fn layout(context: &dyn EvalContext, type_oid: Oid) -> Option<TypeLayout> {
     }
 }
 
-/// The value, if it satisfies the constraints of its type.
+/// Returns the value after checking the constraints of its type, if that is a domain.
 fn checked(context: &dyn EvalContext, type_oid: Oid, value: Datum) -> SqlResult<Datum> {
     if let Some(TypeLayout::Domain { .. }) = layout(context, type_oid) {
         context.check_domain(type_oid, &value)?;
@@ -121,7 +122,8 @@ fn expected_array(key: &str) -> SqlError {
         .hint(format!("See the value of key \"{key}\"."))
 }
 
-/// `base` supplies the fields that a nested object leaves out.
+/// Converts a JSON value to a datum of the field's type. `base` supplies the fields that a nested
+/// object omits.
 fn converted(
     context: &dyn EvalContext,
     value: Value<'_>,
@@ -346,7 +348,7 @@ pub(crate) fn populate_record(
     Call::new(context, arguments).and_then(|call| call.record(call.document))
 }
 
-/// `json_to_record` in an expression, where nothing names its fields.
+/// `json_to_record` in an expression: an error, because there is no column definition list.
 pub(crate) fn to_record(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
     Err(unknown_row_type("json_to_record"))
 }

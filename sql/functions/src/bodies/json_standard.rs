@@ -1,6 +1,6 @@
-//! The constructors and the test of standard SQL/JSON: `JSON_OBJECT`, `JSON_ARRAY`, `IS JSON`, and the aggregates that
-//! leave out NULLs or insist on unique keys. The binder calls the first three by names of our own, since PostgreSQL has
-//! them as expressions, not as functions.
+//! Standard SQL/JSON: `JSON_OBJECT`, `JSON_ARRAY`, `IS JSON`, and the aggregates that omit NULLs or
+//! require unique keys. PostgreSQL implements the first three as expressions, so the binder calls
+//! them by internal function names.
 
 use std::collections::HashSet;
 
@@ -26,7 +26,7 @@ fn duplicate(key: &str) -> SqlError {
     )
 }
 
-/// Of (leave out NULLs, keys are unique, key, value, key, value …).
+/// `JSON_OBJECT`. The arguments are (ABSENT ON NULL, WITH UNIQUE KEYS, key, value, key, value, …).
 pub(crate) fn object(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -56,7 +56,7 @@ pub(crate) fn object(
     Ok(Datum::text(out))
 }
 
-/// Of (leave out NULLs, value, value …).
+/// `JSON_ARRAY`. The arguments are (ABSENT ON NULL, value, value, …).
 pub(crate) fn array(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -105,7 +105,8 @@ fn has_unique_keys(document: &str, depth: usize) -> SqlResult<bool> {
     }
 }
 
-/// `value IS JSON kind [WITH UNIQUE KEYS]`, of (value, kind or the empty text, keys are unique).
+/// `value IS JSON kind [WITH UNIQUE KEYS]`. The arguments are (value, kind or the empty string,
+/// WITH UNIQUE KEYS).
 pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let kind_fits = |first: Option<char>| match text(arguments, 1) {
         Ok("array") => first == Some('['),
@@ -132,10 +133,10 @@ pub(crate) fn is_json(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     Ok(Datum::Bool(!boolean(arguments, 2)? || has_unique_keys(&document, 0)?))
 }
 
-/// An aggregate that leaves out NULL values, or refuses a key that came before.
+/// Wraps a JSON aggregate to skip NULL values, reject duplicate keys, or both.
 pub(crate) struct Selective {
     inner: Box<dyn Accumulator>,
-    /// Where the value is among the arguments, if NULL values are left out.
+    /// The index of the value argument, if NULL values are skipped.
     absent_at: Option<usize>,
     /// Keys so far, if they must be unique.
     seen: Option<HashSet<String>>,

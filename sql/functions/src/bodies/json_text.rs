@@ -1,4 +1,4 @@
-//! `json` functions. `json` is kept as text, and its parts are given back as they were written.
+//! `json` functions. `json` is stored as text, and extracted parts keep their original formatting.
 
 use types::json::slices::{self, Parts};
 use types::{Datum, Row, SqlResult};
@@ -81,14 +81,14 @@ pub(crate) fn json_strip_nulls(_: &dyn EvalContext, arguments: &[Datum]) -> SqlR
     Ok(Datum::text(out))
 }
 
-/// Known before the escapes of a string are read, which may be wrong.
+/// Tests for a scalar without decoding string escapes, which may be invalid.
 fn is_scalar(value: &str) -> bool {
     !value.trim_start_matches([' ', '\t', '\n', '\r']).starts_with(['[', '{'])
 }
 
 fn json_items<'a>(value: &'a str, function: &str) -> SqlResult<Vec<&'a str>> {
     let scalar = || Err(type_error(&format!("cannot call {function} on a scalar")));
-    // Those that give text read the escapes first.
+    // The `_text` variants report an invalid escape before they reject a scalar.
     if is_scalar(value) && !function.ends_with("_text") {
         return scalar();
     }

@@ -1,4 +1,5 @@
-//! `jsonb` functions, and all others on JSON by their name. Functions are named as `pg_proc.prosrc`.
+//! `jsonb` functions; also re-exports the other JSON functions. Functions are named as
+//! `pg_proc.prosrc`.
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ fn element(value: &Json, index: i32) -> Option<&Json> {
     match value {
         Json::Array(_) => value.get_index(i64::from(index)),
         Json::Object(_) => None,
-        // A scalar is stored as an array of one element, and PostgreSQL lets that show.
+        // PostgreSQL stores a scalar as an array of one element, so the indexes 0 and -1 return it.
         _ => (index == 0 || index == -1).then_some(value),
     }
 }
@@ -73,8 +74,8 @@ pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Ve
     Ok(Some(steps))
 }
 
-/// The path that an edit follows; `None` if it leads out of the document before its first NULL, which is an error
-/// where it is met.
+/// The path argument of an update. A NULL step is an error if the document reaches that step;
+/// otherwise the result is `None` and the document stays unchanged.
 fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Option<Vec<String>>> {
     let path = array(arguments, 1)?;
     if path.dimensions.len() > 1 {
@@ -170,7 +171,7 @@ jsonb_functions! {
         let Some(steps) = edited_path(value, a, "cannot delete path in scalar")? else {
             return Ok(a[0].clone());
         };
-        // There is nothing to delete, whatever the path says.
+        // An empty array has nothing to delete, so the path is not validated.
         if matches!(value, Json::Array(items) if items.is_empty()) {
             return Ok(jsonb_result(value.clone()));
         }
@@ -210,7 +211,7 @@ jsonb_functions! {
     jsonb_float8(value, a) => Ok(Datum::Float8(numeric_of(value, "double precision")?.to_f64()));
 }
 
-/// `jsonb_set_lax`: what a NULL new value means is said by the last argument.
+/// `jsonb_set_lax`: the last argument selects how a NULL new value is treated.
 pub(crate) fn jsonb_set_lax(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     if [0, 1, 3].iter().any(|&position| arguments[position].is_null()) {
         return Ok(Datum::Null);
@@ -524,7 +525,7 @@ fn items(value: &Json) -> SqlResult<&[Json]> {
 fn pairs<'a>(value: &'a Json, function: &str) -> SqlResult<&'a [(String, Json)]> {
     match value {
         Json::Object(pairs) => Ok(pairs),
-        // Only the one that lists keys tells the kinds apart.
+        // Only `jsonb_object_keys` has different messages for arrays and scalars.
         Json::Array(_) if function == "jsonb_object_keys" => {
             Err(type_error(&format!("cannot call {function} on an array")))
         }

@@ -1,4 +1,5 @@
-//! `jsonb_path_*`: the functions around the evaluation of a `jsonpath`. Functions are named as `pg_proc.prosrc`.
+//! The `jsonb_path_*` functions and the `jsonpath` operators. Functions are named as
+//! `pg_proc.prosrc`.
 
 mod datetime_item;
 mod evaluate;
@@ -15,14 +16,14 @@ use crate::bodies::arguments::{boolean, invalid_parameter, jsonb, text};
 use crate::context::EvalContext;
 use evaluate::{Evaluation, is_suppressed};
 
-/// The most parsed paths one thread keeps.
+/// The capacity of each thread's cache of parsed paths.
 const CACHED_PATHS: usize = 32;
 
 thread_local! {
     static CACHE: RefCell<Vec<(Arc<str>, Arc<JsonPath>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Parses a path, or finds it among those this thread parsed lately.
+/// Parses a path, using the thread's cache.
 fn parsed(path: &str) -> SqlResult<Arc<JsonPath>> {
     let found = CACHE.with_borrow(|cache| {
         cache.iter().find(|(text, _)| **text == *path).map(|(_, tree)| Arc::clone(tree))
@@ -83,7 +84,7 @@ pub(crate) fn check_patterns(node: &Node) -> SqlResult<()> {
     }
 }
 
-/// What a call gives: the document, the path, variables and whether errors are kept quiet.
+/// The arguments of a call. `silent` suppresses the errors for which [`is_suppressed`] is true.
 struct Query {
     document: Arc<Json>,
     path: Arc<JsonPath>,
@@ -109,7 +110,7 @@ fn query(arguments: &[Datum]) -> SqlResult<Query> {
 }
 
 impl Query {
-    /// All items; with `silent` those that came before an error.
+    /// All result items. With `silent`, the items found before a suppressed error.
     fn items(&self, context: &dyn EvalContext, zones: bool) -> SqlResult<Vec<Json>> {
         let evaluation =
             Evaluation::new(context, &self.path, &self.document, self.variables.as_deref(), zones);

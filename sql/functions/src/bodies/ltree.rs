@@ -92,7 +92,7 @@ pub(crate) fn subpath(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     let levels = levels(&arguments[0])?;
     let count = levels.len() as i64;
     let from_end = |offset: i64| if offset < 0 { offset + count } else { offset };
-    // PostgreSQL 16 wraps around twice.
+    // PostgreSQL 16 applies the adjustment for a negative offset twice.
     let start = from_end(from_end(int4(arguments, 1)?.into()));
     let length = if arguments.len() > 2 { int4(arguments, 2)?.into() } else { count };
     part(&levels, start, length + if length < 0 { count } else { start })

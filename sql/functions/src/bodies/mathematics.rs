@@ -1,5 +1,5 @@
-//! Functions of `numeric` and of floating-point numbers. Functions are named as `pg_proc.prosrc`; the arithmetic of
-//! `numeric` is its type's.
+//! Functions of `numeric` and of floating-point numbers. Functions are named as `pg_proc.prosrc`;
+//! `numeric` arithmetic is in `types::numeric`.
 
 use std::cmp::Ordering;
 
@@ -161,7 +161,7 @@ fn input_out_of_range() -> SqlError {
     SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range")
 }
 
-/// Refuses an argument outside `[-1, 1]`.
+/// Rejects an argument outside `[-1, 1]`.
 fn unit(value: f64) -> SqlResult<f64> {
     if (-1.0..=1.0).contains(&value) || value.is_nan() {
         Ok(value)
@@ -225,7 +225,7 @@ double_unary_functions! {
     dcosh: value => Ok(Datum::Float8(value.cosh()));
     dtanh: value => Ok(Datum::Float8(value.tanh()));
     dasinh: value => {
-        // The square of a very large number is none.
+        // The usual formula squares its argument, which overflows for a very large one.
         let size = value.abs();
         let large = size.is_finite() && size > 1e150;
         let result = if large { (size.ln() + std::f64::consts::LN_2).copysign(value) } else { value.asinh() };
@@ -243,7 +243,7 @@ double_unary_functions! {
     dtand: value => {
         let value = finite_angle(value)?;
         let (sine, cosine) = (sine_of_degrees(value), cosine_of_degrees(value));
-        // Zero has no sign here.
+        // Adding 0.0 turns negative zero into zero.
         Ok(Datum::Float8(sine / cosine + 0.0))
     };
     dcotd: value => {
@@ -258,7 +258,8 @@ double_unary_functions! {
     radians: value => Ok(Datum::Float8(value.to_radians()));
 }
 
-/// Multiples of 15 degrees come out exact, as users expect of degrees.
+/// Snaps an angle to a multiple of 15 degrees if it is within rounding error, so that `asind(0.5)`
+/// is exactly 30.
 fn exact_degrees(angle: f64) -> f64 {
     let nearest = (angle / 15.0).round() * 15.0;
     if (angle - nearest).abs() < 1e-12 { nearest } else { angle }
@@ -296,7 +297,7 @@ fn sine_of_degrees(angle: f64) -> f64 {
     sign * sine
 }
 
-/// Never negative zero.
+/// Never returns negative zero.
 fn cosine_of_degrees(angle: f64) -> f64 {
     sine_of_degrees(90.0 - angle.abs() % 360.0) + 0.0
 }
@@ -376,7 +377,7 @@ pub(crate) fn width_bucket_float8(_: &dyn EvalContext, arguments: &[Datum]) -> S
     if low == high {
         return Err(bucket_error("lower bound cannot equal upper bound"));
     }
-    // Halves keep the widest range finite.
+    // Halve the values if the width of the range would overflow.
     let scale = if (high - low).is_infinite() { 0.5 } else { 1.0 };
     let (position, span) = (operand * scale - low * scale, high * scale - low * scale);
     let (is_before, is_beyond) = if low < high {

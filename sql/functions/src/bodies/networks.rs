@@ -92,7 +92,7 @@ pub(crate) fn inet_abbrev(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     Ok(Datum::text(out))
 }
 
-/// Octets outside of the prefix are left out.
+/// Omits the IPv4 octets outside the prefix.
 pub(crate) fn cidr_abbrev(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = inet(arguments, 0)?;
     let groups = if value.is_v6 { value.bits.div_ceil(16) } else { value.bits.div_ceil(8) };
@@ -125,7 +125,7 @@ pub(crate) fn network_broadcast(_: &dyn EvalContext, arguments: &[Datum]) -> Sql
     Ok(inet_datum(inet(arguments, 0)?.broadcast()))
 }
 
-/// An address of the same family with these bytes, whole.
+/// An address of the same family as `like`, with the given bytes and the full mask length.
 fn with_bytes(like: &Inet, byte: impl Fn(usize) -> u8) -> Datum {
     let mut changed = Inet { bits: like.max_bits(), ..*like };
     for at in 0..like.bytes().len() {
@@ -280,7 +280,7 @@ pub(crate) fn macaddr_or(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
 
 pub(crate) use macaddr_or as macaddr8_or;
 
-/// Keeps the manufacturer.
+/// Keeps the first three bytes, the manufacturer's prefix, and zeroes the rest.
 pub(crate) fn macaddr_trunc(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Unsigned(address(arguments, 0)? & 0xffff_ff00_0000))
 }

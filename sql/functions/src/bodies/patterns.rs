@@ -13,7 +13,7 @@ fn dangling_escape() -> SqlError {
     )
 }
 
-/// How many bytes the next `_` eats.
+/// The number of bytes that the next `_` matches.
 fn step(value: &[u8], by_characters: bool) -> usize {
     if !by_characters {
         return 1;
@@ -22,8 +22,9 @@ fn step(value: &[u8], by_characters: bool) -> usize {
     1 + continuation
 }
 
-/// Matches with one place to return to: when a later part fails, the latest `%` eats one character more. Earlier ones
-/// never need to be tried again, so the time is bounded by the product of the lengths.
+/// Matches with one backtracking point: on a mismatch, the most recent `%` takes one more
+/// character. An earlier `%` never needs a retry, so the time is bounded by the product of the
+/// lengths.
 pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResult<bool> {
     let (mut at, mut wanted) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
@@ -45,7 +46,8 @@ pub(crate) fn like(value: &[u8], pattern: &[u8], by_characters: bool) -> SqlResu
                 wanted += 1;
                 continue;
             }
-            // What follows the value's end is not looked at, not even an escape of nothing.
+            // Once the value is exhausted, the rest of the pattern is not validated, so a trailing
+            // escape character is no error.
             Some(_) if at >= value.len() => false,
             Some(&byte) => {
                 let (literal, length) = if byte == b'\\' {
@@ -110,7 +112,7 @@ pub(crate) fn byteanlike(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     like(bytes(arguments, 0)?, bytes(arguments, 1)?, false).map(|matched| Datum::Bool(!matched))
 }
 
-/// `LIKE pattern ESCAPE escape`: the pattern with a backslash as its escape.
+/// `LIKE pattern ESCAPE escape`: rewrites the pattern to use backslash as its escape character.
 pub(crate) fn like_escape(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (pattern, escape) = (text(arguments, 0)?, text(arguments, 1)?);
     let mut characters = escape.chars();

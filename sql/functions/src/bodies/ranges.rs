@@ -1,5 +1,5 @@
-//! Ranges and multiranges. Functions are named as `pg_proc.prosrc`; the algebra belongs to the types. A range among
-//! multiranges counts as the multirange of itself.
+//! Ranges and multiranges. Functions are named as `pg_proc.prosrc`; the set operations are in
+//! `types::range`. Multirange functions treat a range argument as a multirange with one member.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn range(arguments: &[Datum], position: usize) -> SqlResult<&Range> {
     }
 }
 
-/// A multirange, or a range as one.
+/// Reads a multirange argument, converting a range if necessary.
 fn multirange(arguments: &[Datum], position: usize) -> SqlResult<Arc<Multirange>> {
     match &arguments[position] {
         Datum::Multirange(value) => Ok(Arc::clone(value)),
@@ -330,7 +330,7 @@ pub(crate) fn multirange_unnest(
     Ok(())
 }
 
-/// `range_agg`: everything in one multirange; no rows are NULL.
+/// `range_agg`: the union of all inputs as a multirange, or NULL if there are none.
 struct RangeAgg {
     element: Oid,
     ranges: Option<Vec<Range>>,

@@ -1,4 +1,5 @@
-//! `~` and its relatives, `SIMILAR TO`, and the `regexp_…` functions. Functions are named as `pg_proc.prosrc`.
+//! The `~` operators, `SIMILAR TO`, and the `regexp_…` functions. Functions are named as
+//! `pg_proc.prosrc`.
 
 use std::rc::Rc;
 
@@ -58,9 +59,9 @@ fn similar_pattern(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
     };
     let mut result = String::from("^(?:");
     let mut escaped = false;
-    // How many brackets are open, and where in the result the members of the outermost start.
+    // The bracket nesting depth, and the offset in `result` of the outermost bracket's contents.
     let (mut brackets, mut members) = (0, 0);
-    // Escape-quote pairs split the pattern into what precedes, is wanted from, and follows a SUBSTRING.
+    // Two escape-double-quote separators mark the part of the pattern that SUBSTRING returns.
     let mut separators = 0;
     for character in pattern.chars() {
         limits::check();
@@ -364,7 +365,7 @@ pub(crate) fn regexp_count(context: &dyn EvalContext, arguments: &[Datum]) -> Sq
     int4_result(regex.matches(value, start).count())
 }
 
-/// The range of the wanted match or group of it.
+/// The byte range of the match, or of its group, that the arguments select.
 fn locate(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -392,7 +393,7 @@ fn locate(
 }
 
 pub(crate) fn regexp_instr(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    // The first wrong one is told.
+    // Validate in argument order, so that the first invalid argument is the one reported.
     for (position, name) in [(2, "start"), (3, "n")] {
         if arguments.len() > position {
             count_parameter(name, int4(arguments, position)?, 1)?;

@@ -33,18 +33,18 @@ pub(crate) enum Syntax {
     Literal,
 }
 
-/// How a pattern is read, from the flags argument.
+/// The options that the flags argument selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Flags {
     pub(crate) ignore_case: bool,
     /// `.` and `[^…]` do not match a newline.
     pub(crate) newline_stops: bool,
-    /// `^` and `$` match at lines.
+    /// `^` and `$` also match at line boundaries.
     pub(crate) newline_anchors: bool,
     pub(crate) expanded: bool,
     pub(crate) syntax: Syntax,
     pub(crate) global: bool,
-    /// Other characters than ASCII have no case and are in no class.
+    /// Non-ASCII characters have no case and belong to no character class.
     pub(crate) is_ascii: bool,
 }
 
@@ -87,9 +87,9 @@ pub(crate) fn invalid(reason: &str) -> SqlError {
     )
 }
 
-/// The most compiled patterns one thread keeps.
+/// The capacity of each thread's cache of compiled patterns.
 const CACHED_PATTERNS: usize = 64;
-/// The most memory that a thread keeps for patterns other than the current one.
+/// The memory limit of a thread's cache, excluding the most recently used pattern.
 const CACHED_BYTES: usize = 8 << 20;
 const PATTERN_BYTES: usize = 256 << 10;
 
@@ -101,7 +101,7 @@ thread_local! {
     static CACHE: RefCell<Vec<(String, Flags, Rc<Pattern>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Compiles a pattern, or finds it among those this thread compiled lately.
+/// Compiles a pattern, using the thread's LRU cache.
 pub(crate) fn compile(pattern: &str, mut flags: Flags) -> SqlResult<Rc<Pattern>> {
     flags.global = false;
     if pattern.len() > PATTERN_BYTES {

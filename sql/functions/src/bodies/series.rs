@@ -29,7 +29,7 @@ fn integers(
         if !emit(vec![wrap(current)])? {
             break;
         }
-        // Past the last representable number the series simply ends.
+        // Overflow ends the series without an error.
         let Some(next) = current.checked_add(step) else { break };
         current = next;
     }

@@ -17,7 +17,8 @@ macro_rules! text_functions {
     )*};
 }
 
-/// One character maps to one character, as `towlower` does; the few that would become several stay.
+/// Maps each character to one character, as `towlower` does. A character whose lower case has
+/// several characters is unchanged.
 pub(crate) fn lower_case(value: &str) -> String {
     if value.is_ascii() {
         return value.to_ascii_lowercase();
@@ -123,7 +124,7 @@ fn replaced(value: &str, from: &str, to: &str) -> String {
     value.split(from).checked().flat_map(|part| [to, part]).skip(1).collect()
 }
 
-/// At most 63 bytes, cut at a character.
+/// Truncates to the 63 bytes of a `name`, at a character boundary.
 fn cut_name(value: &str) -> &str {
     let mut end = value.len().min(63);
     while !value.is_char_boundary(end) {
@@ -199,7 +200,8 @@ pub(crate) fn any_concatenation(
     types: &[u32],
     _: u32,
 ) -> SqlResult<Datum> {
-    // The other side is cast to text, which words a boolean at length.
+    // The operand is cast to text, which gives `true` for a boolean where the output function gives
+    // `t`.
     let part = |index: usize| match &arguments[index] {
         Datum::Bool(value) => Ok(value.to_string()),
         value => crate::input_output::output(context, types[index], value),
@@ -307,7 +309,7 @@ pub(crate) fn rtrim(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum
     Ok(Datum::text(text(arguments, 0)?.trim_end_matches(is_in(set))))
 }
 
-/// Fills or cuts to `length` characters; `on_left` says where the filling goes.
+/// Pads or truncates to `length` characters. `on_left` selects the side of the padding.
 fn pad(
     context: &dyn EvalContext,
     value: &str,
@@ -411,7 +413,8 @@ pub(crate) fn split_part(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
     } else if field > 0 {
         value.split(delimiter).checked().nth(position)
     } else {
-        // From the end, but the delimiters are those a search from the start finds.
+        // Count fields from the end, but split from the start: the two differ if delimiters
+        // overlap.
         let parts = || value.split(delimiter).checked();
         parts().count().checked_sub(position + 1).and_then(|index| parts().nth(index))
     };
@@ -450,11 +453,11 @@ pub(crate) fn varchar(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Dat
     types::io::apply_modifier(oid::VARCHAR, arguments[0].clone(), int4(arguments, 1)?, explicit)
 }
 
-/// The longest `character(n)`, and its modifier's offset.
+/// The type modifier of the longest `character(n)`, which is `n + 4`.
 const LONGEST_CHARACTER: i32 = 10_485_760 + 4;
 
 pub(crate) fn bpchar(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    // Padding is real memory: a modifier no type can have is refused.
+    // Reject a modifier above the type's maximum before allocating the padding.
     if int4(arguments, 1)? > LONGEST_CHARACTER {
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
     }

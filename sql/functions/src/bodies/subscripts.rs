@@ -5,7 +5,8 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use super::arguments::{jsonb, text};
 use crate::context::EvalContext;
 
-/// A subscript is a key of an object or a position in an array, whatever its SQL type.
+/// `jsonb[subscript]`. The subscript is an object key or an array index, regardless of its SQL
+/// type.
 pub(crate) fn jsonb_fetch(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     Ok(jsonb(arguments, 0)?
         .get_path(&[text(arguments, 1)?])

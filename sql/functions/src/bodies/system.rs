@@ -7,7 +7,7 @@ use crate::bodies::aggregates_collect::datum_bytes;
 use crate::bodies::arguments::{boolean, float8, int4, integer, invalid_parameter, numeric, text};
 use crate::context::EvalContext;
 
-/// What `version()` says.
+/// The start of the result of `version()`.
 pub const VERSION: &str = concat!("PostgreSQL 16.14 (Quorate ", env!("CARGO_PKG_VERSION"), ")");
 
 macro_rules! system_functions {
@@ -145,7 +145,7 @@ system_functions! {
         }
         let named = || c.object_name(oid::REGTYPE, type_oid);
         let known = types::builtin::format_type(type_oid, modifier).or_else(named);
-        // The type of an extension may need the name of its schema.
+        // An extension's type may need schema qualification.
         let prefix = crate::extensions::of_type(type_oid).and_then(|_| {
             let named = named()?;
             Some(named.strip_suffix(&types::builtin::format_type(type_oid, -1)?)?.to_owned())
@@ -172,7 +172,7 @@ fn unknown_setting(name: &str) -> SqlError {
     )
 }
 
-/// Sleeps in short naps, so that a cancel is seen soon.
+/// Sleeps in short intervals, so that cancellation takes effect promptly.
 fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
     const POLL_SECONDS: f64 = 0.01;
     let start = context.clock_time();
@@ -181,7 +181,8 @@ fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
         context.check_interrupts()?;
         std::thread::sleep(std::time::Duration::from_secs_f64(left.min(POLL_SECONDS)));
         left -= POLL_SECONDS;
-        // A clock that moves decides; one that stands still (no session) leaves it to the count of naps.
+        // Stop early if the clock shows that enough time has passed. Without a session the clock
+        // does not advance, and `left` ends the loop.
         let passed = context.clock_time().saturating_sub(start) as f64 / 1_000_000.0;
         if passed >= seconds {
             break;
@@ -192,10 +193,11 @@ fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
 
 const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
-/// As `pg_size_pretty`: up to 10 units of one kind before the next is used, rounded half away from zero.
+/// `pg_size_pretty`: switches to the next unit at 10,240 of the current one, and rounds half away
+/// from zero.
 fn pretty_size(bytes: i128) -> String {
     let mut value = bytes;
-    // One bit more than shown is kept below the point for rounding.
+    // After the first division, `value` keeps one extra low bit for rounding.
     let mut doubled = false;
     for (index, unit) in UNITS.iter().enumerate() {
         let limit = if doubled { 20 * 1024 - 1 } else { 10 * 1024 };

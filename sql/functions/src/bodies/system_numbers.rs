@@ -1,4 +1,4 @@
-//! `pg_lsn`, `xid8`, `oidvector` and what else the system numbers things with. Functions are named as
+//! `pg_lsn`, `xid8`, `oidvector` and other system identifier types. Functions are named as
 //! `pg_proc.prosrc`.
 
 use types::compare::compare;
@@ -15,7 +15,7 @@ fn unsigned(arguments: &[Datum], position: usize) -> SqlResult<u64> {
     }
 }
 
-/// Where PostgreSQL takes the bits of an integer for an object's number.
+/// Reinterprets the bits of an integer as an OID, like PostgreSQL's binary-coercible cast.
 pub(crate) fn integer_to_oid(value: &Datum) -> SqlResult<Datum> {
     Ok(Datum::Oid(integer(value)? as u32))
 }
@@ -48,7 +48,7 @@ pub(crate) use pg_lsn_larger as xid8_larger;
 pub(crate) use pg_lsn_smaller as enum_smaller;
 pub(crate) use pg_lsn_smaller as xid8_smaller;
 
-/// Vectors of the catalogs: the shorter one first.
+/// Compares `oidvector` values by length, then by elements.
 pub(crate) fn btoidvectorcmp(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = (array(arguments, 0)?, array(arguments, 1)?);
     let order = left
@@ -68,7 +68,7 @@ pub(crate) fn oidvectortypes(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRes
     Ok(Datum::text(names?.join(", ")))
 }
 
-/// A name and a number, cut so that both fit a name.
+/// Appends `_` and an OID to a name, truncating the name so that the result fits in 63 bytes.
 pub(crate) fn nameconcatoid(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let suffix = format!("_{}", integer(&arguments[1])?);
     let name = text(arguments, 0)?;

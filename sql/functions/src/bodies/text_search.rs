@@ -1,5 +1,5 @@
-//! Full text search: `to_tsvector`, `to_tsquery` and their relatives, matching, ranking and headlines. Functions are
-//! named as `pg_proc.prosrc`.
+//! Full text search: conversion to `tsvector` and `tsquery`, matching, ranking and headlines.
+//! Functions are named as `pg_proc.prosrc`.
 
 mod configuration;
 mod dictionaries;
@@ -41,7 +41,8 @@ fn written(value: impl std::fmt::Display) -> SqlResult<Datum> {
     Ok(Datum::text(value.to_string()))
 }
 
-/// Splits off the configuration, which the session has if it is not given.
+/// Returns the configuration and the remaining arguments. Uses the session's default configuration
+/// if none is `given`.
 fn configured<'a>(
     context: &dyn EvalContext,
     arguments: &'a [Datum],
@@ -111,7 +112,7 @@ configured_functions! {
         headline::of_jsonb(configuration, arguments);
 }
 
-/// How the lexemes of one word of a query hang together.
+/// The operator that joins the lexemes of one query operand.
 #[derive(Clone, Copy)]
 enum Join {
     And,
@@ -122,12 +123,13 @@ fn plain(text: &str) -> Operand {
     Operand { word: text.to_owned(), weights: 0, prefix: false }
 }
 
-/// The query that a text becomes; nothing at all is not the same as nothing but stop words.
+/// Converts plain text to a query. Empty text and text with only stop words differ, because they
+/// raise different notices.
 fn plain_query(configuration: &Configuration, text: &str, join: Join) -> Query {
     if text.is_empty() { Query::Empty } else { lexized_query(configuration, &plain(text), join) }
 }
 
-/// The query that a word becomes by the dictionaries.
+/// Normalizes an operand with the configuration's dictionaries and joins the resulting lexemes.
 fn lexized_query(configuration: &Configuration, operand: &Operand, join: Join) -> Query {
     let mut whole: Option<Query> = None;
     for (count, word) in configuration.words(&operand.word).enumerate() {
@@ -167,7 +169,7 @@ fn finished(context: &dyn EvalContext, query: Query, given: &str) -> SqlResult<D
     written(query)
 }
 
-/// Words, `"phrases"`, `or` and `-`; anything is a valid query.
+/// Parses web search syntax: words, `"phrases"`, `or` and `-`. There are no syntax errors.
 fn websearch(configuration: &Configuration, value: &str) -> Query {
     let mut alternatives: Vec<Query> = Vec::new();
     let mut current: Option<Query> = None;
@@ -205,7 +207,7 @@ fn websearch(configuration: &Configuration, value: &str) -> Query {
             ),
         };
         let part = lexized_query(configuration, &plain(word), Join::Phrase);
-        // A long run of dashes must not nest deeper than a query may.
+        // Bound the nesting depth of a long run of dashes. An even modulus preserves the meaning.
         let part = (0..std::mem::take(&mut negations) % 64)
             .fold(part, |part, _| Query::Not(Box::new(part)));
         current = Some(match current {
@@ -289,7 +291,7 @@ fn collect(
     lexemes: &mut Vec<types::text_search::Lexeme>,
 ) {
     limits::check();
-    // Between values there is a gap, so that no phrase reaches from one into the next.
+    // Leave a position gap between values, so that a phrase cannot match across two of them.
     let mut add = |text: &str, position: &mut u16| {
         let before = lexemes.len();
         configuration.append(text, position, lexemes);
@@ -380,7 +382,7 @@ macro_rules! query_functions {
     )*};
 }
 
-/// Joins two queries; one without words leaves the other as it is.
+/// Joins two queries. If one is empty, the result is the other.
 fn join(
     left: Query,
     right: Query,
@@ -445,7 +447,7 @@ fn contains(whole: &Query, part: &Query) -> bool {
     words(part).iter().checked().all(|word| whole.contains(word))
 }
 
-/// What an index could be asked: the query without negations; `None` if nothing is left.
+/// `querytree`: the indexable part of a query, without negations. `None` if nothing remains.
 fn indexable(query: Query) -> Option<Query> {
     limits::check();
     match query {

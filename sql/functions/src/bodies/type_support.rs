@@ -1,4 +1,5 @@
-//! Functions that PostgreSQL uses to implement types and aggregates, and that users call or build their own from.
+//! PostgreSQL's type I/O, comparison and aggregate transition functions. Users can call them, or
+//! use them to define operators and aggregates.
 
 use std::cmp::Ordering;
 
@@ -127,7 +128,8 @@ scalar_functions! {
     }));
 }
 
-/// A count, then the sum and the sum of squared deviations of each variable, then that of their products.
+/// Reads an aggregate state: the count, then each variable's sum and sum of squared deviations,
+/// then the sum of the products of deviations.
 fn moments<const N: usize>(arguments: &[Datum], position: usize) -> SqlResult<[f64; N]> {
     let values: Option<Vec<f64>> =
         array(arguments, position)?.elements.iter().map(|value| float(value).ok()).collect();

@@ -1,4 +1,5 @@
-//! Unicode in strings: `unistr`, `normalize`, `IS NORMALIZED`; and tests of input, `pg_input_is_valid`.
+//! Unicode functions (`unistr`, `normalize`, `IS NORMALIZED`) and input validation
+//! (`pg_input_is_valid`).
 
 use limits::Checked;
 use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
@@ -101,7 +102,8 @@ pub(crate) fn unistr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datu
     Ok(Datum::text(out))
 }
 
-/// Reads a value of a type given by its SQL name, with lengths as in `varchar(10)` or `numeric(5,2)`.
+/// Parses a value as the named type, such as `varchar(10)` or `numeric(5,2)`. Returns the input
+/// error, if any.
 fn try_input(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Option<SqlError>> {
     let name = text(arguments, 1)?;
     let (plain, numbers) = match name.split_once('(') {

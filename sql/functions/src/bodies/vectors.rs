@@ -9,7 +9,7 @@ use crate::bodies::arguments::{array, float, int4, wrong_kind};
 use crate::context::EvalContext;
 use crate::definition::{Accumulator, AggregateDef};
 
-/// Sums are kept in so many parts, which a processor computes at once.
+/// The number of partial sums, which lets the compiler use SIMD instructions.
 const LANES: usize = 8;
 
 fn vector(arguments: &[Datum], position: usize) -> SqlResult<&[f32]> {
@@ -35,7 +35,7 @@ fn vector_datum(values: Vec<f32>) -> SqlResult<Datum> {
     Ok(Datum::Vector(checked(values)?.into()))
 }
 
-/// The sum of a function of pairs.
+/// Sums `of` over the corresponding elements of two vectors.
 fn sum(left: &[f32], right: &[f32], of: impl Fn(f32, f32) -> f32) -> f32 {
     let mut lanes = [0.0_f32; LANES];
     let (left_chunks, right_chunks) = (left.chunks_exact(LANES), right.chunks_exact(LANES));
@@ -74,7 +74,7 @@ distances! {
     l1_distance: |left, right| f64::from(sum(left, right, |left, right| (left - right).abs()));
     cosine_distance: |left, right| {
         let norms = product(left, left) * product(right, right);
-        // Rounding must not make more than one of it; without direction there is no answer.
+        // Rounding can push the similarity outside [-1, 1]. A zero vector gives NaN.
         let similarity = product(left, right) / norms.sqrt();
         if similarity.is_nan() { f64::NAN } else { 1.0 - similarity.clamp(-1.0, 1.0) }
     };
@@ -162,7 +162,7 @@ pub(crate) fn l2_normalize(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
     Ok(Datum::Vector(values.into()))
 }
 
-/// `subvector(v, first, count)`: counted from 1, cut at the ends.
+/// `subvector(v, first, count)`. `first` is 1-based, and the range is clipped to the vector.
 pub(crate) fn subvector(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let values = vector(arguments, 0)?;
     let (start, count) = (i64::from(int4(arguments, 1)?), i64::from(int4(arguments, 2)?));
@@ -183,7 +183,7 @@ pub(crate) fn binary_quantize(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     Ok(Datum::Bits(bits.into()))
 }
 
-/// From an array of any kind of numbers; the second argument is the modifier.
+/// Casts an array of any numeric type to `vector`. The second argument is the type modifier.
 pub(crate) fn array_to_vector(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let array = array(arguments, 0)?;
     if array.dimensions.len() > 1 {

@@ -1,6 +1,7 @@
 //! Functions under the locale `C`, in which only ASCII characters have a case or belong to a character class.
 //!
-//! The binder replaces a function with its [`variant`], which runs the same body in a context that says so.
+//! The binder replaces a function with its [`variant`], which runs the same body in a context whose
+//! `is_ascii_locale` is true.
 
 use std::sync::OnceLock;
 
@@ -10,7 +11,7 @@ use crate::context::{EvalContext, Formats};
 use crate::definition::{FunctionBody, FunctionDef};
 use crate::tables;
 
-/// Whether a built-in collation has this locale: `C`, `POSIX` and `ucs_basic`.
+/// Whether a built-in collation uses the C locale: `C`, `POSIX` or `ucs_basic`.
 pub fn is_locale_of(collation: Oid) -> bool {
     matches!(collation, super::C | 951 | 962)
 }
@@ -59,12 +60,13 @@ macro_rules! variants {
     };
 }
 
-/// The function as it works under the locale `C`; `None` if it does not depend on the locale.
+/// The C-locale variant of a function; `None` if the function does not depend on the locale.
 pub fn variant(function: &FunctionDef) -> Option<&'static FunctionDef> {
     static VARIANTS: OnceLock<Vec<FunctionDef>> = OnceLock::new();
     let variants = VARIANTS.get_or_init(|| {
         variants! {
-            // lower, upper and initcap; ILIKE; the operators of regular expressions; their functions.
+            // In order: lower, upper and initcap; ILIKE; regular expression operators; regular
+            // expression functions.
             Scalar scalar: 870 871 872;
             Scalar scalar: 1633 1634 1635 1636 1660 1661;
             Scalar scalar: 79 1238 1239 1240 1241 1252 1254 1256 1656 1657 1658 1659;
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_regular_expression_function_has_a_variant_of_its_own_kind() {
+    fn regex_functions_have_c_locale_variants() {
         for function in tables::all_functions() {
             let found = variant(function);
             let is_pattern = function.name.contains("regex") && function.oid < 9_000;

@@ -47,7 +47,7 @@ pub fn language_tag(name: &str) -> SqlResult<String> {
     super::collator(&tag).map(|_| tag)
 }
 
-/// The options that the library does not read from a tag itself.
+/// Parses the collator options that ICU4X does not read from the language tag itself.
 pub(super) fn options(tag: &str) -> SqlResult<CollatorOptions> {
     let mut options = CollatorOptions::default();
     let Some((_, keywords)) = tag.split_once("-u-") else { return Ok(options) };

@@ -16,7 +16,7 @@ pub struct OperatorClass {
     pub class: InvertedClass,
 }
 
-/// Method, name, input type, whether it is the default, extension, entries.
+/// Access method, name, input type, whether it is the default, extension, entry class.
 type Row = (&'static str, &'static str, Oid, bool, Option<&'static str>, InvertedClass);
 
 const CLASSES: &[Row] = &[

@@ -7,14 +7,14 @@ use types::ltree::labels;
 
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
-/// The ancestors of a deeper path are not looked up one by one.
+/// For a deeper path, `@>` does not look up each ancestor and matches every row instead.
 const MAXIMUM_ANCESTORS: usize = 256;
 
 fn key_entry(key: &str) -> Vec<u8> {
     format!("K{key}").into_bytes()
 }
 
-/// A NULL value has the entry of an empty one.
+/// A NULL value has the same entry as an empty string.
 fn pair_entry((key, value): &Pair) -> Vec<u8> {
     format!("P{key}={}", value.as_deref().unwrap_or_default()).into_bytes()
 }
@@ -38,7 +38,7 @@ pub(super) fn map_query(operator: &str, argument: &Datum) -> EntryQuery {
     }
 }
 
-/// Labels between dots, so that the entry of a path begins the entries of its descendants.
+/// Surrounds the labels with dots, so that a path's entry is a prefix of its descendants' entries.
 pub(super) fn path_entry<'a>(labels: impl Iterator<Item = &'a str>) -> Vec<u8> {
     let mut entry = vec![b'.'];
     for label in labels {

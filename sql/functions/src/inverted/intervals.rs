@@ -16,7 +16,7 @@ const EMPTY: u8 = 0xFF;
 /// The first byte of a scalar's entry.
 const SCALAR: u8 = 1;
 
-/// A number that never decreases as the value grows; `None` for types without one.
+/// Maps a value monotonically to a 64-bit position; `None` for types without such a mapping.
 fn position(value: &Datum) -> Option<u64> {
     let signed = |number: i64| number.cast_unsigned() ^ (1 << 63);
     let float = |number: f64| match (number + 0.0).to_bits() {
@@ -49,7 +49,7 @@ pub(super) fn scalar_entry(value: &Datum, type_oid: Oid) -> SqlResult<Vec<u8>> {
     Ok(entry)
 }
 
-/// Different values can share an entry, so strict comparisons include it too.
+/// Different values can share an entry, so `<` and `>` also include the bound's own entry.
 pub(super) fn scalar_query(operator: &str, entry: Vec<u8>) -> EntryQuery {
     match operator {
         "=" => EntryQuery::Entry(entry),

@@ -1,4 +1,5 @@
-//! Entries of `jsonb` documents, and what containment, existence and JSON paths ask of them.
+//! Index entries of `jsonb` documents, and entry queries for containment, existence and `jsonpath`
+//! conditions.
 
 use encoding::{KeyColumn, key};
 use types::json::Json;
@@ -9,7 +10,8 @@ use types::{Datum, SqlResult, oid};
 use super::{EntryQuery, HASH_START, hash};
 use crate::bodies::arguments::wrong_kind;
 
-/// First bytes of entries: keys of objects and strings in arrays, which `?` finds alike; then scalars.
+/// The tag bytes that start entries. `KEY` covers object keys and strings in arrays, since `?`
+/// matches both; the others are for scalars.
 const KEY: u8 = b'k';
 const NULL: u8 = b'n';
 const BOOL: u8 = b'b';
@@ -31,7 +33,7 @@ fn number(value: &Numeric) -> SqlResult<Vec<u8>> {
     Ok(entry)
 }
 
-/// The entry of a scalar; `None` for what has parts.
+/// The entry of a scalar; `None` for an array or object.
 fn scalar(json: &Json) -> SqlResult<Option<Vec<u8>>> {
     Ok(Some(match json {
         Json::Null => vec![NULL],
@@ -48,7 +50,8 @@ pub(super) fn entries(json: &Json) -> SqlResult<Vec<Vec<u8>>> {
     Ok(found)
 }
 
-/// A scalar document is as an array of one: `is_element`.
+/// `is_element` is true for array elements and for the root, because a scalar document counts as an
+/// array of one element.
 fn collect(json: &Json, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult<()> {
     limits::check();
     match json {
@@ -69,7 +72,7 @@ fn collect(json: &Json, is_element: bool, found: &mut Vec<Vec<u8>>) -> SqlResult
     Ok(())
 }
 
-/// The path so far, and one more key. Arrays are no part of a path.
+/// Extends the hash of a path by one key. Array levels do not contribute to the hash.
 fn path_step(path: u64, key: &str) -> u64 {
     hash(hash(path, key.as_bytes()), &[0xff])
 }
@@ -112,7 +115,7 @@ pub(super) fn query(operator: &str, argument: &Datum) -> SqlResult<EntryQuery> {
         ("?|" | "?&", Datum::Array(array)) => {
             let keys = array.elements.iter().filter_map(|element| match element {
                 Datum::Text(text) => Some(key(text)),
-                // NULLs among the keys do not count.
+                // NULL keys are ignored.
                 _ => None,
             });
             Ok(if operator == "?|" { EntryQuery::or(keys) } else { EntryQuery::and(keys) })
@@ -139,7 +142,7 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
     if operator == "@@" {
         return reader.predicate(&path.root, &root);
     }
-    // `$ == 1` always has a result, true or not.
+    // With `@?`, a predicate such as `$ == 1` always yields an item, so it matches every row.
     match &path.root {
         Node::Path(..) | Node::Root => {
             Ok(reader.walk(&path.root, &root)?.map_or(EntryQuery::All, |(_, required)| required))
@@ -148,23 +151,23 @@ fn of_path(operator: &str, text: &str, hashed: bool) -> SqlResult<EntryQuery> {
     }
 }
 
-/// Where a path leads.
+/// The location in a document that a path selects.
 #[derive(Clone)]
 struct Place {
-    /// Keys that a document must have for the path to lead anywhere.
+    /// The keys that a document must contain for the path to select anything.
     keys: Vec<String>,
     /// The hash of the path, while it is known exactly.
     path: Option<u64>,
 }
 
 struct PathReader {
-    /// Entries are hashes of paths with values.
+    /// True for `jsonb_path_ops`, whose entries are hashes of a path and a value.
     hashed: bool,
 }
 
 impl PathReader {
-    /// Follows a path from the document's root or from `current`; answers with where it leads and
-    /// what must be there. `None` if it is not a path into the document.
+    /// Follows a path from the root or from `current`. Returns its location and the entries that a
+    /// matching document must have, or `None` if `node` is not a path into the document.
     fn walk(&self, node: &Node, current: &Place) -> SqlResult<Option<(Place, EntryQuery)>> {
         let (start, accessors): (&Node, &[Accessor]) = match node {
             Node::Path(start, accessors) => (start, accessors),
@@ -185,7 +188,7 @@ impl PathReader {
                 Accessor::AnyElement | Accessor::Elements(_) => {}
                 Accessor::Filter(predicate) => required.push(self.predicate(predicate, &place)?),
                 Accessor::AnyKey | Accessor::Levels(..) => place.path = None,
-                // What comes behind a method is no part of the document.
+                // A method's result is computed, so it has no entries.
                 Accessor::Method(_) | Accessor::Datetime(_) => {
                     place.path = None;
                     break;
@@ -199,7 +202,7 @@ impl PathReader {
         Ok(Some((place, EntryQuery::and(required))))
     }
 
-    /// What must be in a document for the predicate to be true.
+    /// The entries that a document must have for the predicate to be true.
     fn predicate(&self, node: &Node, current: &Place) -> SqlResult<EntryQuery> {
         limits::check();
         match node {
@@ -238,7 +241,7 @@ impl PathReader {
         Ok(self.walk(node, current)?.map_or(EntryQuery::All, |(_, required)| required))
     }
 
-    /// The entry of a scalar that must be where the path leads.
+    /// The entry that a document must have for `path == literal` to be true.
     fn value(&self, path: &Node, place: &Place, literal: &Node) -> SqlResult<EntryQuery> {
         let computed = matches!(path, Node::Path(_, accessors) if accessors.iter().any(|accessor| {
             matches!(accessor, Accessor::Method(_) | Accessor::Datetime(_))

@@ -1,4 +1,4 @@
-//! Whatever a condition holds for satisfies what it asks of an index.
+//! Tests that entry queries have no false negatives, and that they exclude rows.
 
 use types::{Datum, oid};
 
@@ -23,7 +23,7 @@ fn satisfies(entries: &[Vec<u8>], query: &EntryQuery) -> bool {
     }
 }
 
-/// The operator's function.
+/// Evaluates the condition with the operator's function.
 fn holds(left: types::Oid, operator: &str, right: types::Oid, arguments: &[Datum]) -> bool {
     let found = crate::tables::all_operators().find(|candidate| {
         candidate.name == operator
@@ -40,8 +40,8 @@ fn holds(left: types::Oid, operator: &str, right: types::Oid, arguments: &[Datum
     }
 }
 
-/// Every document against every argument: nothing that holds is missed. Answers with how many pairs
-/// were ruled out.
+/// Asserts that the entry query matches every document and argument for which the operator is true.
+/// Returns the number of combinations that the query excluded.
 fn check(
     class: InvertedClass,
     left: types::Oid,
@@ -71,7 +71,7 @@ fn check(
 }
 
 #[test]
-fn arrays_satisfy_what_their_conditions_ask() {
+fn array_entry_queries_have_no_false_negatives() {
     let arrays = ["{}", "{1}", "{1,2}", "{2,1,1}", "{NULL}", "{1,NULL}", "{{1,2},{3,4}}", "{7}"];
     let excluded = check(
         InvertedClass::Array,
@@ -85,7 +85,7 @@ fn arrays_satisfy_what_their_conditions_ask() {
 }
 
 #[test]
-fn documents_satisfy_what_their_conditions_ask() {
+fn jsonb_entry_queries_have_no_false_negatives() {
     let documents = [
         "{}",
         "[]",
@@ -136,7 +136,7 @@ fn documents_satisfy_what_their_conditions_ask() {
 }
 
 #[test]
-fn texts_satisfy_what_their_conditions_ask() {
+fn tsvector_and_trigram_entry_queries_have_no_false_negatives() {
     let long = "w".repeat(200);
     let vectors = ["", "'cat' 'dog'", "'cat':1 'dog':2", "'dog':1A 'house'", "'catalog'", &long];
     let long_prefix = format!("{}:*", "w".repeat(150));

@@ -1,4 +1,4 @@
-//! Resolution, case by case: what PostgreSQL chooses, and how it words a refusal.
+//! Tests that overload resolution makes the same choices as PostgreSQL and reports the same errors.
 
 use types::{Oid, SqlError, oid};
 
@@ -27,7 +27,7 @@ fn called(name: &str, arguments: &[Oid]) -> (Vec<Oid>, Oid) {
 }
 
 #[test]
-fn operators_choose_as_postgresql_does() {
+fn operator_resolution_matches_postgresql() {
     use types::oid::*;
     let cases: &[(&str, Oid, Oid, (Oid, Oid, Oid))] = &[
         ("+", INT4, INT4, (INT4, INT4, INT4)),
@@ -73,7 +73,7 @@ fn operators_choose_as_postgresql_does() {
 }
 
 #[test]
-fn operators_that_do_not_resolve_say_why() {
+fn operator_resolution_errors_match_postgresql() {
     use types::oid::*;
     assert_eq!(
         operator("=", INT4, TEXT),
@@ -95,7 +95,7 @@ fn operators_that_do_not_resolve_say_why() {
 }
 
 #[test]
-fn functions_choose_as_postgresql_does() {
+fn function_resolution_matches_postgresql() {
     use types::oid::*;
     assert_eq!(called("abs", &[INT4]), (vec![INT4], INT4));
     assert_eq!(called("abs", &[UNKNOWN]), (vec![FLOAT8], FLOAT8));
@@ -120,7 +120,7 @@ fn functions_choose_as_postgresql_does() {
 }
 
 #[test]
-fn calls_that_do_not_resolve_say_why() {
+fn function_resolution_reports_errors_and_function_style_casts() {
     use types::oid::*;
     assert_eq!(
         call("no_such", &[INT4]).map(|_| ()),
@@ -139,7 +139,7 @@ fn calls_that_do_not_resolve_say_why() {
 }
 
 #[test]
-fn names_defaults_and_variadic_arguments_are_placed() {
+fn function_resolution_maps_named_default_and_variadic_arguments() {
     use super::ArgumentSource::{Default, Given};
     use types::oid::*;
     let named =
@@ -167,7 +167,7 @@ fn names_defaults_and_variadic_arguments_are_placed() {
 }
 
 #[test]
-fn common_types_are_those_of_union() {
+fn common_type_follows_union_rules() {
     use types::oid::*;
     let common = |members: &[Oid]| {
         common_type(&BuiltinTypes, members, "UNION")
@@ -186,7 +186,7 @@ fn common_types_are_those_of_union() {
 }
 
 #[test]
-fn casts_follow_pg_cast_strings_and_arrays() {
+fn find_cast_respects_cast_context() {
     use types::oid::*;
     let found = |source, target, context| find_cast(&BuiltinTypes, source, target, context);
     assert!(found(INT4, INT8, CastContext::Implicit).is_some());

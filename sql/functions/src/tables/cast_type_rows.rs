@@ -1,4 +1,4 @@
-//! Rows of `pg_cast`: bit strings, money, network addresses, ranges, numbers of the system.
+//! Rows of `pg_cast`: bit strings, money, network addresses, ranges and system identifier types.
 
 use types::Datum;
 use types::oid::*;

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: what asks the catalog.
+//! Rows of `pg_proc`: functions that need the catalog or session state.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Functions, operators and casts of `citext`. The extension's objects have identifiers of our own.
+//! Functions, operators and casts of `citext`. Their OIDs are specific to Quorate.
 
 use types::oid::*;
 

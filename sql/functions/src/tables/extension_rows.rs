@@ -1,5 +1,5 @@
-//! Rows of `pg_proc`: functions of the extensions that are built in. PostgreSQL gives such functions identifiers when an
-//! extension is made; these are of our own.
+//! Rows of `pg_proc`: functions of the built-in extensions. PostgreSQL assigns their OIDs at CREATE
+//! EXTENSION; Quorate uses fixed ones.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: templates of dates and numbers.
+//! Rows of `pg_proc`: formatting and parsing of dates and numbers.
 
 use types::oid::*;
 

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: hashes, Unicode and tests of input.
+//! Rows of `pg_proc`: hashes, Unicode and input validation.
 
 use types::oid::*;
 

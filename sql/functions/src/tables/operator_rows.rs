@@ -520,7 +520,7 @@ pub(super) static ROWS: &[OperatorDef] = &[
     operator(3762, "@@", TEXT, TEXT, BOOL, 3760, 0, 0, false, false),
     operator(3763, "@@", TEXT, TSQUERY, BOOL, 3761, 0, 0, false, false),
     operator(5005, "<->", TSQUERY, TSQUERY, TSQUERY, 5003, 0, 0, false, false),
-    // Of pg_trgm; the identifiers are of our own.
+    // The operators of pg_trgm. Their OIDs are specific to Quorate.
     operator(9731, "%", TEXT, TEXT, BOOL, 9731, 9731, 0, false, false),
     operator(9732, "<->", TEXT, TEXT, FLOAT4, 9732, 9732, 0, false, false),
     operator(9734, "<%", TEXT, TEXT, BOOL, 9734, 0, 0, false, false),

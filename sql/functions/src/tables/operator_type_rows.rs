@@ -1,4 +1,5 @@
-//! Rows of `pg_operator`: bit strings, money, network addresses, ranges, numbers of the system.
+//! Rows of `pg_operator`: bit strings, money, network addresses, ranges and system identifier
+//! types.
 
 use types::oid::*;
 

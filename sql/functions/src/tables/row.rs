@@ -1,4 +1,4 @@
-//! How a row of `pg_proc` is written down.
+//! Shorthand for declaring rows of `pg_proc`.
 
 use types::Oid;
 
@@ -8,10 +8,10 @@ pub(super) const I: Volatility = Volatility::Immutable;
 pub(super) const S: Volatility = Volatility::Stable;
 pub(super) const V: Volatility = Volatility::Volatile;
 pub(super) const STRICT: bool = true;
-/// Called with NULLs too.
+/// Not strict: the function is also called with NULL arguments.
 pub(super) const LAX: bool = false;
 
-/// A scalar function without names, defaults, variadic part and output columns.
+/// A scalar function without argument names, defaults, a variadic argument or output columns.
 pub(super) const fn row(
     oid: Oid,
     name: &'static str,

@@ -1,4 +1,4 @@
-//! Rows of `pg_proc`: numbers of the system.
+//! Rows of `pg_proc`: `pg_lsn`, `xid8` and other system identifier types.
 
 use types::oid::*;
 

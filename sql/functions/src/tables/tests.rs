@@ -1,4 +1,5 @@
-//! The tables agree with themselves, and nothing in them panics on hostile arguments.
+//! Tests that the tables are consistent, and that no function or cast panics on edge-case
+//! arguments.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::definition::{CastMethod, FunctionBody};
 use crate::type_catalog::{BuiltinTypes, TypeCatalog};
 
 #[test]
-fn identifiers_are_unique() {
+fn builtin_oids_and_casts_are_unique() {
     let mut seen = HashSet::new();
     for row in all_functions() {
         assert!(seen.insert(row.oid), "function {} {}", row.oid, row.name);
@@ -46,7 +47,7 @@ fn functions_are_declared_consistently() {
 }
 
 #[test]
-fn operators_point_at_functions_of_their_types() {
+fn operators_match_their_functions_commutators_and_negators() {
     for row in all_operators() {
         let function = function(row.function)
             .unwrap_or_else(|| panic!("operator {} {} has no function", row.oid, row.name));
@@ -67,7 +68,7 @@ fn operators_point_at_functions_of_their_types() {
     }
 }
 
-/// The values of a type that have broken implementations before.
+/// Edge-case values of a type.
 fn hostile(type_oid: Oid) -> Vec<Datum> {
     use types::oid::*;
     let number = |value: Numeric| Datum::Numeric(value);
@@ -162,7 +163,7 @@ fn real_type(declared: Oid) -> Oid {
     }
 }
 
-/// Combinations of hostile values: each value of each argument with several of the others, and NULLs where allowed.
+/// Up to 80 combinations of edge-case arguments, including NULLs unless the function is strict.
 fn combinations(arguments: &[Oid], strict: bool) -> Vec<Vec<Datum>> {
     let mut choices: Vec<Vec<Datum>> =
         arguments.iter().map(|&argument| hostile(argument)).collect();
@@ -178,7 +179,8 @@ fn combinations(arguments: &[Oid], strict: bool) -> Vec<Vec<Datum>> {
     let mut list = Vec::new();
     for round in 0..rounds {
         let mut rest = round;
-        // Beyond the bound the odd multiplier still reaches every value of every argument.
+        // If there are too many combinations, a multiplicative hash spreads the sample over every
+        // argument's values.
         if rounds == 80 {
             rest = round.wrapping_mul(2_654_435_761);
         }
@@ -192,7 +194,7 @@ fn combinations(arguments: &[Oid], strict: bool) -> Vec<Vec<Datum>> {
     list
 }
 
-/// Functions that would wait.
+/// Functions that sleep, which the test skips.
 const SLOW: &[&str] = &["pg_sleep", "pg_sleep_for", "pg_sleep_until"];
 
 fn panics(what: &str, run: impl FnOnce() + std::panic::UnwindSafe) -> Option<String> {

@@ -1,4 +1,5 @@
-//! Cases whose answers PostgreSQL gave. A function is named by its `pg_proc.oid`; arguments and results are in text form.
+//! Function results, compared with PostgreSQL's. A function is identified by its `pg_proc.oid`;
+//! arguments and results are in text form.
 
 use types::{Datum, SqlResult};
 
@@ -7,7 +8,8 @@ use crate::context::NoSession;
 use crate::definition::FunctionBody;
 use crate::input_output::{input, output};
 
-/// The answer, rows separated by `|`; the SQLSTATE and message of an error.
+/// Calls a function. Returns its result, with rows separated by `|`, or the error's SQLSTATE and
+/// message.
 fn evaluate(oid: u32, arguments: &[&str]) -> String {
     let context = NoSession::default();
     let row = function(oid).expect("the function exists");
@@ -59,7 +61,7 @@ fn check(cases: &[(u32, &[&str], &str)]) {
 }
 
 #[test]
-fn json_gives_back_what_was_written() {
+fn json_extraction_preserves_original_text() {
     let nested = r#"{"a" : {"b" :  [1,2,  3]}, "a2":"x\u0041", "z":null, "z":1.00}"#;
     check(&[
         (3947, &[nested, "a"], r#"{"b" :  [1,2,  3]}"#),
@@ -82,7 +84,7 @@ fn json_gives_back_what_was_written() {
 }
 
 #[test]
-fn texts_as_postgresql_has_them() {
+fn like_chr_and_convert_match_postgresql() {
     check(&[
         (850, &["a", "a\\"], "f"),
         (850, &["ab", "a\\"], "22025 LIKE pattern must not end with escape character"),
@@ -95,7 +97,7 @@ fn texts_as_postgresql_has_them() {
 }
 
 #[test]
-fn dates_are_read_by_templates() {
+fn to_date_parses_templates() {
     check(&[
         (1780, &["2024-19-1", "IYYY-IW-ID"], "2024-05-06"),
         (1780, &["2021-001", "IYYY-IDDD"], "2021-01-04"),
@@ -107,7 +109,7 @@ fn dates_are_read_by_templates() {
 }
 
 #[test]
-fn numbers_are_written_by_templates() {
+fn number_templates_format_and_reject_like_postgresql() {
     check(&[
         (1773, &["12", ""], ""),
         (1773, &["12", "L999"], "   12"),
@@ -119,7 +121,7 @@ fn numbers_are_written_by_templates() {
 }
 
 #[test]
-fn spans_overlap_whether_given_by_end_or_length() {
+fn overlaps_accepts_end_or_interval() {
     let first = "2024-01-01";
     check(&[
         (2042, &[first, "3 days", "2024-01-05", "1 day"], "f"),

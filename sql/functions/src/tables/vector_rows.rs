@@ -1,4 +1,4 @@
-//! Functions, operators and casts of `vector`. The extension's objects have identifiers of our own.
+//! Functions, operators and casts of `vector`. Their OIDs are specific to Quorate.
 
 use types::Datum;
 use types::oid::*;

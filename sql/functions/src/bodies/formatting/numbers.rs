@@ -1,5 +1,5 @@
-//! `to_char` of numbers, and `to_number`. Both walk the template once: digits of the template take digits of the number,
-//! everything else is written, or skipped, as it stands.
+//! `to_char` of numbers, and `to_number`. Both make one pass over the template: each digit pattern
+//! takes one digit of the number, and other characters are copied or skipped.
 
 use types::numeric::{Numeric, numeric_modifier};
 use types::{Datum, SqlError, SqlResult, sqlstate};
@@ -39,21 +39,23 @@ fn roman(value: &Numeric) -> String {
     out
 }
 
-/// Writes one number: `digits` are its rounded absolute value, `spaces` how many digits of the template it leaves free.
+/// Formats one number. `digits` is its rounded absolute value; `spaces` is the number of leading
+/// digit patterns that it does not fill.
 struct Writer<'a> {
     template: &'a NumberTemplate,
     digits: &'a [u8],
     next: usize,
     negative: bool,
     spaces: usize,
-    /// Digits of the template that were walked over.
+    /// The number of digit patterns processed so far.
     place: usize,
-    /// The last digit behind the point that `FM` keeps; the point itself if there is none.
+    /// The index of the last fractional digit that `FM` keeps, or of the decimal point if it keeps
+    /// none.
     last_relevant: Option<usize>,
     sign_written: bool,
     anchor: Option<Anchor>,
     brackets: bool,
-    /// A digit was written last, so that separators are written and not left blank.
+    /// Whether the last digit pattern produced a digit. Otherwise a group separator is left blank.
     in_number: bool,
     out: String,
 }
@@ -63,7 +65,7 @@ impl<'a> Writer<'a> {
         let marks = template.plus || template.minus;
         let brackets = template.brackets && (marks || negative || !template.unfilled);
         let sign_written = if marks {
-            // `MI` and `SG` write it themselves, `PL` the plus only.
+            // `MI` and `SG` write the sign themselves; `PL` writes only a plus.
             template.minus || !template.plus
         } else {
             !negative && template.unfilled && template.anchor.is_none()
@@ -78,7 +80,7 @@ impl<'a> Writer<'a> {
         let last_relevant = (template.unfilled && template.point).then_some(()).and_then(|()| {
             let point = digits.iter().position(|digit| *digit == b'.')?;
             let last = digits.iter().rposition(|digit| *digit != b'0').unwrap_or(point).max(point);
-            // What a `0` stands for is kept.
+            // `FM` keeps the digits of `0` patterns.
             let kept = template.zero_end.saturating_sub(spaces).min(digits.len() - 1);
             Some(if template.zero_end > spaces { last.max(kept) } else { last })
         });
@@ -108,7 +110,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The sign, just before the first digit that is written.
+    /// Writes the sign if the first digit is about to be written.
     fn sign(&mut self, leading_zero: bool) {
         let zeros_start = self.template.zero_start == Some(self.place);
         if self.sign_written
@@ -136,7 +138,7 @@ impl<'a> Writer<'a> {
     fn digit(&mut self, node: Node, count: usize) {
         let zeros = self.template.zero_start;
         self.in_number = false;
-        // The zero before the point is left out of `9.9`.
+        // A template such as `9.9` omits the zero before the decimal point.
         let leading_zero = zeros.is_none()
             && self.next == 0
             && self.digits.first() == Some(&b'0')
@@ -148,7 +150,7 @@ impl<'a> Writer<'a> {
             self.out.push('0');
             self.in_number = true;
         } else {
-            // Beyond the digits of a float there is nothing more to write.
+            // Past a float's significant digits this writes a NUL, at which `run` cuts the output.
             let digit = self.digits.get(self.next).copied().unwrap_or(0);
             if digit == b'.' {
                 if !self.point_is_last() || self.template.unfilled {
@@ -236,7 +238,7 @@ fn ordinal(digits: &[u8], lower: bool) -> SqlResult<&'static str> {
     })
 }
 
-/// `1.23e+04`, or `#` for what has no digits.
+/// Formats as `1.23e+04`, or as `#` characters for NaN and infinity.
 fn write_scientific(
     template: &NumberTemplate,
     value: &Numeric,
@@ -285,12 +287,11 @@ fn write_roman(template: &NumberTemplate, value: &Numeric) -> String {
     out
 }
 
-/// `precision` is how many digits the number's type keeps, if it keeps them in binary.
-/// What a number was as a float.
+/// The original value of a number that was converted from a float.
 #[derive(Clone, Copy)]
 struct Float {
     value: f64,
-    /// Decimal digits that it can carry.
+    /// The significant decimal digits of its type.
     precision: usize,
 }
 
@@ -307,7 +308,8 @@ fn write_number(
     }
     let mut parsed = NumberTemplate::parse(template, context.formats())?;
     if parsed.roman {
-        // A float beyond the numbers that have letters is not told from the others.
+        // A float outside the range of Roman numerals prints as `#` characters, even if it would
+        // overflow an integer.
         let whole = match precision {
             None => Numeric::from(i64::from(value.round(0)?.to_i32()?)),
             Some(_) if value.is_finite() => value.round(0)?,
@@ -333,11 +335,11 @@ fn write_number(
     }
     let rounded = match float {
         _ if !scaled.is_finite() => scaled,
-        // A float is rounded as the binary number that it is.
+        // Round a float from its exact binary value.
         Some(Float { value, .. }) if parsed.shift == 0 => format!("{value:.places$}").parse()?,
         _ => scaled.round(places as i32)?,
     };
-    // Zero has no sign, but what is rounded to zero keeps the one it had only as a float.
+    // A negative value that rounds to zero keeps its sign only if it is a float.
     let negative = rounded.signum() < 0 || (precision.is_some() && value.signum() < 0);
     let written = rounded.to_string();
     let written = written.trim_start_matches('-');
@@ -383,7 +385,7 @@ pub(crate) fn float8_to_char(context: &dyn EvalContext, arguments: &[Datum]) -> 
     )
 }
 
-/// Reads a number as its template says.
+/// Parses a number according to a template.
 struct Reader<'a> {
     template: &'a NumberTemplate,
     input: &'a [u8],
@@ -408,7 +410,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Steps over so many characters, but over nothing that belongs to a number.
+    /// Skips up to `count` characters, stopping at a digit, separator or sign.
     fn skip(&mut self, count: usize) {
         for _ in 0..count {
             if self.peek().is_none_or(|byte| b"0123456789.,+-".contains(&byte)) {
@@ -430,7 +432,7 @@ impl Reader<'_> {
         true
     }
 
-    /// A digit or the point, with a sign before the first and behind the last.
+    /// Reads a digit or the decimal point, and any sign before the first digit or after the last.
     fn digit(&mut self, node: Node) {
         if self.peek() == Some(b' ') {
             self.at += 1;
@@ -482,7 +484,7 @@ impl Reader<'_> {
             }
             match node {
                 Node::Nine | Node::Zero | Node::Point => self.digit(node),
-                // A comma is skipped where it is, and not missed where it is not.
+                // The group separator is optional in the input.
                 Node::Group => {
                     if !self.template.unfilled && self.peek() == Some(b',') {
                         self.at += 1;

@@ -1,4 +1,4 @@
-//! `to_date` and `to_timestamp`: dates and times read by templates.
+//! `to_date` and `to_timestamp`: parses dates and times according to a template.
 
 use types::datetime::{self, Zone};
 use types::{Datum, SqlError, SqlResult, sqlstate};
@@ -7,7 +7,7 @@ use super::{DAYS, MONTHS, Piece, ROMAN, pieces};
 use crate::bodies::arguments::text;
 use crate::context::EvalContext;
 
-/// What a template read from a text. A field that is 0 counts as not given.
+/// The fields parsed from the input. 0 means that a field was not given.
 #[derive(Default)]
 struct Read {
     year: i64,
@@ -61,14 +61,14 @@ fn bad_value(word: &str, value: &str) -> SqlError {
     )
 }
 
-/// How far a number may run: so many characters, and no more or fewer if the next field follows without a separator.
+/// The width of a numeric field. It must be exact if the next field follows without a separator.
 #[derive(Clone, Copy)]
 struct Width {
     characters: usize,
     exact: bool,
 }
 
-/// Reads a number and gives how many bytes it took, blanks before it aside.
+/// Reads a number. Also returns its length in bytes, excluding leading blanks.
 fn take_digits(rest: &mut &str, word: &str, width: Width) -> SqlResult<(i64, usize)> {
     let trimmed = rest.trim_start();
     let shown: String = trimmed.chars().take(width.characters).collect();
@@ -113,7 +113,8 @@ fn take_digits(rest: &mut &str, word: &str, width: Width) -> SqlResult<(i64, usi
     Ok((number.into(), used))
 }
 
-/// Whether a field is read as digits; it then limits the number before it.
+/// Whether a keyword is a numeric field, which forces an adjacent number before it to a fixed
+/// width.
 fn is_digits(word: &str) -> bool {
     !matches!(
         word,
@@ -149,7 +150,8 @@ fn take_name(rest: &mut &str, word: &str, names: &[&str], short: bool) -> SqlRes
         .detail("The given value did not match any of the allowed values for this field."))
 }
 
-/// Whether the template's fields are of the ISO week calendar; they must not be of both.
+/// Whether the template uses the ISO week calendar (`true`) or the Gregorian one. Mixing them is an
+/// error.
 fn calendar_of(list: &[Piece<'_>]) -> SqlResult<Option<bool>> {
     let mut seen = None;
     for piece in list {
@@ -171,7 +173,7 @@ fn calendar_of(list: &[Piece<'_>]) -> SqlResult<Option<bool>> {
     Ok(seen)
 }
 
-/// Years of fewer than four digits are those nearest to 2020.
+/// Expands a year of fewer than four digits to the matching year nearest to 2020.
 fn full_year(year: i64) -> i64 {
     match year {
         ..70 | 100..520 => year + 2000,
@@ -264,7 +266,7 @@ impl Read {
         Ok(())
     }
 
-    /// 0 is 1 BC.
+    /// The year in astronomical numbering, in which 0 is 1 BC.
     fn astronomical_year(&self) -> i64 {
         let sign = if self.is_bc == 1 { -1 } else { 1 };
         let year = match (self.century, self.year) {
@@ -389,7 +391,7 @@ fn read_template(value: &str, template: &str, mut mode: Mode) -> SqlResult<Read>
     let list = pieces(template);
     let mut read = Read { is_iso: calendar_of(&list)? == Some(true), ..Read::default() };
     let mut rest = value;
-    // Skipped spaces stand in for literal characters of the template.
+    // Each skipped space counts as a match for one literal character of the template.
     let mut skipped =
         if matches!(list.first(), Some(Piece::Fixed)) { 0 } else { skip_spaces(&mut rest, mode) };
     for (position, piece) in list.iter().enumerate() {
@@ -450,7 +452,8 @@ fn out_of_field_range(value: &str) -> SqlError {
     )
 }
 
-/// The date, time and offset east of UTC, as far as the template has them.
+/// Parses by the rules of SQL/JSON. Returns the date, time and offset east of UTC, each if the
+/// template has it.
 pub(crate) fn read_standard(
     value: &str,
     template: &str,

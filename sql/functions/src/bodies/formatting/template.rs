@@ -1,14 +1,14 @@
-//! Templates of numbers: `9,990.99PR` taken apart, and what must not stand together in one.
+//! Parses number templates such as `9,990.99PR`, and rejects incompatible patterns.
 
 use types::formats::{Formats, LocaleSetting};
 use types::{SqlError, SqlResult, sqlstate};
 
-/// A pattern of a template, or a character that stands for itself.
+/// A template pattern or a literal character.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Node {
     Nine,
     Zero,
-    /// `.` and `D`, which is the same in the locale C.
+    /// `.` and `D`, which are equivalent in the C locale.
     Point,
     /// `,` and `G`.
     Group,
@@ -22,7 +22,8 @@ pub(super) enum Node {
     Minus,
     Plus,
     Sign,
-    /// `S`, `V`, `B`, `FM`, `PR`, `SP`, `C`: they change how others are written.
+    /// `S`, `V`, `B`, `FM`, `PR`, `SP`, `C`: modifiers that produce no output at their own
+    /// position.
     Silent,
     Character(char),
 }
@@ -37,12 +38,12 @@ pub(super) enum Anchor {
 #[derive(Default)]
 pub(super) struct NumberTemplate {
     pub nodes: Vec<Node>,
-    /// Digits before and behind the point.
+    /// The number of digits before and after the decimal point.
     pub before: usize,
     pub after: usize,
-    /// Digits behind `V`.
+    /// The number of digits after `V`.
     pub shift: usize,
-    /// The digit from which on zeros are written, and the last `0`.
+    /// The digit positions of the first `0` before the decimal point, and of the last `0`.
     pub zero_start: Option<usize>,
     pub zero_end: usize,
     pub anchor: Option<Anchor>,
@@ -59,7 +60,7 @@ pub(super) struct NumberTemplate {
     multiplied: bool,
 }
 
-/// Pattern words in the order they are looked for. Each is also known in lower case.
+/// Pattern keywords in matching order. Each also matches in lower case.
 const WORDS: [(&str, Word); 20] = [
     (",", Word::Plain(Node::Group)),
     (".", Word::Point),
@@ -143,7 +144,7 @@ impl NumberTemplate {
         Ok(parsed)
     }
 
-    /// Characters up to the closing quote; gives what follows it.
+    /// Adds the literal characters up to the closing quote, and returns the text after the quote.
     fn quoted<'a>(&mut self, text: &'a str) -> &'a str {
         let mut characters = text.char_indices();
         while let Some((at, character)) = characters.next() {

@@ -39,7 +39,7 @@ const CHART: &[(&str, &[Digits])] = &[
     ("SCHD SCHT SD SHD SHT ST SZD SZT ZD ZHD", &[["2", "43", "43"]]),
 ];
 
-/// A letter of the chart; the accented letters of Latin-1 count as plain ones.
+/// Maps a character to a letter of the chart. Accented Latin-1 letters lose their accents.
 fn letter(character: char) -> Option<char> {
     const LATIN_1: &[u8; 64] = b"AAAAAAECEEEEIIIIDNOOOOO OUUUUYDSAAAAAAECEEEEIIIIDNOOOOO OUUUUYDY";
     match character {
@@ -51,7 +51,7 @@ fn letter(character: char) -> Option<char> {
     }
 }
 
-/// Takes the longest letter group from the start.
+/// Consumes the longest letter group at the start of `rest`, and returns its pronunciations.
 fn next_sound(rest: &mut &str) -> Option<&'static [Digits]> {
     limits::check();
     let groups =
@@ -66,9 +66,9 @@ fn next_sound(rest: &mut &str) -> Option<&'static [Digits]> {
 #[derive(Default, PartialEq)]
 struct Branch {
     code: String,
-    /// The same digit is not repeated, unless an uncoded sound comes between.
+    /// The last digit. It is not repeated unless an uncoded sound comes in between.
     last: Option<char>,
-    /// Whether the last sound was coded as one before a vowel, which the next one must then be.
+    /// Whether the last sound was coded as preceding a vowel. The next sound must agree.
     expects_vowel: Option<bool>,
 }
 
@@ -77,7 +77,8 @@ fn is_vowel(sound: &Digits) -> bool {
 }
 
 impl Branch {
-    /// The branch after one more sound, which `next` follows; `None` if the sound is not the kind that it expects.
+    /// Extends the branch by `sound`, which is followed by `next`. Returns `None` if `sound`
+    /// contradicts `expects_vowel`.
     fn continued(&self, sound: &Digits, next: &Digits) -> Option<Branch> {
         let digits = match self.expects_vowel {
             None => sound[0],

@@ -9,7 +9,7 @@ const VOWEL: &str = "A|E|I|O|U|Y";
 /// Beginnings of Dutch and German names.
 const GERMANIC: &str = "VAN |VON |SCH";
 
-/// The primary code, the alternative one, and how many letters they stand for.
+/// The primary code, the alternative code, and the number of letters consumed.
 type Sound = (&'static str, &'static str, isize);
 
 fn both(code: &'static str, width: isize) -> Sound {
@@ -34,7 +34,7 @@ pub(super) fn encode(word: &str) -> (String, String) {
     (primary, alternative)
 }
 
-/// One letter, or two if one of `silent` follows.
+/// The number of letters to consume: two if one of `silent` follows, otherwise one.
 fn absorbing(word: &Letters, silent: &str) -> isize {
     1 + isize::from(word.has(1, silent))
 }

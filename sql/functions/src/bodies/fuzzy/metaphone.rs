@@ -29,7 +29,7 @@ pub(super) fn encode(word: &str, length: usize) -> String {
     code
 }
 
-/// The code at the position, and how many letters it stands for.
+/// The code at the cursor, and the number of letters consumed.
 fn sound(word: &Letters) -> (&'static str, isize) {
     match word.get(0) {
         letter if letter != b'C' && letter == word.get(-1) => ("", 1),

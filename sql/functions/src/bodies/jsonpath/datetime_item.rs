@@ -1,4 +1,4 @@
-//! Dates and times inside a `jsonpath`: what `.datetime()` makes.
+//! The date and time items that the `jsonpath` method `.datetime()` produces.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -18,7 +18,7 @@ pub(super) enum DatetimeItem {
     /// Seconds west of UTC, as in [`Datum::TimeTz`].
     TimeTz(i64, i32),
     Timestamp(i64),
-    /// With the seconds *west* of UTC it was written with.
+    /// The instant, and the offset of the input in seconds *west* of UTC.
     TimestampTz(i64, i32),
 }
 
@@ -85,7 +85,8 @@ impl DatetimeItem {
         }
     }
 
-    /// The order; `None` if a date is compared with a time. Crossing between zones and none needs `zones`.
+    /// Returns `None` if a date is compared with a time. Comparing values with and without a time
+    /// zone requires `zones`.
     pub(super) fn compare(
         &self,
         other: &DatetimeItem,

@@ -1,9 +1,9 @@
 //! Evaluation of a `jsonpath` over a document.
 //!
-//! Items are handed on one by one, depth first, so that what was found before an error is known and a question of
-//! existence may stop early. In lax mode arrays are unwrapped by one level where an item is expected, and structural
-//! errors mean "no item". Errors of class 22 are the path's own and may be kept quiet; others (an unknown variable, a
-//! cancelled statement) never are.
+//! Items are emitted one at a time, depth first, so that the items before an error are available
+//! and an existence test can stop early. Lax mode unwraps an array by one level where an item is
+//! expected, and treats a structural error as an empty result. Errors of SQLSTATE class 22 can be
+//! suppressed; others (an unknown variable, a cancelled statement) cannot.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ use super::object_ids::ObjectIds;
 use crate::bodies::regular_expressions::{Flags, Pattern, Syntax, compile};
 use crate::context::EvalContext;
 
-/// What a path finds.
+/// One result item of a path expression.
 #[derive(Clone, Debug)]
 pub(super) enum Item<'a> {
     Borrowed(&'a Json),
@@ -61,10 +61,10 @@ impl Item<'_> {
 
 /// Three-valued truth; `None` is unknown.
 type Truth = Option<bool>;
-/// Takes an item; `false` means that no more are wanted.
+/// Receives an item. Returning `false` stops the evaluation.
 type Emit<'e, 'a> = &'e mut dyn FnMut(Item<'a>) -> SqlResult<bool>;
 
-/// Whether an error is the path's own.
+/// Whether `silent` and predicates suppress this error.
 pub(super) fn is_suppressed(error: &SqlError) -> bool {
     error.sqlstate().starts_with("22")
 }
@@ -74,12 +74,12 @@ pub(super) struct Evaluation<'a> {
     path: &'a JsonPath,
     document: &'a Json,
     variables: Option<&'a Json>,
-    /// Values with and without time zone may be compared, through the session's zone.
+    /// Allows comparing values with and without a time zone, using the session's time zone.
     zones: bool,
     object_ids: ObjectIds<'a>,
 }
 
-/// What `@` and `last` mean, and whether structural errors are forgiven, at one place of the path.
+/// The values of `@` and `last` at one point of the path. `lenient` ignores structural errors.
 #[derive(Clone)]
 struct Scope<'a> {
     current: Item<'a>,
@@ -122,7 +122,8 @@ impl<'a> Evaluation<'a> {
         Scope { current: Item::Borrowed(self.document), last: -1, lenient: self.path.lax }
     }
 
-    /// In strict mode an error after the first item still counts. In lax mode a sign skips what is not a number.
+    /// Whether `node` yields any item. Strict mode still reports an error after the first item. In
+    /// lax mode, unary `+` and `-` skip non-numeric items.
     fn has_item(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<bool> {
         if self.lax()
             && let Node::Plus(inner) | Node::Minus(inner) = node
@@ -141,7 +142,7 @@ impl<'a> Evaluation<'a> {
         self.path.lax
     }
 
-    /// The items of an expression; a predicate is one item: true, false or null.
+    /// Emits the items of an expression. A predicate yields one item: true, false or null.
     fn items(&self, node: &'a Node, scope: &Scope<'a>, emit: Emit<'_, 'a>) -> SqlResult<bool> {
         limits::check();
         self.context.check_interrupts()?;
@@ -188,7 +189,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn variable(&self, name: &str) -> SqlResult<&'a Json> {
-        // The operators have no variables at all; then each is null.
+        // The operators `@?` and `@@` take no variables, so every variable is null.
         let Some(variables) = self.variables else { return Ok(&Json::Null) };
         variables.get(name).ok_or_else(|| {
             error(
@@ -245,7 +246,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Applies the remaining steps to an item. `unwrap` says that an array in the way may be unwrapped.
+    /// Applies the remaining steps to an item. `unwrap` allows lax mode to unwrap the item if it is
+    /// an array.
     fn apply(
         &self,
         item: Item<'a>,
@@ -345,7 +347,7 @@ impl<'a> Evaluation<'a> {
         Ok(true)
     }
 
-    /// No item, or an error where the structure must be as the path says.
+    /// Handles a structural error: yields no item in a lenient scope, and fails otherwise.
     fn structural(
         &self,
         scope: &Scope<'a>,
@@ -536,7 +538,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// A predicate whose own errors mean unknown.
+    /// Evaluates a predicate. A suppressible error makes the result unknown.
     fn truth_or_unknown(&self, node: &'a Node, scope: &Scope<'a>) -> SqlResult<Truth> {
         match self.truth(node, scope) {
             Err(error) if is_suppressed(&error) => Ok(None),
@@ -602,7 +604,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Whether a test holds for any pair of items; errors in finding the items mean unknown.
+    /// Whether `test` holds for any pair of items. A suppressible error in an operand makes the
+    /// result unknown.
     fn each_pair(
         &self,
         left: &'a Node,

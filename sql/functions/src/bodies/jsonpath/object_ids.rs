@@ -1,4 +1,4 @@
-//! The `id` of `.keyvalue()`, which tells the objects of a document apart.
+//! The `id` field of `.keyvalue()`, which identifies an object within its document.
 //!
 //! It is the offset that the object has in PostgreSQL's `jsonb` layout.
 
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// Objects outside the document are numbered in steps above any offset.
+/// Objects outside the document get multiples of this, which exceed any offset.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 
@@ -38,7 +38,8 @@ impl<'a> ObjectIds<'a> {
     }
 }
 
-/// Returns where the value ends if it starts at `at`.
+/// Records the offsets of the objects in `value`, which starts at `at`. Returns the offset of its
+/// end.
 fn lay_out(value: &Json, at: usize, offsets: &mut Offsets) -> usize {
     limits::check();
     let body = at.next_multiple_of(WORD_BYTES) + WORD_BYTES;

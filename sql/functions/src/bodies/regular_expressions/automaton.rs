@@ -11,15 +11,15 @@ use super::tree::{Assertion, Direction, Kind, Lookaround, Node, Quantifier, UNBO
 
 /// A larger DFA is discarded and built again.
 const MAX_DFA_BYTES: usize = 1 << 20;
-/// Each ASCII character, then the end of the text.
+/// A transition table has a column for each ASCII character, and one for the end of the text.
 const COLUMNS: usize = 129;
 const ACCEPT: u32 = 0;
 
-/// A transition is a DFA state number above two flags.
+/// A transition holds the next DFA state in its upper bits, and two flags in its lowest bits.
 const STATE_SHIFT: u32 = 2;
 /// A match ends before the character.
 const MATCHED: u32 = 1;
-/// No attempt survives the character.
+/// No NFA state remains active after the character.
 const DEAD: u32 = 2;
 const UNKNOWN: u32 = u32::MAX;
 
@@ -36,11 +36,11 @@ pub(super) enum Scan {
 pub(super) struct Input<'a> {
     pub text: &'a str,
     pub is_ascii: bool,
-    /// What the pattern's automata have allocated so far.
+    /// The bytes that the pattern's automata have allocated so far.
     pub allocated_bytes: &'a Cell<usize>,
 }
 
-/// Each holds the number of the next instruction.
+/// An NFA instruction. Each `u32` is the index of a successor.
 enum Instruction {
     Accept,
     Set(Rc<CharacterSet>, u32),
@@ -49,7 +49,7 @@ enum Instruction {
     Split(u32, u32),
 }
 
-/// What assertions need to know of an adjacent character.
+/// The class of an adjacent character, which assertions test.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Neighbor {
     Edge,
@@ -165,7 +165,7 @@ type State = (Rc<[u32]>, Neighbor);
 struct Dfa {
     states: Vec<State>,
     numbers: HashMap<State, u32>,
-    /// By [`Neighbor`].
+    /// The start states, indexed by [`Neighbor`].
     starts: [Option<u32>; 4],
     transitions: Vec<[u32; COLUMNS]>,
     non_ascii: HashMap<(u32, char), u32>,
@@ -217,7 +217,8 @@ impl Automaton {
         *self.dfa.starts[behind as usize].insert(number)
     }
 
-    /// Computes a transition. A check may unwind, so the DFA changes only after the last one.
+    /// Computes a transition. `limits::check` may unwind, so the DFA is modified only after the
+    /// last call that can reach it.
     #[cold]
     fn step(&mut self, state: u32, character: Option<char>, at: usize, input: Input<'_>) -> u32 {
         limits::check();
@@ -324,7 +325,7 @@ impl Input<'_> {
         }
     }
 
-    /// If any match is found, the position before which none starts.
+    /// `None` if there is no match; otherwise a position before which no match starts.
     pub fn find(self, node: &Node, scan: Scan, from: usize) -> Option<usize> {
         let limit = if scan == Scan::Backward { 0 } else { self.text.len() };
         let mut is_found = false;

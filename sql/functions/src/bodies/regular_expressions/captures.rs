@@ -21,7 +21,8 @@ pub(super) struct Captures<'a> {
 }
 
 impl Captures<'_> {
-    /// Where `node` can end if it starts at the start of `span`. The position that it prefers comes last.
+    /// The positions where `node` can end if it starts at `span.start`, with the preferred one
+    /// last.
     pub fn ends(&self, node: &Node, span: Span) -> Vec<u32> {
         let mut ends = Vec::new();
         self.input.scan(node, Scan::Forward, span.start, span.end, |end| {
@@ -43,7 +44,8 @@ impl Captures<'_> {
         last == Some(span.end)
     }
 
-    /// The automaton of `node` accepts `span`. Only a back reference can make this fail, which leaves no group set.
+    /// Sets the groups of `node`, whose automaton must accept `span`. Only a back reference can
+    /// make this fail, and then all its groups are unset.
     pub fn assign(&mut self, node: &Node, span: Span) -> bool {
         limits::check();
         if node.is_plain() {
@@ -82,7 +84,7 @@ impl Captures<'_> {
         is_match
     }
 
-    /// Where `left` can end and `right` start, ordered as [`Captures::ends`].
+    /// The positions where `left` can end and `right` can start, ordered as in [`Captures::ends`].
     fn boundaries(&self, left: &Node, right: &Node, span: &Span) -> Vec<u32> {
         let mut ends = self.ends(left, span.clone());
         if ends.len() > 1 {
@@ -137,7 +139,8 @@ impl Captures<'_> {
             .is_some_and(|middle| self.assign(body, middle as usize..span.end))
     }
 
-    /// Depth-first search for the end of each iteration. One is empty only if the minimum needs it.
+    /// Depth-first search for the end of each iteration. An iteration may be empty only if that is
+    /// needed to reach the minimum count.
     fn assign_each(
         &mut self,
         body: &Node,

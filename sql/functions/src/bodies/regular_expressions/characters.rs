@@ -11,7 +11,7 @@ fn category(character: char) -> GeneralCategory {
     CodePointMapData::<GeneralCategory>::new().get(character)
 }
 
-/// Whether it is a combining mark.
+/// Whether the character is a combining mark.
 pub(crate) fn is_mark(character: char) -> bool {
     !character.is_ascii() && GeneralCategoryGroup::Mark.contains(category(character))
 }

@@ -77,7 +77,8 @@ impl Parser<'_> {
         self.flags.syntax == Syntax::Advanced
     }
 
-    /// A bracket as this syntax spells it: only the basic one has the backslash.
+    /// The spelling of a parenthesis or brace in the current syntax. Only basic syntax keeps the
+    /// backslash.
     fn spelled(&self, escaped: &'static str) -> &'static str {
         &escaped[usize::from(!self.is_basic())..]
     }
@@ -156,7 +157,7 @@ impl Parser<'_> {
         Node::concatenation(atoms)
     }
 
-    /// Up to `most` digits.
+    /// Reads a number of at most `most` digits.
     fn number(&mut self, radix: u32, most: usize) -> Option<u32> {
         let length = self.rest.chars().take(most).take_while(|next| next.is_digit(radix)).count();
         let (digits, rest) = self.rest.split_at(length);
@@ -267,7 +268,7 @@ impl Parser<'_> {
         self.any_of(vec![item])
     }
 
-    /// `position` counts the atoms before it in its branch.
+    /// Parses an atom. `position` is the number of preceding atoms in its branch.
     fn atom(&mut self, position: usize) -> SqlResult<Kind> {
         if self.is_basic() && position == 0 && self.take("*") {
             return Ok(self.one(Item::single('*')));

@@ -20,7 +20,7 @@ pub(crate) struct Pattern {
     allocated_bytes: Cell<usize>,
 }
 
-/// A match. Group 0 is all of it.
+/// A match and its capture groups. Group 0 is the whole match.
 pub(crate) struct Match<'t> {
     text: &'t str,
     groups: Vec<Option<Span>>,
@@ -40,7 +40,7 @@ impl<'t> Match<'t> {
     }
 }
 
-/// The position after the next character; beyond the text at its end.
+/// The offset after the character at `at`. At the end of the text, the text's length plus one.
 fn after(text: &str, at: usize) -> usize {
     at + text[at..].chars().next().map_or(1, char::len_utf8)
 }

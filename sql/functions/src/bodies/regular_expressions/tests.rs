@@ -1,4 +1,4 @@
-//! Which match PostgreSQL takes.
+//! Tests that the matcher selects the same match as PostgreSQL.
 
 use super::{Flags, compile};
 
@@ -8,7 +8,7 @@ fn first(pattern: &str, text: &str) -> Option<Vec<Option<String>>> {
 }
 
 #[test]
-fn the_first_quantifier_says_whether_the_longest_or_the_shortest_match_is_taken() {
+fn regex_first_quantifier_decides_greediness() {
     for (pattern, text, expected) in [
         ("foo|foobar", "foobar", vec!["foobar"]),
         ("(a|ab)(c|bcd)", "abcd", vec!["abcd", "a", "bcd"]),
@@ -24,7 +24,7 @@ fn the_first_quantifier_says_whether_the_longest_or_the_shortest_match_is_taken(
 }
 
 #[test]
-fn patterns_that_mean_nothing_are_refused() {
+fn regex_rejects_invalid_patterns() {
     for pattern in ["*a", "a**", "(a", "a)", "(a)\\2", "[a", "a{2,1}", "a{300}", "(?=a"] {
         let refused = compile(pattern, Flags::default()).err();
         let refused = refused.as_ref().map(|error| error.sqlstate());
@@ -33,7 +33,7 @@ fn patterns_that_mean_nothing_are_refused() {
 }
 
 #[test]
-fn a_large_backtracking_pattern_matches_the_same_in_a_long_text() {
+fn regex_back_reference_match_is_independent_of_text_length() {
     let pattern = r"(?=a)(a{2,200}[b-c]{1,2}){1,20}(d)\2";
     let expected = ["aabaaabcdd", "aaabc", "d"].map(|part| Some(part.to_owned())).to_vec();
     for padding in [0, 100_000] {

@@ -11,7 +11,7 @@ use super::characters::CharacterSet;
 use super::too_complex;
 
 pub(super) const UNBOUNDED: usize = usize::MAX;
-/// The most automaton states, with counted repetitions written out.
+/// The limit on automaton states, after expanding counted repetitions.
 const MAX_SIZE: usize = 250_000;
 const MAX_HEIGHT: usize = 2_500;
 
@@ -50,7 +50,7 @@ pub(super) struct Lookaround {
 pub(super) struct Quantifier {
     pub min: usize,
     pub max: usize,
-    /// `{m}` has none of its own.
+    /// `None` for `{m}`, which inherits the greediness of its operand.
     pub preference: Option<Preference>,
 }
 
@@ -60,7 +60,7 @@ pub(super) enum Kind {
     Lookaround(Lookaround),
     /// Parts without groups, whose boundaries do not matter.
     Sequence(Vec<Rc<Node>>),
-    /// The left part chooses the boundary.
+    /// A concatenation in which the greediness of the left part decides the boundary.
     Pair([Rc<Node>; 2]),
     Alternatives(Vec<Rc<Node>>),
     Repeat(Rc<Node>, Quantifier),
@@ -146,7 +146,7 @@ impl Node {
         }))
     }
 
-    /// Whether a match of it needs no further division.
+    /// Whether the node has no groups or back references, so that its match need not be divided.
     pub fn is_plain(&self) -> bool {
         self.groups.is_empty() && !self.has_back_reference
     }
@@ -164,7 +164,8 @@ impl Node {
         }
     }
 
-    /// Adjacent plain atoms that agree in greediness take their share of the text as one.
+    /// Builds a concatenation. Adjacent plain atoms of the same greediness are merged into one
+    /// sequence.
     pub fn concatenation(atoms: Vec<Rc<Node>>) -> SqlResult<Rc<Node>> {
         if atoms.iter().all(|atom| atom.is_plain()) {
             return Node::new(Kind::Sequence(atoms));

@@ -1,4 +1,4 @@
-//! Text search configurations: which dictionaries are asked for each kind of token.
+//! Text search configurations, which map each token type to a list of dictionaries.
 
 use types::text_search::{Lexeme, MAX_POSITION, Position, Vector};
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
@@ -12,7 +12,7 @@ pub const SIMPLE_CONFIGURATION: Oid = 3748;
 /// Longer words are not indexed.
 const MAX_WORD_BYTES: usize = 2046;
 
-/// Pairs of a token type's number and a dictionary, in the order in which dictionaries are asked.
+/// Pairs of token type and dictionary, in the order in which the dictionaries are consulted.
 pub type Mappings = Vec<(i32, Oid)>;
 
 pub fn builtin_mappings(configuration: Oid) -> Option<Mappings> {
@@ -78,7 +78,8 @@ impl Configuration {
             .map(|mapping| (mapping.1, mapping.2))
     }
 
-    /// `None` if no dictionary knows the token. A stop word is `Some(None)`, because it takes up a position.
+    /// `None` if no dictionary recognizes the token. A stop word is `Some(None)`, because it takes
+    /// up a position.
     pub fn lexize(&self, kind: Kind, token: &str) -> Option<Option<String>> {
         let mut filtered = None;
         for (_, dictionary) in self.dictionaries(kind).filter(|_| token.len() <= MAX_WORD_BYTES) {

@@ -19,8 +19,8 @@ pub const UNACCENT_DICTIONARY: Oid = 15_021;
 /// Longer words are not stemmed.
 const MAX_STEM_BYTES: usize = 1000;
 
-/// Words so frequent in English that searching for them finds nothing: the set that the Snowball project gives for English
-/// and that PostgreSQL's `english` uses, because both have to drop the same ones.
+/// The Snowball project's English stop words. PostgreSQL's `english` uses the same list, and the
+/// two must agree.
 const ENGLISH_STOP_WORDS: &str = "\
     a about above after again against all am an and any are as at be because been before being below between both but by \
     can did do does doing don down during each few for from further had has have having he her here hers herself him \
@@ -29,7 +29,7 @@ const ENGLISH_STOP_WORDS: &str = "\
     these they this those through to too under until up very was we were what when where which while who whom why will \
     with you your yours yourself yourselves";
 
-/// A language has a configuration of its name and a dictionary `name_stem`.
+/// A built-in language. It provides the configuration `<name>` and the dictionary `<name>_stem`.
 pub struct Language {
     pub name: &'static str,
     pub dictionary: Oid,
@@ -110,9 +110,9 @@ pub enum Dictionary {
 }
 
 pub(super) enum Lexized {
-    /// The next dictionary is asked.
+    /// Not recognized; the next dictionary gets the token.
     Unknown,
-    /// The next dictionary is asked about this word instead.
+    /// The next dictionary gets this word in place of the token.
     Filtered(String),
     StopWord,
     Lexeme(String),

@@ -1,4 +1,4 @@
-//! `ts_headline`: the part of a document that shows why it was found.
+//! `ts_headline`: an excerpt of a document with the query's words highlighted.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ fn options(text: &str) -> SqlResult<Options> {
     Ok(options)
 }
 
-/// `Key=value, Key="value"`
+/// Parses an option list of the form `Key=value, Key="value"`.
 fn settings(text: &str) -> SqlResult<Vec<(String, String)>> {
     let bad = || {
         SqlError::new(sqlstate::SYNTAX_ERROR, format!("invalid parameter list format: \"{text}\""))
@@ -103,7 +103,7 @@ fn settings(text: &str) -> SqlResult<Vec<(String, String)>> {
 struct Word<'a> {
     text: &'a str,
     kind: Kind,
-    /// Which words of the query it is.
+    /// The indexes of the query operands that this word matches.
     operands: Vec<usize>,
     position: i32,
 }
@@ -144,7 +144,7 @@ pub(super) fn headline(
     Ok(written(&words, best_excerpt(&words, &covers, &options), &options))
 }
 
-/// Such a token is shown through the parts that follow it.
+/// Whether the parser also emits the token's parts, which are printed in its place.
 fn has_parts(kind: Kind) -> bool {
     matches!(kind, Kind::AsciiCompound | Kind::Compound | Kind::NumberCompound | Kind::Url)
 }
@@ -153,7 +153,7 @@ fn counts(word: &Word<'_>) -> bool {
     !has_parts(word.kind) && !matches!(word.kind, Kind::Blank | Kind::Tag)
 }
 
-/// Whether a headline should not begin or end here.
+/// Whether a headline should avoid beginning or ending with this word.
 fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
     use Kind::{Entity, Float, Integer, Protocol, Scientific, Unsigned, Version};
     let is_symbol =
@@ -162,7 +162,8 @@ fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
         && word.operands.is_empty()
 }
 
-/// Sets of places of which a cover needs one each; `None` if the document does not match.
+/// Sets of positions such that a cover must contain one position from each set. `None` if the
+/// document does not match.
 fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<MatchPositions>> {
     limits::check();
     match query {
@@ -193,7 +194,8 @@ fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<MatchPositions>> {
     }
 }
 
-/// The shortest stretches that satisfy the query, as first and last word.
+/// The covers (minimal runs of words that satisfy the query), as indexes of their first and last
+/// words.
 fn covers(words: &[Word<'_>], query: &Query, operands: &[&Operand]) -> Vec<(usize, usize)> {
     let marked: Vec<usize> =
         (0..words.len()).filter(|&index| !words[index].operands.is_empty()).collect();
@@ -231,7 +233,8 @@ fn covers(words: &[Word<'_>], query: &Query, operands: &[&Operand]) -> Vec<(usiz
         .collect()
 }
 
-/// Grows or cuts a cover to the wanted length, avoiding bad ends.
+/// Extends or truncates a cover to the requested length, avoiding ends for which [`is_bad_end`] is
+/// true.
 fn fitted(
     words: &[Word<'_>],
     (first, last): (usize, usize),
@@ -262,7 +265,8 @@ fn fitted(
     start..end
 }
 
-/// The best cover: complete if possible, then with the most words of the query, then with a good end.
+/// Picks the best excerpt: one that contains its whole cover, then the one with the most query
+/// words, then one with a good last word.
 fn best_excerpt(
     words: &[Word<'_>],
     covers: &[(usize, usize)],
@@ -286,15 +290,15 @@ fn best_excerpt(
     0..end
 }
 
-/// A part of a cover that is short enough to be shown, with a word of the query at both ends.
+/// A part of a cover that fits in a fragment and has a query word at both ends.
 struct Piece {
     range: std::ops::Range<usize>,
-    /// Words, and those of the query among them.
+    /// The number of words, and how many of them match the query.
     words: usize,
     marked: usize,
 }
 
-/// Cuts a cover into pieces of at most so many words.
+/// Splits a cover into pieces of at most `most_words` words.
 fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) -> Vec<Piece> {
     let is_marked = |at: &usize| !words[*at].operands.is_empty();
     let mut found = Vec::new();
@@ -307,7 +311,7 @@ fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) 
             marked += usize::from(is_marked(&end));
             end += 1;
         }
-        // What was cut ends with a word of the query again.
+        // Shorten a truncated piece so that it ends with a query word.
         if end < last {
             while end > start && !is_marked(&end) {
                 count -= usize::from(counts(&words[end])).min(count);
@@ -323,7 +327,8 @@ fn pieces(words: &[Word<'_>], (first, last): (usize, usize), most_words: usize) 
     found
 }
 
-/// The pieces with the most words of the query, the shorter ones first, each grown on both sides as far as there is room.
+/// Selects the pieces with the most query words, preferring shorter ones, and extends each into a
+/// fragment.
 fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -> String {
     let mut left: Vec<Piece> =
         covers.iter().flat_map(|cover| pieces(words, *cover, options.most_words)).collect();
@@ -349,7 +354,8 @@ fn fragments(words: &[Word<'_>], covers: &[(usize, usize)], options: &Options) -
     parts.join(&options.delimiter)
 }
 
-/// Half of the room goes to the words before, all that is left to those behind; neither end is a bad one.
+/// Extends a piece to `MaxWords`: up to half of the extra words before it, the rest after it. Then
+/// trims ends for which [`is_bad_end`] is true.
 fn grown(
     words: &[Word<'_>],
     piece: Piece,
@@ -387,7 +393,7 @@ fn written(words: &[Word<'_>], range: std::ops::Range<usize>, options: &Options)
     for word in words[range].iter().filter(|word| !has_parts(word.kind)) {
         limits::check();
         if word.operands.is_empty() {
-            // Markup of the document would mix with the headline's own.
+            // Drop the document's tags, which would mix with the highlighting markup.
             out.push_str(if word.kind == Kind::Tag && !options.all { " " } else { word.text });
         } else {
             out.push_str(&options.start);
@@ -398,12 +404,12 @@ fn written(words: &[Word<'_>], range: std::ops::Range<usize>, options: &Options)
     out
 }
 
-/// Options of a headline over JSON, if they were given.
+/// The optional options argument of `ts_headline` on JSON.
 fn options_of(arguments: &[Datum]) -> SqlResult<&str> {
     if arguments.len() > 2 { text(arguments, 2) } else { Ok("") }
 }
 
-/// The headlines of all strings that are values of a `jsonb` document.
+/// Replaces each string value of a `jsonb` document with its headline.
 pub(super) fn of_jsonb(configuration: &Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
     let (query, options) = (Query::parse(text(arguments, 1)?)?, options_of(arguments)?);
     let shown = |value: &str| headline(configuration, value, &query, options);
@@ -424,7 +430,7 @@ pub(super) fn of_jsonb(configuration: &Configuration, arguments: &[Datum]) -> Sq
     Ok(Datum::Jsonb(Arc::new(walk(&*jsonb(arguments, 0)?, &shown)?)))
 }
 
-/// As [`of_jsonb`], of a `json` text, which keeps its order of keys and the form of its numbers.
+/// Like [`of_jsonb`] for `json` text. Preserves the key order and the formatting of numbers.
 pub(super) fn of_json(configuration: &Configuration, arguments: &[Datum]) -> SqlResult<Datum> {
     let (query, options) = (Query::parse(text(arguments, 1)?)?, options_of(arguments)?);
     let source = text(arguments, 0)?;

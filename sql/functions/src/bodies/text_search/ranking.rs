@@ -62,7 +62,8 @@ fn weight_of(weights: &Weights, position: Position) -> f32 {
     weights[usize::from(position.weight & 3)]
 }
 
-/// The positions of a lexeme; one at no place if it was stripped of them.
+/// The positions of a lexeme, and whether they are real. A stripped lexeme gets the dummy position
+/// 0.
 fn positions(list: &[Position]) -> (Vec<Position>, bool) {
     if list.is_empty() {
         (vec![Position { at: 0, weight: 0 }], false)
@@ -174,14 +175,14 @@ pub(super) fn rank(weights: &Weights, vector: &Vector, query: &Query, method: i3
     result
 }
 
-/// A place of the document where words of the query stand.
+/// A document position that matches one or more query operands.
 struct Place {
     at: u16,
     weight: u8,
     operands: Vec<usize>,
 }
 
-/// Whether the query is true of these places alone.
+/// Whether these positions alone satisfy the query.
 fn satisfied(query: &Query, operands: &[&Operand], places: &[Place]) -> bool {
     holds(query, &|operand| {
         let index = operands.binary_search(&operand).ok()?;
@@ -195,7 +196,8 @@ fn satisfied(query: &Query, operands: &[&Operand], places: &[Place]) -> bool {
     })
 }
 
-/// `ts_rank_cd`: by how dense the covers are, the shortest stretches that satisfy the query.
+/// `ts_rank_cd`: ranks by the density of covers, the minimal runs of positions that satisfy the
+/// query.
 pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, method: i32) -> f32 {
     let mut operands = Vec::new();
     query.operands(&mut operands);
@@ -270,7 +272,7 @@ pub(super) fn cover_density(weights: &Weights, vector: &Vector, query: &Query, m
     density as f32
 }
 
-/// The next shortest stretch at or after `start` that satisfies the query.
+/// The next cover at or after `start`, as indexes into `places`.
 fn cover(
     places: &[Place],
     query: &Query,

@@ -1,7 +1,9 @@
-//! `ts_rewrite`: parts of a query are replaced by others, whatever their order in AND and OR.
+//! `ts_rewrite`, which replaces parts of a query regardless of the order of AND and OR operands;
+//! also `ts_stat`.
 //!
-//! Chains of one operator are laid out flat and sorted, so that equal queries look equal and a part of a chain is a part
-//! of a list. The order is PostgreSQL's, because the result shows it: operators before words, and words by a checksum.
+//! Chains of one operator are flattened and sorted, so that equivalent queries compare equal and a
+//! partial chain is a sublist. The sort order is visible in the result, so it is PostgreSQL's:
+//! operators before words, and words by checksum.
 
 use std::cmp::Ordering;
 
@@ -23,7 +25,7 @@ enum Operator {
 #[derive(Clone)]
 enum Node {
     Word(Operand),
-    /// Children stand from right to left, as PostgreSQL keeps them.
+    /// The children are stored from right to left, as in PostgreSQL.
     Operator {
         operator: Operator,
         children: Vec<Node>,
@@ -61,7 +63,7 @@ fn compare(left: &Node, right: &Node) -> Ordering {
 }
 
 impl Node {
-    /// Sorts every list without merging any.
+    /// Sorts the children recursively, without flattening.
     fn sort(&mut self) {
         limits::check();
         if let Node::Operator { operator, children, .. } = self {
@@ -94,7 +96,7 @@ impl Node {
             Node::Operator { operator, children, .. } => (operator, children),
         };
         limits::check_depth(children.len(), Query::MAX_OPERATORS);
-        // The first two are joined first, then the others from the end.
+        // Join the first two children, then the rest in reverse order.
         children.get_mut(2..).unwrap_or_default().reverse();
         let mut whole: Option<Query> = None;
         for child in children.into_iter().map(Node::into_query) {
@@ -111,7 +113,7 @@ impl Node {
         whole.unwrap_or(Query::Empty)
     }
 
-    /// Chains of AND and of OR become one list each, sorted.
+    /// Flattens each chain of AND or OR into one sorted list.
     fn sorted(self) -> Node {
         limits::check();
         let Node::Operator { operator, children, .. } = self else { return self };
@@ -132,7 +134,7 @@ impl Node {
         Node::Operator { operator, children: flat, replaced: false }
     }
 
-    /// With every `target` replaced; `None` if nothing is left.
+    /// Replaces every occurrence of `target`. Returns `None` if nothing remains.
     fn replaced(self, target: &Node, substitute: Option<&Node>) -> Option<Node> {
         limits::check();
         if compare(&self, target).is_eq() {
@@ -212,7 +214,7 @@ pub(crate) fn tsquery_rewrite_query(
     written(tree.map_or(Query::Empty, Node::into_query))
 }
 
-/// The statistics of the words of all vectors that a query gives.
+/// `ts_stat`: word statistics over the `tsvector` values that an SQL query returns.
 pub(crate) fn ts_stat(
     context: &dyn EvalContext,
     arguments: &[Datum],
@@ -269,7 +271,7 @@ mod tests {
     use crate::context::NoSession;
 
     #[test]
-    fn parts_are_replaced_wherever_they_stand() {
+    fn ts_rewrite_matches_operands_in_any_order() {
         let rewrite = |query: &str, target: &str, substitute: &str| {
             let arguments = [query, target, substitute].map(Datum::text);
             match tsquery_rewrite(&NoSession::default(), &arguments) {

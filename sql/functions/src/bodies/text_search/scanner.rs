@@ -1,5 +1,5 @@
-//! Recognizes one token of the default text search parser. Each function takes the text at a position and returns
-//! what follows its match.
+//! Recognizes one token of the default text search parser. Each function takes the remaining text
+//! and returns the text after its match.
 
 use super::tokens::Kind;
 use crate::bodies::regular_expressions::{is_letter, is_mark};
@@ -13,7 +13,7 @@ fn skip(text: &str, accepts: impl Fn(char) -> bool) -> &str {
     })
 }
 
-/// As [`skip`], but at least one character.
+/// Like [`skip`], but requires at least one character.
 fn run(text: &str, accepts: impl Fn(char) -> bool) -> Option<&str> {
     Some(skip(text, accepts)).filter(|rest| rest.len() < text.len())
 }
@@ -65,7 +65,7 @@ fn number(mut rest: &str, integer: Kind) -> Scanned<'_> {
     exponent(rest).filter(|_| kind != Kind::Version).unwrap_or((kind, rest))
 }
 
-/// Continues an address at its `@`.
+/// Continues an email address at its `@`.
 fn email(rest: &str) -> Option<Scanned<'_>> {
     let domain = rest.strip_prefix('@')?;
     let is_number = digits(domain).and_then(exponent).is_some();
@@ -124,7 +124,7 @@ fn xml_name(text: &str) -> Option<&str> {
     Some(skip(rest, |next| is_alphanumeric(next) || ":_.-".contains(next)))
 }
 
-/// After `&`.
+/// Scans an XML entity after its `&`.
 fn entity(text: &str) -> Option<&str> {
     let rest = match text.strip_prefix('#') {
         Some(code) => digits(code)
@@ -134,7 +134,7 @@ fn entity(text: &str) -> Option<&str> {
     rest?.strip_prefix(';')
 }
 
-/// After `<`.
+/// Scans an XML tag or comment after its `<`.
 fn tag(text: &str) -> Option<&str> {
     if let Some(comment) = text.strip_prefix("!--") {
         return Some(comment.split_once("-->")?.1);

@@ -1,10 +1,10 @@
-//! Tokens and lexemes, as PostgreSQL 16 answers.
+//! Tests that tokens and lexemes match PostgreSQL 16's.
 
 use super::configuration::Configuration;
 use super::tokens::{KINDS, tokens};
 
 #[test]
-fn text_is_cut_as_the_default_parser_cuts_it() {
+fn text_search_parser_tokenizes_like_postgresql() {
     let found: Vec<(&str, &str)> =
         tokens("foo-bar http://a.example.com/p me@x.org 1.5 -3 1.2.3 and/or a1b")
             .map(|(kind, token)| (KINDS[kind.number() as usize - 1].0, token))
@@ -31,7 +31,7 @@ fn text_is_cut_as_the_default_parser_cuts_it() {
 }
 
 #[test]
-fn english_drops_frequent_words_and_cuts_endings() {
+fn english_configuration_stems_and_drops_stop_words() {
     let configuration = |oid| {
         Configuration::of(&crate::context::NoSession::default(), &types::Datum::Oid(oid))
             .expect("built in")

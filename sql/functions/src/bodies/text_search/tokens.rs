@@ -1,8 +1,8 @@
-//! The default text search parser: text cut into words, numbers, addresses and blanks.
+//! The default text search parser, which splits text into words, numbers, addresses and blanks.
 
 use super::scanner::{consumed, is_alphanumeric, scan, url_path, word_kind};
 
-/// What a token is, numbered and named as PostgreSQL's default parser does.
+/// The token types, in the order of PostgreSQL's default parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     AsciiWord,
@@ -63,7 +63,8 @@ pub const KINDS: [(&str, &str); 23] = [
     ("entity", "XML entity"),
 ];
 
-/// Whether a tag opens or closes a script or style element.
+/// `Some(true)` if the tag opens a script or style element, `Some(false)` if it closes one,
+/// otherwise `None`.
 fn opens_script(tag: &str) -> Option<bool> {
     let name = tag
         .trim_start_matches(['<', '/'])
@@ -102,7 +103,7 @@ pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = (Kind, &str)> {
                         (Kind::Blank, "-"),
                     ]);
                 }
-                // A hyphen after a compound is no minus sign.
+                // A hyphen after a compound word is not a minus sign.
                 match rest.strip_prefix('-').filter(|after| after.starts_with(is_alphanumeric)) {
                     Some(after) => rest = after,
                     None => parts.truncate(parts.len() - 1),

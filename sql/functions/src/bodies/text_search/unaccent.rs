@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use limits::Checked;
 use unicode_normalization::char::decompose_compatible;
 
-/// A replacement, then the characters that it replaces.
+/// Each entry is an ASCII replacement followed by the characters that it replaces.
 const SPELLINGS: &str = r#"
     AȺᴀ aᶏẚⱥ BƁƂɃʙᴃ bƀƃɓᵬᶀ CƇȻᴄꞒ cƈȼɕꞓ DÐĐƉƊƋᴅᴆ dðđƌȡɖɗᵭᶁᶑ EƐɆᴇ eɇɛᶒᶓ FƑꜰ fƒᵮᶂ GƓǤɢʛ gǥɠɡᶃ
     HĦʜⱧꞪ hħɦɧⱨ IƖƗɪ iıɨᶖ JɈᴊ jȷɉɟʝ KƘᴋⱩ kƙᶄⱪ LĿŁȽʟᴌⱠⱢ lŀłƚȴɫɬɭᶅⱡ MᴍⱮ mɱᵯᶆ NŊƝɴꞐ nŋƞȵɲɳᵰᶇꞑ

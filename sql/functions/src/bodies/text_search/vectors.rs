@@ -1,4 +1,4 @@
-//! Functions of `tsvector` alone.
+//! Functions that operate on `tsvector` values without a query.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ pub(crate) fn tsvector_setweight(_: &dyn EvalContext, arguments: &[Datum]) -> Sq
     written(vector)
 }
 
-/// `||`: positions of the right come after those of the left.
+/// `||`: shifts the right operand's positions to follow the left operand's.
 pub(crate) fn tsvector_concat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let mut left = vector(arguments, 0)?;
     let right = vector(arguments, 1)?;
@@ -106,7 +106,8 @@ pub(crate) fn tsvector_delete_arr(_: &dyn EvalContext, arguments: &[Datum]) -> S
     written(vector)
 }
 
-/// `ts_filter`: only lexemes that have a position of one of the weights, and only these positions.
+/// `ts_filter`: keeps the positions with one of the given weights, and drops lexemes that have
+/// none.
 pub(crate) fn tsvector_filter(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let mut wanted = Vec::new();
     for element in &array(arguments, 1)?.elements {
