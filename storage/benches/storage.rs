@@ -17,7 +17,7 @@ use rand::{Rng, SeedableRng};
 use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, Storage, StorageOptions};
 use uuid::Uuid;
 
-/// As in the node.
+/// The server's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -63,7 +63,7 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// CPU of the calling thread, which other load on the machine disturbs less than the wall clock.
+/// Reports the calling thread's CPU time, which other load disturbs less than wall-clock time.
 fn report_cpu(name: &str, storage: &Storage, tau: &mut u64, random: &mut StdRng) {
     const TIMES: u32 = 200_000;
     let now = Timestamp(*tau);

@@ -1,6 +1,6 @@
-//! Turns transactions into one batch for the engine.
+//! Converts committed transactions into one engine batch.
 //!
-//! For each write the version that was the newest moves to `History`, and the new one takes its place in `Latest`.
+//! Each write moves the key's newest version to `History` and puts the new version in `Latest`.
 //!
 //! | newest version | write | effect |
 //! | --- | --- | --- |
@@ -8,10 +8,10 @@
 //! | none | deletion | nothing |
 //! | deletion | deletion | nothing |
 //! | anything else | value or deletion | newest to `History`, write to `Latest` |
-//! | value | addition | newest to `History`, sum to `Latest` |
+//! | value | delta | newest to `History`, sum to `Latest` |
 //!
-//! A write to the lock log ([`SystemIndex::LockLog`]) is appended under a key of its own, and expires. One to
-//! [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
+//! A write to the lock log ([`SystemIndex::LockLog`]) is appended under a unique key, and expires.
+//! A write to [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
 
 mod newest;
 
@@ -38,14 +38,14 @@ use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::row_cache::RowCache;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 
-/// Size at which a `Garbage` record is closed, so that collecting goes in small steps.
+/// The size at which a `Garbage` record is closed, which keeps garbage collection steps small.
 const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
 /// Transaction ids in one `OutcomeTimes` record.
 const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
-/// Enough for the record of what is applied, with the default number of journals.
+/// Room for the [`Applied`] record, with the default number of journals.
 const APPLIED_BYTES: usize = 128;
 
-/// A batch in the making.
+/// Accumulates transactions into one [`WriteBatch`].
 pub struct BatchBuilder<'a> {
     engine: &'a dyn KvEngine,
     cache: &'a RowCache,
@@ -120,7 +120,8 @@ impl<'a> BatchBuilder<'a> {
         self.size_bytes
     }
 
-    /// Transactions come in order of `tau_commit`. Of their rows those of `share` are kept, of their outcomes all.
+    /// Transactions must be added in order of `tau_commit`. Only the rows in `share` are stored,
+    /// but every outcome is.
     pub fn add(
         &mut self,
         transaction: &'a DecidedTransaction,
@@ -139,7 +140,7 @@ impl<'a> BatchBuilder<'a> {
         }
         for row_delta in transaction.row_deltas.iter().filter(|row_delta| share.has(&row_delta.key))
         {
-            self.fold(row_delta, tau)?;
+            self.apply_delta(row_delta, tau)?;
         }
         self.batch.put(Space::Outcomes, &outcome_key(transaction.id), &[&encode_timestamp(tau)]);
         self.outcomes.extend_from_slice(transaction.id.0.as_bytes());
@@ -170,15 +171,15 @@ impl<'a> BatchBuilder<'a> {
             }
             _ => {}
         }
-        let place = self.newest(&write.key, tau)?;
-        match self.newest.take(place) {
+        let slot = self.newest(&write.key, tau)?;
+        match self.newest.take(slot) {
             None if write.value.is_none() => return Ok(()),
             None => {}
             Some(old) if old.value.is_none() && write.value.is_none() => {
-                self.newest.set(place, old);
+                self.newest.set(slot, old);
                 return Ok(());
             }
-            // The same key twice in one transaction: the last write counts.
+            // The transaction writes this key twice, and the last write wins.
             Some(old) if old.tau == tau && old.changed => {}
             Some(old) if old.tau >= tau => return Err(out_of_order(tau, old.tau)),
             Some(old) => self.supersede(&write.key, &old),
@@ -186,7 +187,7 @@ impl<'a> BatchBuilder<'a> {
         if write.value.is_none() {
             encode_garbage(GarbageKind::Tombstone, &write.key, tau, &mut self.garbage);
         }
-        self.replace(place, Newest { tau, value: write.value.clone(), changed: true });
+        self.replace(slot, Newest { tau, value: write.value.clone(), changed: true });
         Ok(())
     }
 
@@ -213,47 +214,48 @@ impl<'a> BatchBuilder<'a> {
         encode_garbage(GarbageKind::Expiring, &key, tau, &mut self.garbage);
     }
 
-    fn fold(&mut self, row_delta: &'a RowDelta, tau: Timestamp) -> Result<(), EngineError> {
+    fn apply_delta(&mut self, row_delta: &'a RowDelta, tau: Timestamp) -> Result<(), EngineError> {
         let corrupt = |why: &dyn std::fmt::Display| {
             EngineError::Corrupt(format!("a delta at {tau} found {why}"))
         };
-        let place = self.newest(&row_delta.key, tau)?;
-        let old = self.newest.take(place).ok_or_else(|| corrupt(&"no row"))?;
+        let slot = self.newest(&row_delta.key, tau)?;
+        let old = self.newest.take(slot).ok_or_else(|| corrupt(&"no row"))?;
         let row = old.value.as_ref().ok_or_else(|| corrupt(&"a deleted row"))?;
         let deltas = row_delta.deltas.iter().map(|delta| (delta.column, delta.amount));
         let sum = add_to_columns(row, deltas).map_err(|error| corrupt(&error))?;
-        // Additions do not conflict, so that two journals may give two of them the same timestamp. Nobody can read
-        // between them: the watermark reaches it when both are applied.
+        // Deltas do not conflict, so two journals may commit two of them at the same timestamp. No
+        // read falls between them, because the watermark reaches that timestamp only after both are
+        // applied.
         match old.tau.cmp(&tau) {
             Ordering::Less => self.supersede(&row_delta.key, &old),
             Ordering::Equal => {}
             Ordering::Greater => return Err(out_of_order(tau, old.tau)),
         }
-        self.replace(place, Newest { tau, value: Some(sum.into()), changed: true });
+        self.replace(slot, Newest { tau, value: Some(sum.into()), changed: true });
         Ok(())
     }
 
-    /// The place of the newest version of a key that is written at `tau`. If a range tombstone has deleted that version, it is
-    /// an ordinary tombstone from here on.
+    /// Returns the slot of the newest version of a key that is about to be written at `tau`. If a
+    /// range tombstone covers that version, it is first replaced by a point tombstone.
     fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
-        let place = self.newest.place_of(key, || self.cache.peek(self.engine, key))?;
-        let Some(set) = &self.deletions else { return Ok(place) };
+        let slot = self.newest.slot_of(key, || self.cache.peek(self.engine, key))?;
+        let Some(set) = &self.deletions else { return Ok(slot) };
         for deletion in set.over(key) {
             deletion.note_write();
             deletion.store(&mut self.batch);
         }
-        let live = self.newest.get(place).filter(|old| old.value.is_some());
+        let live = self.newest.get(slot).filter(|old| old.value.is_some());
         let deleted =
             live.and_then(|old| Some((old.clone(), set.deleting(key, old.tau, tau)?.tau)));
         if let Some((old, tau)) = deleted {
             self.supersede(key, &old);
             encode_garbage(GarbageKind::Tombstone, key, tau, &mut self.garbage);
-            self.replace(place, Newest { tau, value: None, changed: true });
+            self.replace(slot, Newest { tau, value: None, changed: true });
         }
-        Ok(place)
+        Ok(slot)
     }
 
-    /// What was the newest version moves to the history.
+    /// Moves the key's newest version to `History`.
     fn supersede(&mut self, key: &[u8], old: &Newest) {
         let kind = [kind_of(old.value.as_ref())];
         let value = old.value.as_deref().unwrap_or_default();
@@ -262,14 +264,15 @@ impl<'a> BatchBuilder<'a> {
         encode_garbage(GarbageKind::Version, key, old.tau, &mut self.garbage);
     }
 
-    fn replace(&mut self, place: usize, version: Newest) {
-        self.newest.set(place, version);
+    fn replace(&mut self, slot: usize, version: Newest) {
+        self.newest.set(slot, version);
         if self.garbage.len() >= GARBAGE_RECORD_BYTES.get() {
             self.close_garbage();
         }
     }
 
-    /// Everything in `garbage` is superseded by transactions at or before `last_tau`.
+    /// Writes the current `Garbage` record. All its versions were superseded at or before
+    /// `last_tau`.
     fn close_garbage(&mut self) {
         if !self.garbage.is_empty() {
             let key = timed_key(self.last_tau, self.records);
@@ -288,15 +291,16 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// The batch with its record of what is applied; `applied` comes with the new watermark and positions. If it adds
-    /// range tombstones, all of them are returned too.
+    /// Completes the batch with the [`Applied`] record; `applied` must have the new watermark and
+    /// positions. If the batch adds range tombstones, also returns the new set of all range
+    /// tombstones.
     pub fn finish(mut self, applied: &mut Applied) -> (WriteBatch, Option<Arc<DeletionSet>>) {
         self.close_garbage();
         self.close_outcomes();
         let keys = self.newest.len();
         self.batch.reserve(keys + 1, self.size_bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);
-        // After all history, because readers may see a prefix of the batch; see `KvEngine`.
-        // In key order, each insertion into the memtable follows the path of the one before.
+        // `Latest` is written after `History`, because readers may see a prefix of the batch; see
+        // `KvEngine`. Key order makes each memtable insertion follow the path of the previous one.
         for (key, Newest { tau, value, .. }) in self.newest.into_changed() {
             let header = latest_header(tau, value.as_ref());
             self.batch.put(Space::Latest, key, &[&header, value.as_deref().unwrap_or_default()]);

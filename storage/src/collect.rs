@@ -1,8 +1,10 @@
-//! Garbage collection: removes versions that no permitted read needs, in small steps.
+//! MVCC garbage collection: removes, in small steps, the versions that no read above the horizon
+//! needs.
 //!
-//! Whoever supersedes a version or deletes a key leaves a record in `Garbage`, in order of time, in the same batch. So
-//! what can be collected is always at the front, nothing is searched for, and it is the same after a restart. A
-//! version superseded at τ is needed by reads before τ only, so it can go when the horizon has reached τ.
+//! A batch that supersedes a version or deletes a key also writes a record to `Garbage`, which is
+//! ordered by timestamp. Collectable versions are therefore always at the front of that queue, need
+//! no search, and survive a restart. A version superseded at τ is needed only by reads before τ, so
+//! it can be removed once the horizon reaches τ.
 
 use std::ops::Bound;
 
@@ -18,15 +20,15 @@ use crate::layout::{
     timed_key_tau,
 };
 
-/// Removals in one batch, after which others get the writer.
+/// The removals per batch. The writer lock is released between batches.
 const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
-/// One of the two queues, and how far it is collected: the engine keeps marks of what was removed, and walking over
-/// those from the start each time would cost more and more.
+/// A collection queue (`Garbage` or `OutcomeTimes`) and the position reached in it. Removed records
+/// leave LSM tombstones, so scanning from the start each time would become ever slower.
 pub struct Queue {
     space: Space,
     collected_to: Option<Bytes>,
-    /// The timestamp of the first record that is left; `None` if that is not known.
+    /// The timestamp of the first remaining record; `None` if unknown.
     first: Option<Timestamp>,
 }
 
@@ -35,7 +37,7 @@ impl Queue {
         Queue { space, collected_to: None, first: None }
     }
 
-    /// Writes what was taken; if that fails the queue starts again from its front.
+    /// Writes the removals. After a failure the queue restarts from its front.
     fn write(&mut self, engine: &dyn KvEngine, batch: &WriteBatch) -> Result<(), EngineError> {
         engine.write(batch).inspect_err(|_| *self = Queue::new(self.space))
     }
@@ -58,8 +60,8 @@ impl Queue {
         let mut records = view.range(self.space, start, Bound::Unbounded, Direction::Ascending);
         let mut removed = 0;
         let mut last = None;
-        // With nothing left, the next record will be from after the present watermark; it is looked for when the
-        // horizon has come here.
+        // If the queue turns out to be empty, it need not be read again until the horizon advances:
+        // later records are above the current watermark.
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;
@@ -76,15 +78,16 @@ impl Queue {
     }
 }
 
-/// One step of collecting versions. Returns how many were removed; nothing is left at or below the horizon when the
-/// queue is not due any more.
+/// Runs one step of version collection and returns the number removed. Once the queue is no longer
+/// due, no garbage remains at or below the horizon.
 pub fn collect_versions(
     engine: &dyn KvEngine,
     queue: &mut Queue,
     horizon: Timestamp,
 ) -> Result<u64, EngineError> {
     let mut batch = WriteBatch::new();
-    // With the first removal the horizon itself must survive a crash.
+    // The horizon is stored in the same batch as the removals, so that reads below it are still
+    // rejected after a crash.
     batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
     let removed = queue.take(engine, horizon, &mut batch, |record, batch| {
         let mut removed = 0;

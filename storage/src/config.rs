@@ -1,4 +1,4 @@
-//! What can be set.
+//! Storage options.
 
 use std::time::Duration;
 
@@ -10,19 +10,18 @@ use crate::row_cache::RowCacheOptions;
 /// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes (`docs/reference/limits.md`).
 const RETENTION_NANOS: u64 = 330 * 1_000_000_000;
 
-/// How storage behaves.
+/// The configuration of a [`Storage`](crate::Storage).
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
     /// Superseded versions stay readable for this long behind the watermark.
     pub retention_nanos: u64,
-    /// Outcomes can be asked for at least this long.
+    /// Transaction outcomes are kept for at least this long.
     pub outcome_retention_nanos: u64,
-    /// How often what is applied is made durable, while anything is applied. What is lost in between the journals
-    /// deliver again.
+    /// The interval between flushes while transactions are being applied. After a crash, the
+    /// journals redeliver the unflushed ones.
     pub persist_every: Duration,
-    /// Rows kept in memory.
     pub row_cache: RowCacheOptions,
-    /// Rows that are kept; others are not found here. The same for as long as the engine exists.
+    /// The storage shard whose rows this replica stores. It must not change for an existing engine.
     pub share: StorageShard,
 }
 

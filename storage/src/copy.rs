@@ -1,13 +1,13 @@
-//! A whole replica as a sequence of chunks, for a node that has none yet.
+//! Snapshot transfer: copies a replica to a new node as a sequence of chunks.
 //!
 //! ```text
-//! chunk   pairs, one behind the other: u8 space │ u32 key length │ u32 value length │ key │ value     little endian
+//! chunk   a sequence of pairs: u8 space │ u32 key length │ u32 value length │ key │ value     little endian
 //! ```
 //!
-//! The copy is of one instant: rows, superseded versions, outcomes, and what is applied. The record of what is applied
-//! comes last and alone, so an engine that holds it holds everything. Whoever takes a copy begins with an empty engine.
-//! The chunks of a labelled copy also carry their [`Position`], so the receiver's engine says where to resume, even after a
-//! crash.
+//! The copy is a consistent snapshot of the rows, superseded versions, outcomes and the [`Applied`]
+//! record. That record comes last, in a chunk of its own, so an engine that has it has the whole
+//! copy. The receiver starts with an empty engine. The chunks of a labelled copy also carry their
+//! [`Position`], so the receiver's engine records where to resume, even after a crash.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::storage::Storage;
 
 const PAIR_HEADER_BYTES: usize = 9;
 
-/// Identifies one copy: the node that gives it, and a number that is unique there.
+/// Identifies a copy by the sending node and a number that is unique on that node.
 pub type Label = (u64, u64);
 
 /// The last pair that the receiver of a copy has.
@@ -36,7 +36,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Where the unfinished copy in `engine` ends, if it is labelled.
+    /// The position of the unfinished copy in `engine`, if that copy is labelled.
     pub fn of(engine: &dyn KvEngine) -> Result<Option<Position>, EngineError> {
         let stored = engine.get(Space::Meta, SNAPSHOT_POSITION_KEY)?;
         Ok(stored.and_then(|bytes| {
@@ -54,14 +54,14 @@ impl Position {
     }
 }
 
-/// A copy being given.
+/// The sending side of a copy.
 pub struct CopyOut {
     view: Arc<dyn KvView>,
-    /// The last pair given, if the copy is labelled.
+    /// The last pair sent, if the copy is labelled.
     position: Option<Position>,
-    /// Spaces that are not begun; the last one is next.
+    /// The spaces still to be sent, in reverse order.
     spaces: Vec<Space>,
-    /// Only the newest versions of this table's rows.
+    /// If set, only the newest versions of this table's rows are sent.
     only: Option<TableId>,
     share: StorageShard,
     pairs: Option<(Space, Pairs)>,
@@ -69,9 +69,9 @@ pub struct CopyOut {
 }
 
 impl Storage {
-    /// Begins a copy of this instant. Holds the engine's instant until it is dropped.
+    /// Begins a copy of the current state. It keeps an engine view open until it is dropped.
     pub fn copy_out(&self) -> CopyOut {
-        let (view, applied) = self.instant();
+        let (view, applied) = self.view_with_applied();
         view.detach();
         let spaces = Space::ALL.into_iter().rev().collect();
         let (view, applied) = (view.into(), Some(applied));
@@ -86,13 +86,15 @@ impl Storage {
         }
     }
 
-    /// The same of a part of the rows here, with their earlier versions and all outcomes.
+    /// Like [`Storage::copy_out`], for the rows of one storage shard, with their earlier versions
+    /// and all outcomes.
     pub fn copy_out_share(&self, share: StorageShard) -> CopyOut {
         assert!(self.options().share.includes(share), "only rows that are here can be copied");
         CopyOut { share, ..self.copy_out() }
     }
 
-    /// The same of one table, for a replica that keeps nothing else. Earlier versions and outcomes are left out.
+    /// Like [`Storage::copy_out`], for a replica that stores only `table`. Earlier versions and
+    /// outcomes are omitted.
     pub fn copy_out_of(&self, table: TableId) -> CopyOut {
         CopyOut { spaces: vec![Space::Latest], only: Some(table), ..self.copy_out() }
     }
@@ -112,7 +114,8 @@ fn put(chunk: &mut Vec<u8>, space: Space, key: &[u8], value: &[u8]) -> Result<()
 }
 
 impl CopyOut {
-    /// A labelled copy of the same instant from its start. This one must not have given a chunk.
+    /// A labelled copy of the same snapshot, from its start. `self` must not have produced a chunk
+    /// yet.
     pub fn labelled(&self, label: Label) -> CopyOut {
         self.resumed(Position { label, space: 0, key: Vec::new() })
     }
@@ -169,7 +172,7 @@ impl CopyOut {
     }
 }
 
-/// Takes a chunk of a copy into an engine.
+/// Writes one chunk of a copy to an engine.
 pub fn copy_in(engine: &dyn KvEngine, mut chunk: &[u8]) -> Result<(), EngineError> {
     let broken = || EngineError::Corrupt("invalid snapshot chunk".to_owned());
     let mut batch = WriteBatch::new();
@@ -226,7 +229,7 @@ mod tests {
 
     /// Checks: I2
     #[test]
-    fn a_copy_is_the_instant_at_which_it_began() {
+    fn copy_excludes_later_commits() {
         let options = StorageOptions::default();
         let first = Storage::open(Arc::new(MemoryEngine::default()), options.clone());
         let first = first.expect("opens");
@@ -238,7 +241,7 @@ mod tests {
         let mut last = 0;
         while let Some(chunk) = copy.next_chunk(16).expect("readable") {
             let before = engine.get(Space::Meta, APPLIED_KEY).expect("readable");
-            assert_eq!(before, None, "what is applied comes last");
+            assert_eq!(before, None, "the Applied record comes last");
             copy_in(engine.as_ref(), &chunk).expect("taken");
             assert!(copy_in(engine.as_ref(), &chunk[..chunk.len() - 1]).is_err(), "cut short");
             last = chunk.len();
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_resumed_after_every_chunk_equals_one_that_is_not() {
+    fn resumed_copy_equals_uninterrupted_copy() {
         let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
         let storage = storage.expect("opens");
         (1..20).for_each(|round| apply(&storage, round * 10, b"row"));
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_one_table_has_its_newest_rows_and_what_is_applied() {
+    fn table_copy_has_newest_rows_and_watermark() {
         let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
         let storage = storage.expect("opens");
         apply(&storage, 10, b"old");

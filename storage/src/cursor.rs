@@ -1,9 +1,10 @@
 //! A scan as of a timestamp.
 //!
-//! The cursor walks `Latest`: in the row cache where that has the rows, elsewhere in a view of the engine, which it then
-//! copies for the cache. Every key that has a version has one there, so a row that is too new is looked up in `History`
-//! by itself; rows that are old enough, nearly all, cost nothing more. The view makes the scan one instant: what is
-//! applied or collected meanwhile is not seen. The parts of a scan that is cut share it.
+//! The cursor iterates over `Latest`. It reads cached spans from the row cache, and the gaps
+//! between them from an engine view, copying those rows into the cache. Every key with any version
+//! has an entry in `Latest`, so only a row that is newer than the snapshot needs a lookup in
+//! `History`. The view isolates the scan from concurrent applies and garbage collection. The parts
+//! of a split scan share one view.
 
 mod tombstones;
 
@@ -20,17 +21,17 @@ use protocol::threshold::Threshold;
 
 use self::tombstones::{LeadingTombstones, TombstoneRun};
 use crate::engine::{EngineError, KvView, Pairs, Space};
-use crate::instant::Instant;
 use crate::layout::{history_range, split_history, split_latest};
-use crate::measure::Measure;
 use crate::range_deletions::DeletionSet;
-use crate::row_cache::{Copy, Next, Span, successor};
+use crate::row_cache::{Next, Span, SpanBuilder, successor};
+use crate::scan_snapshot::ScanSnapshot;
+use crate::storage_metrics::StorageMetrics;
 
-/// Rows looked at before the caller is asked whether it still wants more.
+/// The most rows examined in one call, so that the caller can check for cancellation.
 const LOOKED_AT_MAX: Threshold = Threshold::new(16 << 10, 1..=16);
-/// A scan with a limit up to this counts as a look-up, for which the row cache may load rows.
+/// A scan with at most this limit counts as a point lookup, and so may trigger a row cache load.
 const SHORT_SCAN_ROWS: Threshold = Threshold::new(256, 1..=8);
-/// Bytes of a key by which a range is cut.
+/// The number of key bytes used to interpolate split points.
 const CUT_BYTES: usize = 8;
 
 impl From<EngineError> for ReadError {
@@ -42,9 +43,9 @@ impl From<EngineError> for ReadError {
     }
 }
 
-/// The version of `key` committed last at or before `tau`, all from one instant. A look-up in `Latest` outside of the
-/// view may have seen a batch that is being written, whose part in `History` the view does not have yet; in the view the
-/// older version is then still the newest.
+/// The newest version of `key` at or before `tau`, read entirely from one view. A lookup in
+/// `Latest` outside the view may have seen a batch whose `History` writes the view lacks; in the
+/// view, the older version is then still in `Latest`.
 pub fn as_of(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let Some(stored) = view.get(Space::Latest, key)? else {
         return Ok(None);
@@ -71,7 +72,7 @@ pub fn as_of_under(
     }
 }
 
-/// The version of `key` committed last at or before `tau` that has been superseded.
+/// The newest version of `key` in `History` at or before `tau`.
 fn superseded(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
     let (start, end) = history_range(key, tau);
     let mut versions = view.range(
@@ -86,51 +87,52 @@ fn superseded(view: &dyn KvView, key: &[u8], tau: Timestamp) -> Result<Option<By
     }
 }
 
-/// Where the next rows come from.
+/// The source of the next rows.
 enum Source {
-    /// To be found out at the beginning of what is left.
+    /// Not yet chosen for the remaining range.
     Unknown,
-    /// Rows `at..until` of a span, from either end.
+    /// Rows `at..until` of a cached span, in the scan's direction.
     Span { span: Arc<Span>, at: usize, until: usize },
-    /// The engine's, up to where the cache has more, or to the end.
+    /// The engine, up to the next cached span or the end of the range.
     Engine { pairs: Pairs, until: Bytes },
 }
 
-/// See the module.
+/// An MVCC scan over the row cache and the engine.
 pub struct Cursor {
-    instant: Arc<Instant>,
+    snapshot: Arc<ScanSnapshot>,
     source: Source,
-    copy: Option<Copy>,
-    /// Rows of the engine seen by a scan that copies none yet; `None` if it never will.
+    copy: Option<SpanBuilder>,
+    /// The engine rows still to be read before the scan starts to fill the cache; `None` if it has
+    /// started or never will.
     before_copy: Option<usize>,
     tombstones: Option<LeadingTombstones>,
     run: Option<TombstoneRun>,
     direction: Direction,
     filter: Option<Arc<dyn RowFilter>>,
-    /// What is left, the present source included.
+    /// The remaining range, including the current source.
     start: Bytes,
     end: Bytes,
-    /// The key looked at last; empty before the first.
+    /// The last key examined; empty before the first.
     at: Vec<u8>,
-    /// Rows that may still be returned, if that is limited.
+    /// The remaining row limit, if any.
     left: Option<u64>,
     done: bool,
-    measure: Arc<Measure>,
+    metrics: Arc<StorageMetrics>,
 }
 
 impl Cursor {
     pub fn new(
-        instant: Arc<Instant>,
+        snapshot: Arc<ScanSnapshot>,
         mut request: protocol::storage::ScanRequest,
-        measure: Arc<Measure>,
+        metrics: Arc<StorageMetrics>,
     ) -> Cursor {
         let tombstones = (request.direction == Direction::Ascending)
-            .then(|| LeadingTombstones::skip(&instant, &mut request.start, &request.end));
+            .then(|| LeadingTombstones::skip(&snapshot, &mut request.start, &request.end));
         let is_long = request.start.len() <= PREFIX_BYTES;
         let copies = request.direction == Direction::Ascending && request.limit.is_none();
-        let after = if is_long { 0 } else { instant.cache().options().copy_after_rows };
+        let after = if is_long { 0 } else { snapshot.cache().options().copy_after_rows };
         Cursor {
-            instant,
+            snapshot,
             source: Source::Unknown,
             copy: None,
             before_copy: copies.then_some(after),
@@ -143,38 +145,38 @@ impl Cursor {
             at: Vec::new(),
             left: request.limit,
             done: false,
-            measure,
+            metrics,
         }
     }
 
-    /// The part between two keys, both of them within this scan's range.
+    /// A cursor for `start..end`, which must lie within this scan's range.
     fn part(&self, start: Bytes, end: Bytes) -> Box<dyn ScanCursor> {
         let request = protocol::storage::ScanRequest {
             start,
             end,
-            tau: self.instant.tau(),
+            tau: self.snapshot.tau(),
             direction: self.direction,
             filter: self.filter.clone(),
             limit: None,
         };
-        let mut part = Cursor::new(Arc::clone(&self.instant), request, Arc::clone(&self.measure));
+        let mut part = Cursor::new(Arc::clone(&self.snapshot), request, Arc::clone(&self.metrics));
         part.before_copy = part.before_copy.map(|_| 0);
         Box::new(part)
     }
 
-    /// The first key of a range, from either end.
-    fn outermost(
+    /// The first key of the range in `direction`; empty if there is none.
+    fn first_key(
         &self,
         start: &[u8],
         end: &[u8],
         direction: Direction,
     ) -> Result<Vec<u8>, ReadError> {
         let (start, end) = (Bound::Included(start), Bound::Excluded(end));
-        let mut pairs = self.instant.view()?.range(Space::Latest, start, end, direction);
+        let mut pairs = self.snapshot.view()?.range(Space::Latest, start, end, direction);
         Ok(pairs.next()?.map(|(key, _)| key.to_vec()).unwrap_or_default())
     }
 
-    /// Finds out where what is left begins; `false` if nothing is left.
+    /// Chooses the source for the remaining range. Returns `false` if that range is empty.
     fn open_source(&mut self) -> Result<bool, ReadError> {
         if self.start >= self.end {
             self.done = true;
@@ -183,14 +185,14 @@ impl Cursor {
         self.source = match self.next_of_cache()? {
             Next::Span(span) => {
                 let first = span.first_at(&self.start);
-                let behind = span.first_at(&self.end);
+                let after = span.first_at(&self.end);
                 match self.direction {
-                    Direction::Ascending => Source::Span { span, at: first, until: behind },
-                    Direction::Descending => Source::Span { span, at: behind, until: first },
+                    Direction::Ascending => Source::Span { span, at: first, until: after },
+                    Direction::Descending => Source::Span { span, at: after, until: first },
                 }
             }
             Next::Gap(nearest) => {
-                let view = self.instant.view()?;
+                let view = self.snapshot.view()?;
                 let (start, end, until) = match self.direction {
                     Direction::Ascending => {
                         let until = nearest.unwrap_or_else(|| self.end.clone());
@@ -207,7 +209,7 @@ impl Cursor {
                     copy.skip_to(&start);
                 } else if self.before_copy == Some(0) {
                     self.before_copy = None;
-                    self.copy = self.instant.cache().copy(&start, &self.end, &self.instant);
+                    self.copy = self.snapshot.cache().copy(&start, &self.end, &self.snapshot);
                 }
                 Source::Engine { pairs, until }
             }
@@ -216,7 +218,7 @@ impl Cursor {
     }
 
     fn next_of_cache(&self) -> Result<Next, ReadError> {
-        let cache = self.instant.cache();
+        let cache = self.snapshot.cache();
         let mut next = cache.next(&self.start, &self.end, self.direction);
         let is_short = self.left.is_some_and(|rows| rows <= SHORT_SCAN_ROWS.get() as u64);
         let counts = is_short || self.before_copy.is_some_and(|rows| rows > 0);
@@ -225,17 +227,18 @@ impl Cursor {
             Direction::Descending => &self.end,
         };
         if matches!(next, Next::Gap(_)) && counts && cache.missed(first) {
-            cache.load(&self.instant, first)?;
+            cache.load(&self.snapshot, first)?;
             next = cache.next(&self.start, &self.end, self.direction);
         }
-        // What was collected before a span was copied, this read might need.
+        // A read below the horizon may need versions that were collected before the span was
+        // cached.
         let is_kept = matches!(next, Next::Span(_));
-        Ok(if is_kept && self.instant.is_below_horizon() { Next::Gap(None) } else { next })
+        Ok(if is_kept && self.snapshot.is_below_horizon() { Next::Gap(None) } else { next })
     }
 
-    /// The present source has no more rows: what is left begins behind it.
+    /// Advances the remaining range past the exhausted source.
     fn end_source(&mut self) {
-        let behind = match std::mem::replace(&mut self.source, Source::Unknown) {
+        let after = match std::mem::replace(&mut self.source, Source::Unknown) {
             Source::Unknown => return,
             Source::Span { span, .. } => match self.direction {
                 Direction::Ascending => span.end().clone(),
@@ -249,34 +252,34 @@ impl Cursor {
             }
         };
         match self.direction {
-            Direction::Ascending => self.start = behind.max(self.start.clone()),
-            Direction::Descending => self.end = behind.min(self.end.clone()),
+            Direction::Ascending => self.start = after.max(self.start.clone()),
+            Direction::Descending => self.end = after.min(self.end.clone()),
         }
     }
 }
 
-/// Keys that cut a range whose first and last key these are into parts of about the same size, if the keys in between are
-/// spread evenly over the bytes behind what the two have in common. Ascending; fewer than asked for if that is too few.
-fn cuts(first: &[u8], last: &[u8], parts: usize) -> Vec<Bytes> {
+/// Ascending split points that divide `first..=last` into about equal parts, assuming that keys are
+/// uniformly distributed after their common prefix. A narrow range yields fewer points.
+fn split_points(first: &[u8], last: &[u8], parts: usize) -> Vec<Bytes> {
     let common = first.iter().zip(last).take_while(|(left, right)| left == right).count();
     let number = |key: &[u8]| {
         let mut bytes = [0; CUT_BYTES];
-        let behind = &key[common..];
-        let length = behind.len().min(CUT_BYTES);
-        bytes[..length].copy_from_slice(&behind[..length]);
+        let after = &key[common..];
+        let length = after.len().min(CUT_BYTES);
+        bytes[..length].copy_from_slice(&after[..length]);
         u64::from_be_bytes(bytes)
     };
     let (low, high) = (number(first), number(last));
-    let mut cuts: Vec<Bytes> = (1..parts as u128)
+    let mut split_points: Vec<Bytes> = (1..parts as u128)
         .map(|part| {
             let within = u128::from(high.saturating_sub(low)) * part / parts as u128;
-            let cut = low + u64::try_from(within).expect("less than the whole");
+            let cut = low + u64::try_from(within).expect("within the u64 range");
             Bytes::from([&first[..common], &cut.to_be_bytes()].concat())
         })
         .filter(|cut| first < &cut[..] && &cut[..] <= last)
         .collect();
-    cuts.dedup();
-    cuts
+    split_points.dedup();
+    split_points
 }
 
 impl ScanCursor for Cursor {
@@ -315,10 +318,10 @@ impl ScanCursor for Cursor {
                 Err(error) => break Err(error),
             }
         };
-        self.measure.read_bytes.increment(progress.read_bytes);
+        self.metrics.read_bytes.increment(progress.read_bytes);
         if matches!(result, Ok(true)) {
-            // The caller decides when the scan goes on.
-            self.instant.detach();
+            // The caller may keep the cursor idle for a long time.
+            self.snapshot.detach();
         }
         result.map(|more| Visited { more, looked_at: progress.looked_at })
     }
@@ -334,14 +337,14 @@ impl ScanCursor for Cursor {
                 Direction::Descending => end = Bytes::copy_from_slice(&self.at),
             }
         }
-        let first = self.outermost(&start, &end, Direction::Ascending)?;
-        let last = self.outermost(&start, &end, Direction::Descending)?;
-        self.instant.detach();
+        let first = self.first_key(&start, &end, Direction::Ascending)?;
+        let last = self.first_key(&start, &end, Direction::Descending)?;
+        self.snapshot.detach();
         if first >= last {
             return Ok(vec![self]);
         }
         let mut bounds = vec![start];
-        bounds.extend(cuts(&first, &last, parts));
+        bounds.extend(split_points(&first, &last, parts));
         bounds.push(end);
         let mut scans: Vec<Box<dyn ScanCursor>> =
             bounds.windows(2).map(|pair| self.part(pair[0].clone(), pair[1].clone())).collect();
@@ -352,7 +355,7 @@ impl ScanCursor for Cursor {
     }
 }
 
-/// How far a visit is.
+/// The counters of one `visit` call.
 struct Progress {
     limit: usize,
     taken: usize,
@@ -367,119 +370,136 @@ impl Progress {
 }
 
 impl Cursor {
-    /// Shows rows of the present source; `true` when it has no more.
+    /// Visits rows of the current source. Returns `true` when it is exhausted.
     fn visit_source(
         &mut self,
         progress: &mut Progress,
         visitor: Visitor<'_>,
     ) -> Result<bool, ReadError> {
-        let instant = self.instant.as_ref();
-        let filter = self.filter.as_deref();
-        match &mut self.source {
+        match self.source {
             Source::Unknown => Ok(true),
-            Source::Span { span, at, until } => {
-                let (mut last, mut lower) = (None, None);
-                let result = loop {
-                    if at == until {
-                        break Ok(true);
-                    }
-                    if progress.is_enough() || self.left == Some(0) {
-                        break Ok(false);
-                    }
-                    let index = match self.direction {
-                        Direction::Ascending => *at,
-                        Direction::Descending => *at - 1,
-                    };
-                    match self.direction {
-                        Direction::Ascending => *at += 1,
-                        Direction::Descending => *at -= 1,
-                    }
-                    last = Some(index);
-                    let (key, stored) = span.row(index);
-                    progress.looked_at += 1;
-                    progress.read_bytes += (key.len() + stored.len()) as u64;
-                    self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
-                    // The span may be newer than the view, in which the row may then still await its purge.
-                    let find_older = |view: &dyn KvView, key: &[u8], tau| match instant.deletions()
-                    {
-                        Some(deletions) => as_of_under(deletions, view, key, tau),
-                        None if span.sequence() <= instant.sequence() => superseded(view, key, tau),
-                        None => as_of(view, key, tau),
-                    };
-                    match show(instant, find_older, key, stored, filter, visitor) {
-                        Err(error) => break Err(error),
-                        Ok(false) => {}
-                        Ok(true) => {
-                            progress.taken += 1;
-                            self.left = self.left.map(|left| left - 1);
-                        }
-                    }
-                    lower = self.run.as_mut().and_then(|run| run.push(instant, key, stored));
-                    if lower.is_some() {
-                        break Ok(false);
-                    }
-                };
-                if let Some(index) = last {
-                    self.at.clear();
-                    self.at.extend_from_slice(span.row(index).0);
-                }
-                if let Some(lower) = lower {
-                    (self.end, self.source) = (lower, Source::Unknown);
-                }
-                result
+            Source::Span { .. } => self.visit_span(progress, visitor),
+            Source::Engine { .. } => self.visit_engine(progress, visitor),
+        }
+    }
+
+    fn visit_span(
+        &mut self,
+        progress: &mut Progress,
+        visitor: Visitor<'_>,
+    ) -> Result<bool, ReadError> {
+        let Source::Span { span, at, until } = &mut self.source else { return Ok(true) };
+        let snapshot = self.snapshot.as_ref();
+        let filter = self.filter.as_deref();
+        let (mut last, mut lower) = (None, None);
+        let result = loop {
+            if at == until {
+                break Ok(true);
             }
-            Source::Engine { pairs, .. } => loop {
-                if progress.is_enough() || self.left == Some(0) {
-                    return Ok(false);
-                }
-                let Some((key, stored)) = pairs.next()? else {
-                    return Ok(true);
-                };
-                progress.looked_at += 1;
-                if let Some(range) = instant.deleting(key, stored).filter(|one| !one.is_mixed()) {
-                    match self.direction {
-                        Direction::Ascending => self.start = range.end.clone(),
-                        Direction::Descending => self.end = range.start.clone(),
-                    }
-                    (self.source, self.copy, self.tombstones) = (Source::Unknown, None, None);
-                    self.run = None;
-                    return Ok(false);
-                }
-                progress.read_bytes += (key.len() + stored.len()) as u64;
-                self.tombstones.take_if(|leading| !leading.push(instant, key, stored));
-                self.at.clear();
-                self.at.extend_from_slice(key);
-                if let Some(copy) = &mut self.copy {
-                    copy.push(key, stored);
-                } else if let Some(rows) = &mut self.before_copy {
-                    match rows.checked_sub(1) {
-                        Some(fewer) => *rows = fewer,
-                        None => {
-                            self.before_copy = None;
-                            let behind = successor(key);
-                            self.copy = instant.cache().copy(&behind, &self.end, instant);
-                        }
-                    }
-                }
-                if show(instant, superseded, key, stored, filter, visitor)? {
+            if progress.is_enough() || self.left == Some(0) {
+                break Ok(false);
+            }
+            let index = match self.direction {
+                Direction::Ascending => *at,
+                Direction::Descending => *at - 1,
+            };
+            match self.direction {
+                Direction::Ascending => *at += 1,
+                Direction::Descending => *at -= 1,
+            }
+            last = Some(index);
+            let (key, stored) = span.row(index);
+            progress.looked_at += 1;
+            progress.read_bytes += (key.len() + stored.len()) as u64;
+            self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
+            // The span may be newer than the view, which may still contain a row that a
+            // range tombstone has deleted.
+            let find_older = |view: &dyn KvView, key: &[u8], tau| match snapshot.deletions() {
+                Some(deletions) => as_of_under(deletions, view, key, tau),
+                None if span.sequence() <= snapshot.sequence() => superseded(view, key, tau),
+                None => as_of(view, key, tau),
+            };
+            match visit_row(snapshot, find_older, key, stored, filter, visitor) {
+                Err(error) => break Err(error),
+                Ok(false) => {}
+                Ok(true) => {
                     progress.taken += 1;
                     self.left = self.left.map(|left| left - 1);
                 }
-                if let Some(lower) =
-                    self.run.as_mut().and_then(|run| run.push(instant, key, stored))
-                {
-                    (self.end, self.source) = (lower, Source::Unknown);
-                    return Ok(false);
+            }
+            lower = self.run.as_mut().and_then(|run| run.push(snapshot, key, stored));
+            if lower.is_some() {
+                break Ok(false);
+            }
+        };
+        if let Some(index) = last {
+            self.at.clear();
+            self.at.extend_from_slice(span.row(index).0);
+        }
+        if let Some(lower) = lower {
+            (self.end, self.source) = (lower, Source::Unknown);
+        }
+        result
+    }
+
+    fn visit_engine(
+        &mut self,
+        progress: &mut Progress,
+        visitor: Visitor<'_>,
+    ) -> Result<bool, ReadError> {
+        let Source::Engine { pairs, .. } = &mut self.source else { return Ok(true) };
+        let snapshot = self.snapshot.as_ref();
+        let filter = self.filter.as_deref();
+        loop {
+            if progress.is_enough() || self.left == Some(0) {
+                return Ok(false);
+            }
+            let Some((key, stored)) = pairs.next()? else {
+                return Ok(true);
+            };
+            progress.looked_at += 1;
+            if let Some(range) = snapshot.deleting(key, stored).filter(|one| !one.is_mixed()) {
+                match self.direction {
+                    Direction::Ascending => self.start = range.end.clone(),
+                    Direction::Descending => self.end = range.start.clone(),
                 }
-            },
+                (self.source, self.copy, self.tombstones) = (Source::Unknown, None, None);
+                self.run = None;
+                return Ok(false);
+            }
+            progress.read_bytes += (key.len() + stored.len()) as u64;
+            self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
+            self.at.clear();
+            self.at.extend_from_slice(key);
+            if let Some(copy) = &mut self.copy {
+                copy.push(key, stored);
+            } else if let Some(rows) = &mut self.before_copy {
+                match rows.checked_sub(1) {
+                    Some(fewer) => *rows = fewer,
+                    None => {
+                        self.before_copy = None;
+                        let after = successor(key);
+                        self.copy = snapshot.cache().copy(&after, &self.end, snapshot);
+                    }
+                }
+            }
+            if visit_row(snapshot, superseded, key, stored, filter, visitor)? {
+                progress.taken += 1;
+                self.left = self.left.map(|left| left - 1);
+            }
+            if let Some(lower) = self.run.as_mut().and_then(|run| run.push(snapshot, key, stored)) {
+                (self.end, self.source) = (lower, Source::Unknown);
+                return Ok(false);
+            }
         }
     }
 }
 
-/// Shows the version of a row as of the instant's `tau` if there is one and the filter wants it. `find_older` is [`as_of`],
-/// or [`superseded`] if the instant's view is at least as new as `stored`.
-fn show(
-    instant: &Instant,
+/// Passes the row's version at the snapshot to the visitor, if there is one and it passes the
+/// filter. `find_older` is [`as_of`], or [`superseded`] if the snapshot's view is at least as new
+/// as `stored`.
+fn visit_row(
+    snapshot: &ScanSnapshot,
     find_older: impl Fn(&dyn KvView, &[u8], Timestamp) -> Result<Option<Bytes>, EngineError>,
     key: &[u8],
     stored: &[u8],
@@ -488,13 +508,13 @@ fn show(
 ) -> Result<bool, ReadError> {
     let (written_at, value) = split_latest(stored)?;
     let older;
-    let value = if written_at <= instant.tau() {
+    let value = if written_at <= snapshot.tau() {
         value
     } else {
-        older = find_older(instant.view()?, key, instant.tau())?;
+        older = find_older(snapshot.view()?, key, snapshot.tau())?;
         older.as_deref()
     };
-    let Some(value) = value.filter(|_| instant.deleting(key, stored).is_none()) else {
+    let Some(value) = value.filter(|_| snapshot.deleting(key, stored).is_none()) else {
         return Ok(false);
     };
     let replaced;
@@ -518,9 +538,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cuts_lie_between_the_first_and_the_last_key_in_order() {
+    fn split_points_ascend_within_the_range() {
         let key = |number: u32| [b"table".as_slice(), &number.to_be_bytes()].concat();
-        let found = cuts(&key(10), &key(1010), 4);
+        let found = split_points(&key(10), &key(1010), 4);
         let expected: Vec<u32> = vec![260, 510, 760];
         let numbers: Vec<u32> = found
             .iter()
@@ -528,10 +548,12 @@ mod tests {
             .collect();
         assert_eq!(numbers, expected);
         assert!(found.is_sorted());
-        assert!(cuts(&key(1), &key(1), 8).is_empty());
+        assert!(split_points(&key(1), &key(1), 8).is_empty());
         assert!(
-            cuts(b"a", b"a\0", 8).iter().all(|cut| cut[..] > b"a"[..] && cut[..] <= b"a\0"[..])
+            split_points(b"a", b"a\0", 8)
+                .iter()
+                .all(|cut| cut[..] > b"a"[..] && cut[..] <= b"a\0"[..])
         );
-        assert!(cuts(b"", &[0xFF; 12], 64).len() == 63);
+        assert!(split_points(b"", &[0xFF; 12], 64).len() == 63);
     }
 }

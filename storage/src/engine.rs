@@ -1,7 +1,8 @@
-//! The ordered key-value engine under the versions: a small trait with three implementations.
+//! The ordered key-value engine below MVCC: a small trait with three implementations.
 //!
-//! [`disk::DiskEngine`] keeps everything in an LSM tree on disk, [`memory::MemoryEngine`] in a map; both pass the suite in
-//! [`conformance`]. Neither knows of timestamps. [`overlay::OverlayEngine`] lays one of them over the base of a clone.
+//! [`disk::DiskEngine`] is an LSM tree and [`memory::MemoryEngine`] a map; both pass the suite in
+//! `conformance`. Neither interprets timestamps. [`overlay::OverlayEngine`] layers one of them over
+//! the base of a clone.
 
 #[cfg(test)]
 pub mod conformance;
@@ -16,21 +17,21 @@ use std::ops::Bound;
 use bytes::Bytes;
 use protocol::storage::Direction;
 
-/// A separate, ordered set of keys.
+/// A separate ordered key space, like a column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Space {
-    /// What has been applied, and other facts about the whole.
+    /// The applied positions and other metadata.
     Meta = 1,
     /// The newest version of each key.
     Latest = 2,
     /// Superseded versions.
     History = 3,
-    /// What can be collected when, in order of time.
+    /// The garbage collection queue, ordered by timestamp.
     Garbage = 4,
     /// Transaction id → commit timestamp.
     Outcomes = 5,
-    /// Transaction ids in order of time.
+    /// Transaction ids by commit timestamp, for expiring outcomes.
     OutcomeTimes = 6,
 }
 
@@ -45,27 +46,29 @@ impl Space {
     ];
 }
 
-/// Why the engine did not do it.
+/// A failed engine operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
-    /// No room on the device: nothing was written, reads go on, try again later (53100).
+    /// The disk is full. Nothing was written, reads still work, and the write can be retried
+    /// (53100).
     #[error("disk full: {free_bytes} bytes free, {needed_bytes} needed")]
     Full { free_bytes: u64, needed_bytes: u64 },
-    /// Somebody else has the files open.
+    /// Another process has the files open.
     #[error("storage is in use by another process")]
     Locked,
     /// The base of a clone cannot be read now: nothing was written, try again later.
     #[error("{0}")]
     Unavailable(String),
-    /// What is stored makes no sense. The process must not go on.
+    /// The stored data is invalid. The process must exit.
     #[error("storage is corrupt: {0}")]
     Corrupt(String),
-    /// The engine has failed and takes no more writes. The process must end and start again; journals hold what is lost.
+    /// The engine accepts no more writes. The process must restart; the journals redeliver the lost
+    /// transactions.
     #[error("storage engine failed: {0}")]
     Fatal(String),
 }
 
-/// Writes that happen together or not at all. Keys and values lie one after the other in one buffer.
+/// An atomic set of writes. Keys and values are stored contiguously in one buffer.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     bytes: Vec<u8>,
@@ -75,7 +78,7 @@ pub struct WriteBatch {
 #[derive(Clone, Copy, Debug)]
 struct PlacedWrite {
     space: Space,
-    /// The key starts here, behind one byte that names its space.
+    /// The key's offset. The preceding byte identifies its space.
     start: u32,
     key_end: u32,
     /// `None` removes.
@@ -87,7 +90,7 @@ struct PlacedWrite {
 pub struct BatchWrite<'a> {
     pub space: Space,
     pub key: &'a [u8],
-    /// The key behind the byte that names its space, for engines that keep all spaces in one tree.
+    /// The key prefixed by its space's byte, for engines that keep all spaces in one tree.
     pub spaced_key: &'a [u8],
     pub value: Option<&'a [u8]>,
 }
@@ -97,7 +100,7 @@ impl WriteBatch {
         WriteBatch::default()
     }
 
-    /// Makes room for so many more writes, with so many bytes of keys and values in all.
+    /// Reserves capacity for `writes` more writes, with `bytes` of keys and values in total.
     pub fn reserve(&mut self, writes: usize, bytes: usize) {
         self.writes.reserve(writes);
         self.bytes.reserve(writes + bytes);
@@ -154,22 +157,23 @@ impl WriteBatch {
     }
 }
 
-/// A key and its value, for as long as the next one is not asked for.
+/// A key and its value, valid until the stream's next call.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
-/// Keys and values in order. They are shown where they lie, so that going past a pair copies nothing.
+/// An ordered stream of borrowed keys and values. Skipping a pair copies nothing.
 pub trait PairStream: Send {
-    /// After an error there is nothing more.
+    /// An error ends the stream.
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError>;
 }
 
 pub type Pairs = Box<dyn PairStream>;
 
-/// The engine at one instant: what is written later is not seen.
+/// A snapshot of the engine. It does not see later writes.
 pub trait KvView: Send + Sync {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// The pairs between two bounds, from either end. The stream outlives the view and holds a bounded number of pairs.
+    /// The pairs between two bounds. The stream may outlive the view, and buffers a bounded number
+    /// of pairs.
     fn range(
         &self,
         space: Space,
@@ -178,7 +182,8 @@ pub trait KvView: Send + Sync {
         direction: Direction,
     ) -> Pairs;
 
-    /// Declares that the view may be kept for long. It then holds nothing that is written later, but `get` may be slower.
+    /// Declares that the view may be long-lived. It then retains no later writes, but `get` may be
+    /// slower.
     fn detach(&self) {}
 }
 
@@ -192,7 +197,8 @@ pub trait KvView: Send + Sync {
 ///
 /// - A batch puts a superseded version into `History` before it replaces that version in `Latest`, and readers look in
 ///   `Latest` first. A read at a timestamp below the batch then finds its version in one of the two.
-/// - Whoever needs whole batches, as a copy does, opens the view while no batch is being written.
+/// - A reader that needs whole batches, such as a copy, opens its view while no batch is being
+///   written.
 pub trait KvEngine: Send + Sync + 'static {
     /// The newest value; empty keys and values are allowed.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
@@ -202,7 +208,7 @@ pub trait KvEngine: Send + Sync + 'static {
         keys.iter().map(|key| self.get(space, key)).collect()
     }
 
-    /// The present instant, for as long as the view or one of its streams lives.
+    /// A snapshot of the current state, retained while the view or one of its streams exists.
     fn view(&self) -> Box<dyn KvView>;
 
     /// Writes all or nothing; not durable until `persist`.
@@ -211,8 +217,8 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Returns when all batches written before the call survive a loss of power.
     fn persist(&self) -> Result<(), EngineError>;
 
-    /// Durably forgets any pairs from `start` to before `end` that it can forget cheaply. Older values of their keys may
-    /// reappear. It may take long, and does not count as the writer.
+    /// Durably drops those pairs in `start..end` that can be dropped cheaply. Older values of their
+    /// keys may reappear. It may be slow, and may run concurrently with the writer.
     fn drop_files(&self, _space: Space, _start: &[u8], _end: &[u8]) -> Result<(), EngineError> {
         Ok(())
     }
@@ -222,13 +228,14 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Starts compactions that were put off. Returns whether it should be called again soon. It does not count as the writer.
+    /// Starts deferred compactions. Returns whether it should be called again soon. It may run
+    /// concurrently with the writer.
     fn compact(&self) -> Result<bool, EngineError> {
         Ok(false)
     }
 
-    /// Gives back the space of removed pairs if `garbage_bytes` of them are worth a full compaction, and returns whether it
-    /// did. It may take long, and does not count as the writer.
+    /// Runs a full compaction if `garbage_bytes` of removed pairs justify one, and returns whether
+    /// it did. It may be slow, and may run concurrently with the writer.
     fn reclaim(&self, _garbage_bytes: u64) -> Result<bool, EngineError> {
         Ok(false)
     }

@@ -1,4 +1,4 @@
-//! How versions lie in the engine.
+//! The key and value formats in the engine.
 //!
 //! | space | key | value |
 //! | --- | --- | --- |
@@ -11,13 +11,14 @@
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
-//! | `Garbage` | timestamp (8), number (4) | what nobody needs once the horizon has reached that timestamp |
+//! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
 //! | `OutcomeTimes` | timestamp (8), number (4) | transaction ids of at most that timestamp |
 //!
-//! All integers are big endian. Keys are any bytes and one may begin with another, so behind them in `History` there is
-//! a terminator: zero bytes are written as `00 FF` and the key ends with `00 00`. The order stays that of the keys, and
-//! the versions of one key are a range of their own, newest first because the timestamp is inverted.
+//! All integers are big endian. Keys are arbitrary bytes and one may be a prefix of another, so
+//! `History` escapes them: a zero byte is written as `00 FF`, and `00 00` terminates the key. This
+//! preserves key order and keeps the versions of a key contiguous. They sort newest first, because
+//! the timestamp is inverted.
 
 use std::collections::BTreeMap;
 
@@ -35,13 +36,13 @@ pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const BULK_GARBAGE_KEY: &[u8] = b"garbage";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 
-/// The layout's version; an engine written by another is refused.
+/// The layout version. An engine with another version is rejected.
 const FORMAT: u8 = 1;
 
 const KIND_VALUE: u8 = 0;
 const KIND_TOMBSTONE: u8 = 1;
 const TAU_BYTES: usize = 8;
-/// What stands before the value in `Latest`.
+/// The length of the header that precedes a value in `Latest`.
 pub const LATEST_HEADER_BYTES: usize = TAU_BYTES + 1;
 
 fn corrupt(what: &str) -> EngineError {
@@ -103,7 +104,7 @@ fn escape_into(key: &[u8], escaped: &mut Vec<u8>) {
     escaped.extend_from_slice(&[0, 0]);
 }
 
-/// Where the version of `key` at `tau` lies in `History`.
+/// The `History` key of the version of `key` at `tau`.
 pub fn history_key(key: &[u8], tau: Timestamp) -> Vec<u8> {
     let mut placed = Vec::with_capacity(key.len() + 8 + TAU_BYTES);
     escape_into(key, &mut placed);
@@ -111,7 +112,7 @@ pub fn history_key(key: &[u8], tau: Timestamp) -> Vec<u8> {
     placed
 }
 
-/// The key that a [`history_key`] was made of.
+/// The row key within a [`history_key`].
 pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(placed.len());
     let mut bytes = placed.iter().copied();
@@ -121,7 +122,7 @@ pub fn key_of_history(placed: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The range of the versions of `key` at or before `tau`, newest first; both ends belong to it.
+/// The inclusive `History` range of the versions of `key` at or before `tau`, newest first.
 pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
     let start = history_key(key, tau);
     let mut end = start.clone();
@@ -130,7 +131,8 @@ pub fn history_range(key: &[u8], tau: Timestamp) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
-/// Where a record of the `number`-th part of a batch lies that ends at `tau`, in `Garbage` and `OutcomeTimes`.
+/// The key in `Garbage` or `OutcomeTimes` of a batch's `number`-th record, whose last transaction
+/// committed at `tau`.
 pub fn timed_key(tau: Timestamp, number: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&tau.0.to_be_bytes());
@@ -143,7 +145,7 @@ pub fn timed_key_tau(key: &[u8]) -> Result<Timestamp, EngineError> {
     timestamp_at(key, 0).ok_or_else(|| corrupt("a queue record without a timestamp"))
 }
 
-/// Where a transaction's outcome lies.
+/// The key of a transaction's outcome.
 pub fn outcome_key(id: TransactionId) -> [u8; PREFIX_BYTES + 16] {
     let mut key = [0; PREFIX_BYTES + 16];
     key[..PREFIX_BYTES].copy_from_slice(&prefix(OUTCOME_TABLE, PRIMARY_INDEX));
@@ -161,7 +163,7 @@ pub fn decode_timestamp(bytes: &[u8]) -> Result<Timestamp, EngineError> {
         .ok_or_else(|| corrupt("invalid timestamp length"))
 }
 
-/// Something to be collected.
+/// One item of a `Garbage` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Garbage {
     pub kind: GarbageKind,
@@ -180,7 +182,7 @@ pub enum GarbageKind {
     Expiring = 2,
 }
 
-/// Appends one piece to a `Garbage` record.
+/// Appends one item to a `Garbage` record.
 pub fn encode_garbage(kind: GarbageKind, key: &[u8], tau: Timestamp, record: &mut Vec<u8>) {
     record.push(kind as u8);
     record.extend_from_slice(&tau.0.to_be_bytes());
@@ -189,7 +191,6 @@ pub fn encode_garbage(kind: GarbageKind, key: &[u8], tau: Timestamp, record: &mu
     record.extend_from_slice(key);
 }
 
-/// The pieces of a `Garbage` record.
 pub fn decode_garbage(record: &[u8]) -> Result<Vec<Garbage>, EngineError> {
     let broken = || corrupt("invalid garbage collection record");
     let mut pieces = Vec::new();
@@ -211,7 +212,7 @@ pub fn decode_garbage(record: &[u8]) -> Result<Vec<Garbage>, EngineError> {
     Ok(pieces)
 }
 
-/// What has been applied: written in the same batch as the rows.
+/// Storage's progress through the journals. It is written in the same batch as the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     pub watermark: Timestamp,
@@ -259,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_keeps_the_order_of_keys_and_puts_newer_versions_first() {
+    fn history_keys_sort_by_key_then_newest_first() {
         let mut keys: Vec<Vec<u8>> = Vec::new();
         let alphabet = [0u8, 1, 0x61, 0xFE, 0xFF];
         for first in alphabet {
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn records_survive_the_round_trip_and_broken_ones_are_refused() {
+    fn records_round_trip_and_reject_truncation() {
         let applied = Applied {
             watermark: Timestamp(9),
             catalog_changed_at: Timestamp(4),

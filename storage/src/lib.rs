@@ -1,4 +1,4 @@
-//! Multi-version storage of key ranges, read as of a timestamp.
+//! MVCC storage: applies committed transactions and serves reads as of a timestamp.
 //!
 //! ```text
 //!  crossbar ──Delivery──▶ apply ──one batch──▶ engine: Latest   key → τ, value
@@ -10,17 +10,18 @@
 //!
 //! # Rules
 //!
-//! 1. The newest version of a key is in `Latest`, every older one that somebody may need in `History`. The common read,
-//!    newest version at or before now, is one point look-up.
-//! 2. Rows, watermark and journal positions are in one batch, so after a crash storage stands exactly at one watermark and
-//!    the journals deliver again from exactly there. Applying is idempotent: what is at or below the watermark is skipped.
-//! 3. Nothing is made durable on the commit path. The journals hold every transaction until storage has reported it
-//!    durable, which a background thread does once a second while anything is applied.
-//! 4. A read below the *horizon* is refused. The horizon stays the retention behind the watermark and never passes a live
-//!    hold. It moves before anything is removed.
-//! 5. A scan reads one instant of the engine, whatever is applied meanwhile.
-//! 6. Stretches of `Latest` that are read and not written are kept in memory (module `row_cache`); what a batch writes is out of
-//!    there before it is written.
+//! 1. The newest version of a key is in `Latest`, and the older ones that a read may still need are
+//!    in `History`. The common read, of the newest version, is one point lookup.
+//! 2. Rows, watermark and journal positions are written in one batch. After a crash, storage is
+//!    exactly at one watermark, and the journals redeliver from there. Applying is idempotent:
+//!    transactions at or below the watermark are skipped.
+//! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
+//!    reports it durable. A background thread flushes once a second while transactions are applied.
+//! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
+//!    period and never passes a snapshot pin. It advances before any version is removed.
+//! 5. A scan reads one snapshot of the engine, unaffected by concurrent applies.
+//! 6. Key ranges of `Latest` that are read but not written are cached (module `row_cache`). A batch
+//!    invalidates its keys in the cache before it is written.
 //!
 //! # A worked example, with a crash
 //!
@@ -33,20 +34,23 @@
 //! | Garbage | `20 → version (a, 10)` | `30 → version (a, 20), deletion (a, 30)`; `20 → …` |
 //! | Meta | watermark 20, journal 0 at 2 | watermark 30, journal 0 at 3 |
 //!
-//! A read at 25 finds 30 in `Latest`, which is too new, and the first entry of `a` at or after `!25` in `History`: "y".
-//! Now the power fails. The batch of 20 had been made durable, that of 30 not: storage reopens with the column in the
-//! middle, says "watermark 20, journal 0 at 2", the journal delivers position 3 again and the right column is back. Had
-//! the batch of 30 survived by chance, position 3 would not be delivered again; had the journal delivered it all the same,
-//! its commit timestamp 30 is not above the watermark and it would be skipped.
+//! A read at 25 finds 30 in `Latest`, which is too new, and then the first entry of `a` at or after
+//! `!25` in `History`: "y". Now the power fails, with the batch of 20 durable and that of 30 not.
+//! Storage reopens in the state "after 20" and reports "watermark 20, journal 0 at 2". The journal
+//! redelivers position 3, which restores the state "after 30". Had the batch of 30 survived,
+//! position 3 would not be redelivered, and a duplicate would be skipped because 30 is not above
+//! the watermark.
 //!
-//! Five and a half minutes later the horizon reaches 30. `Garbage` is read from its front: `(a, 10)` and `(a, 20)` go out of
-//! `History`, and as the deletion is still the newest version of `a`, it goes out of `Latest`. If a long read holds 15, the
-//! horizon stays there and none of that happens before it ends.
+//! Five and a half minutes later the horizon reaches 30. Garbage collection reads `Garbage` from
+//! its front and removes `(a, 10)` and `(a, 20)` from `History`. The tombstone is still the newest
+//! version of `a`, so it is removed from `Latest`. If a long read pins snapshot 15, the horizon
+//! stays there and nothing is removed until that read ends.
 //!
-//! # What it does not do
+//! # Scope
 //!
-//! It does not vote or undo: what is delivered is decided. It knows nothing of tables but the system's own, which every replica
-//! keeps and whose changes it dates for the catalog caches. Of other rows a replica may keep a share: see [`scattered`].
+//! Storage never votes or rolls back: every delivered transaction is committed. It knows only the
+//! system tables, which every replica stores, and records when they last changed for the catalog
+//! caches. Of the user rows, a replica may store only one storage shard: see [`scattered`].
 //!
 //! Upholds: I2.
 
@@ -57,17 +61,17 @@ pub mod copy;
 mod cursor;
 pub mod engine;
 mod horizon;
-mod instant;
 mod layout;
 pub mod load;
 mod maintenance;
-mod measure;
 mod progress;
 mod range_deletions;
 mod row_cache;
+mod scan_snapshot;
 pub mod scattered;
 mod sorted_reads;
 mod storage;
+mod storage_metrics;
 mod watches;
 
 pub use crate::config::StorageOptions;

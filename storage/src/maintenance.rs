@@ -1,4 +1,5 @@
-//! The background thread: makes applied transactions durable and collects garbage, only while something is applied.
+//! The background thread that flushes storage and collects garbage. It sleeps while no transactions
+//! are applied.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -9,12 +10,13 @@ use crate::engine::EngineError;
 use crate::layout::Applied;
 use crate::storage::Storage;
 
-/// Pieces of garbage removed in one round. With a round a second this is far above what can be produced.
+/// The most garbage items removed per round. At one round a second, this far exceeds the rate at
+/// which garbage is produced.
 const COLLECT_PER_ROUND: u64 = 200_000;
 
-/// Whether there is something to make durable; wakes the thread when there is.
+/// Set while there are unflushed writes. Setting it wakes the thread.
 #[derive(Default)]
-pub(crate) struct Dirt {
+pub(crate) struct DirtyFlag {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -25,7 +27,7 @@ struct State {
     stopping: bool,
 }
 
-impl Dirt {
+impl DirtyFlag {
     pub fn mark(&self) {
         let mut state = self.state.lock();
         if !state.dirty {
@@ -39,7 +41,8 @@ impl Dirt {
         self.changed.notify_all();
     }
 
-    /// Waits for dirt, then gathers more of it for `pause`. `false`: stop.
+    /// Waits until the flag is set, then for `pause` so that more writes accumulate. Returns
+    /// `false` at shutdown.
     fn wait(&self, pause: std::time::Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.dirty && !state.stopping);
@@ -55,12 +58,12 @@ pub struct Maintenance {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the node wants to know.
+/// Callbacks from the background thread to the node.
 pub trait MaintenanceEvents: Send + 'static {
-    /// Everything up to here survives a loss of power: journals may forget it.
+    /// Everything up to `applied` is durable, so the journals may be trimmed up to its positions.
     fn durable(&self, applied: &Applied);
 
-    /// The process must end. Called at most once.
+    /// Storage has failed and the process must exit. Called at most once.
     fn failed(&self, error: &EngineError);
 }
 
@@ -79,7 +82,7 @@ impl Maintenance {
 
 impl Drop for Maintenance {
     fn drop(&mut self) {
-        self.storage.dirt.stop();
+        self.storage.dirty.stop();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -89,13 +92,13 @@ impl Drop for Maintenance {
 }
 
 fn run(storage: &Storage, events: &impl MaintenanceEvents) {
-    while storage.dirt.wait(storage.options().persist_every) {
+    while storage.dirty.wait(storage.options().persist_every) {
         if let Err(error) = round(storage, events) {
             events.failed(&error);
             return;
         }
     }
-    // What was applied since the last round; if it fails the journals still have it.
+    // Flush the writes since the last round. If this fails, the journals still have them.
     match storage.persist() {
         Ok(applied) => events.durable(&applied),
         Err(error) => tracing::error!(%error, "could not flush storage at shutdown"),
@@ -106,7 +109,7 @@ fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), Engin
     let applied = storage.persist()?;
     events.durable(&applied);
     let collected = match storage.collect(COLLECT_PER_ROUND) {
-        // Removing needs a little room too; it is tried again with the next round.
+        // Removals need disk space too. The next round retries.
         Err(EngineError::Full { .. }) => 0,
         other => other?,
     };
@@ -116,7 +119,7 @@ fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), Engin
             other => other?,
         };
     if has_more {
-        storage.dirt.mark();
+        storage.dirty.mark();
     }
     storage.report();
     Ok(())

@@ -1,9 +1,9 @@
-//! What storage is waiting for, for whoever judges the disk. It reads no clock: an observer who gets the same number twice
-//! knows that nothing has finished in between.
+//! Storage's pending operations, for the detection of stalled disks. No clock is read: if two
+//! samples have the same number, no operation finished between them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A sample of storage's work.
+/// A sample of storage's pending operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorageProgress {
     /// The number of the batch that is being applied.
@@ -28,7 +28,7 @@ impl Operations {
         Running(self)
     }
 
-    /// A part of a long operation has finished.
+    /// Records that one part of a long operation has finished.
     pub fn step(&self) {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pending_number_stays_only_while_nothing_finishes() {
+    fn pending_number_changes_with_each_step() {
         let operations = Operations::default();
         assert_eq!(operations.pending(), None);
         let running = operations.begin();

@@ -3,8 +3,9 @@
 //! A write to [`protocol::key::range_deletion_key`] at τ deletes the versions under its prefix that are older than τ, for reads
 //! at τ and later. Only `Latest` needs the check: a later write to such a key first leaves a tombstone at τ in `History`.
 //!
-//! Once the horizon has reached τ, the engine drops the files that hold nothing else, the remaining pairs are removed in steps,
-//! and the range tombstone goes with the last step.
+//! Once the horizon has reached τ, the range is *purged*: the engine drops the files that lie
+//! entirely within it, the remaining pairs are removed in steps, and the last step removes the
+//! range tombstone.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -30,9 +31,10 @@ pub struct RangeDeletion {
     pub start: Bytes,
     pub end: Bytes,
     pub tau: Timestamp,
-    /// Whether the range may have versions that stay. Held while files are dropped.
+    /// Whether the range may have newer versions, which must survive the purge. Locked while files
+    /// are dropped.
     has_later_writes: Mutex<bool>,
-    /// The same, for readers.
+    /// A copy of `has_later_writes` that readers can check without the lock.
     is_mixed: AtomicBool,
 }
 
@@ -67,7 +69,7 @@ impl RangeDeletion {
         self.is_mixed.store(true, Ordering::Release);
     }
 
-    /// Drops the engine's files that lie within the range, unless some of their versions may stay.
+    /// Drops the engine's files that lie within the range, unless they may contain newer versions.
     pub fn drop_files(&self, engine: &dyn KvEngine) -> Result<(), EngineError> {
         let has_later_writes = self.has_later_writes.lock();
         match *has_later_writes {
@@ -76,8 +78,9 @@ impl RangeDeletion {
         }
     }
 
-    /// Adds the removal of the next deleted versions from `from` on to `batch`. Returns where to go on, and the bytes passed.
-    /// At the end of the range, the batch also removes the range tombstone.
+    /// Adds removals for the next deleted versions, starting at `from`, to `batch`. Returns the key
+    /// to resume at and the bytes scanned. At the end of the range, the batch also removes the
+    /// range tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
@@ -113,13 +116,14 @@ impl DeletionSet {
         self.0.entry(table).or_default().push(deletion);
     }
 
-    /// The range tombstones whose range has `key`.
+    /// The range tombstones that cover `key`.
     pub fn over(&self, key: &[u8]) -> impl Iterator<Item = &Arc<RangeDeletion>> {
         let of_table = table_of(key).and_then(|table| self.0.get(&table));
         of_table.into_iter().flatten().filter(move |one| key.starts_with(&one.start))
     }
 
-    /// What has deleted the version of `key` from `written_at`, as of `tau`.
+    /// The range tombstone, if any, that hides the version of `key` at `written_at` from a read at
+    /// `tau`.
     pub fn deleting(
         &self,
         key: &[u8],
@@ -129,7 +133,7 @@ impl DeletionSet {
         self.over(key).find(|one| written_at < one.tau && one.tau <= tau)
     }
 
-    /// Whether a scan from `start` to `end` may meet one.
+    /// Whether a scan of `start..end` may overlap a range tombstone.
     pub fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let first = self.0.range(table_of(start).unwrap_or(TableId(0))..).next();
         first.is_some_and(|(table, _)| table.0.to_be_bytes()[..] < *end)
@@ -162,7 +166,8 @@ impl RangeDeletions {
         Ok(RangeDeletions { any: AtomicBool::new(!set.0.is_empty()), set: RwLock::new(set.into()) })
     }
 
-    /// A reader takes this before it reads the engine or the row cache, because a purge removes the pairs first.
+    /// A reader must call this before it reads the engine or the row cache, because a purge removes
+    /// the pairs before the range tombstone.
     pub fn current(&self) -> Option<Arc<DeletionSet>> {
         self.any.load(Ordering::Acquire).then(|| Arc::clone(&self.set.read()))
     }
@@ -173,7 +178,7 @@ impl RangeDeletions {
         self.any.store(any, Ordering::Release);
     }
 
-    /// One that no permitted read is older than.
+    /// A range tombstone at or below `horizon`, which can be purged.
     pub fn due(&self, horizon: Timestamp) -> Option<Arc<RangeDeletion>> {
         self.current()?.0.values().flatten().find(|one| one.tau <= horizon).cloned()
     }

@@ -1,35 +1,38 @@
-//! Rows that have not changed for a while, kept in memory as they lie in `Latest`.
+//! Caches ranges of rarely written rows, in the format of `Latest`.
 //!
-//! The engine merges several sorted files for each row it shows, and searches in each of them for each key it looks up. Most
-//! rows are read far more often than they are written, so a stretch of neighbouring rows is copied into one buffer, a
-//! [`Span`], and read from there until one of its keys is written.
+//! The engine merges several SSTables for each row of a scan, and searches each of them for a point
+//! lookup. Most rows are read far more often than they are written, so adjacent rows are copied
+//! into one buffer, a [`Span`], and read from there until one of its keys is written.
 //!
 //! ```text
 //!  spans    [a ───── f)      [k ── p)[p ──── t)          a key within a span that is not in it does not exist
 //!  Latest   a b   d e  g h    k l  o  p q  s   u v
 //! ```
 //!
-//! # Why a span is right at every τ
+//! # Why a span is correct at every timestamp
 //!
-//! Before a batch is written, every span that holds or would hold one of its keys is thrown away. A reader at τ comes when
-//! everything up to τ is applied; a span that it still finds was therefore not touched by anything up to τ since it was
-//! copied, and has all of it. What it has from after τ shows by its timestamp and is looked up in the engine. What was
-//! collected before it was copied is needed only by reads below the horizon, and those do not use it.
+//! Before a batch is written, every span whose range contains one of its keys is invalidated. A
+//! read at τ starts after everything up to τ is applied, so a span that it finds contains every
+//! write up to τ. A row that is newer than τ is recognized by its timestamp, and its older version
+//! is read from the engine. Versions that were collected before the span was built are needed only
+//! by reads below the horizon, which do not use spans.
 //!
-//! # How a span comes to be
+//! # How spans are loaded
 //!
-//! A long scan copies what it reads from the engine. It reads one instant of the engine, so a span is kept only if no batch
-//! has begun to write within it since: the cache notes which keys are written while somebody copies. A look-up that had to
-//! ask the engine is counted, and each [`RowCacheOptions::misses_per_load`]-th one of an index pays for loading the
-//! neighbourhood of its key.
+//! A long scan copies the rows that it reads from the engine. It reads a snapshot, so a span is
+//! installed only if no batch has written within its range since; the cache records the written
+//! keys while any span is being built. Point lookups that miss are counted per index, and every
+//! [`RowCacheOptions::misses_per_load`]-th one loads the rows around its key.
 //!
-//! What is written all the time is not worth loading: each span that is thrown away, or written before it is whole, puts
-//! the count of its index back by
-//! [`RowCacheOptions::misses_per_drop`]. A load takes about a hundred times as long as a look-up, so loads in vain cost a few
-//! per cent at most. When there is no room, spans that were not used since the clock's hand came by last give way (the CLOCK policy, Corbató 1968);
-//! if there are none nearby, the new span is not kept, so that a scan of more than the whole cache does not empty it.
+//! Frequently written ranges are not worth loading. Each span that is invalidated, or written
+//! before it is complete, lowers its index's count by [`RowCacheOptions::misses_per_drop`]. A load
+//! costs about a hundred lookups, so wasted loads add at most a few per cent.
 //!
-//! The idea of a cache of rows that knows between which of them there is nothing else is ScyllaDB's ("continuity").
+//! A full cache evicts with the CLOCK policy (Corbató 1968). If no unused span is near the hand,
+//! the new span is discarded, so that a scan larger than the cache does not flush it.
+//!
+//! The idea of a row cache that also records the absence of rows between its entries is ScyllaDB's
+//! ("continuity").
 
 mod deleted;
 mod deleted_runs;
@@ -50,38 +53,40 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
-use crate::instant::Instant;
+use crate::scan_snapshot::ScanSnapshot;
 use deleted::DeletedRanges;
 use deleted_runs::DeletedRuns;
 use recent::{RecentPairs, Replacements};
 use rows::Rows;
 
-/// Indexes whose misses are counted apart; others share a count.
+/// The number of miss counters. Indexes are hashed to them.
 const COUNTERS: usize = 256;
-/// Drops of an index beyond this do not make it worse.
+/// The most invalidations that can accumulate against an index's miss counter.
 const DROPS_MAX: i32 = 1_000;
-/// Keys that are written while somebody copies, remembered at most.
-const NOTED_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
-/// Spans looked at to make room for one.
+/// The most written keys that are recorded while spans are being built.
+const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
+/// The most eviction candidates examined for one new span.
 const VICTIMS: usize = 8;
-/// A scan whose span was not kept copies nothing for this many, so a table beyond the cache is not copied in vain.
+/// After a span is discarded, the scan skips this many spans, so that it does not keep copying a
+/// table that is larger than the cache.
 const PAUSED_SPANS: usize = 16;
 
 type Prefix = [u8; PREFIX_BYTES];
 
-/// What is kept, and when.
+/// The row cache's size and loading policy.
 #[derive(Clone, Debug)]
 pub struct RowCacheOptions {
-    /// Most bytes of rows; zero turns it off.
+    /// The capacity in bytes. Zero disables the cache.
     pub bytes: usize,
     pub span_rows: usize,
     pub span_bytes: usize,
-    /// Rows of the engine that a scan passes before it begins to copy them. Scans of whole indexes begin at once.
+    /// The engine rows that a scan reads before it starts to cache them. Scans of a whole index
+    /// start at once.
     pub copy_after_rows: usize,
     /// A scan reports the tombstones at its start in steps of this many.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
-    /// Misses that do not count after a span was thrown away because of a write.
+    /// The penalty, in misses, for a span that a write invalidated.
     pub misses_per_drop: i32,
 }
 
@@ -104,7 +109,7 @@ pub struct Span {
     start: Bytes,
     end: Bytes,
     rows: Rows,
-    /// The sequence of the view that it was copied from.
+    /// The cache's sequence number when the span's source view was opened.
     sequence: u64,
     used: AtomicBool,
 }
@@ -122,18 +127,18 @@ impl Span {
         self.sequence
     }
 
-    /// What `Latest` has under `key`, which lies within.
+    /// The `Latest` value of `key`, which must lie within the span's range.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let index = self.rows.first_at(key);
         (index < self.rows.len() && self.rows.key(index) == key).then(|| self.rows.stored(index))
     }
 
-    /// The index of the first key at or behind `key`.
+    /// The index of the first key at or after `key`.
     pub fn first_at(&self, key: &[u8]) -> usize {
         self.rows.first_at(key)
     }
 
-    /// The key and what `Latest` has under it.
+    /// The key and `Latest` value at `index`.
     pub fn row(&self, index: usize) -> (&[u8], &[u8]) {
         (self.rows.key(index), self.rows.stored(index))
     }
@@ -143,10 +148,11 @@ impl Span {
     }
 }
 
-/// What is next for a reader.
+/// The next part of a scanned range.
 pub enum Next {
     Span(Arc<Span>),
-    /// No span; up to this key, where one begins (or ends, seen from above), or to the end of what is asked for.
+    /// An uncached gap. It extends to this boundary of the next span or, if `None`, to the end of
+    /// the range.
     Gap(Option<Bytes>),
 }
 
@@ -159,23 +165,23 @@ struct State {
     deleted_runs: DeletedRuns,
     /// The sequence of the last batch that wrote to an index.
     written: HashMap<Prefix, u64>,
-    /// Keys written while somebody copies, with the sequence of their batch.
-    noted: VecDeque<(u64, Bytes)>,
-    /// Up to this sequence notes are missing.
-    forgotten: u64,
+    /// The keys written while a span is being built, each with its batch's sequence number.
+    recent_writes: VecDeque<(u64, Bytes)>,
+    /// Entries of `recent_writes` up to this sequence number were discarded.
+    discarded_up_to: u64,
     /// Views from before this sequence may have pairs that a purge has removed.
     purged: u64,
-    copying: usize,
+    builders: usize,
     hand: Bytes,
 }
 
-struct Measure {
+struct CacheMetrics {
     bytes: Gauge,
     loaded: Counter,
     dropped: Counter,
 }
 
-/// See the module.
+/// The cache of spans, recently read pairs and deleted ranges.
 pub struct RowCache {
     options: RowCacheOptions,
     /// Odd while a batch is being written.
@@ -184,17 +190,17 @@ pub struct RowCache {
     misses: [AtomicI32; COUNTERS],
     state: RwLock<State>,
     recent: RecentPairs,
-    measure: Measure,
+    metrics: CacheMetrics,
 }
 
-/// The batch that is being written; dropped when it has been.
+/// A guard that is held while a batch is being written.
 pub struct Writing<'a> {
     cache: &'a RowCache,
     replacements: Replacements<'a>,
 }
 
 impl Writing<'_> {
-    /// The write has succeeded.
+    /// Reports that the write succeeded.
     pub fn finish(mut self) {
         self.cache.recent.replace(std::mem::take(&mut self.replacements));
     }
@@ -224,7 +230,7 @@ impl RowCache {
             spans: AtomicU64::new(0),
             misses: [const { AtomicI32::new(0) }; COUNTERS],
             state: RwLock::default(),
-            measure: Measure {
+            metrics: CacheMetrics {
                 bytes: gauge!("quorate_storage_row_cache_bytes"),
                 loaded: counter!("quorate_storage_row_cache_spans_total"),
                 dropped: counter!("quorate_storage_row_cache_dropped_total"),
@@ -236,7 +242,7 @@ impl RowCache {
         &self.options
     }
 
-    /// Where the engine stands, for [`RowCache::copy`]; taken before a view of it is opened.
+    /// The write sequence number, for [`RowCache::copy`]. Read it before opening an engine view.
     pub fn sequence(&self) -> u64 {
         self.sequence.load(Ordering::SeqCst)
     }
@@ -245,7 +251,8 @@ impl RowCache {
         self.spans.load(Ordering::Acquire) == 0
     }
 
-    /// To be called before a batch is written, and held until it has been.
+    /// Invalidates the batch's keys. Call it before writing the batch, and keep the guard until the
+    /// write has ended.
     pub fn write<'a>(&'a self, batch: &'a WriteBatch) -> Writing<'a> {
         let sequence = self.sequence.fetch_add(1, Ordering::SeqCst) + 1;
         if self.options.bytes > 0 {
@@ -260,16 +267,16 @@ impl RowCache {
                     has_spans = state.has_spans_in(&prefix);
                 }
                 last = prefix;
-                if state.copying > 0 {
+                if state.builders > 0 {
                     state.note(sequence, write.key);
                 }
                 state.deleted.note_write(write.key);
                 state.deleted_runs.note_write(write.key);
-                if has_spans && let Some(span) = state.holding(write.key) {
+                if has_spans && let Some(span) = state.span_containing(write.key) {
                     let start = span.start.clone();
                     state.remove(&start);
-                    self.measure.dropped.increment(1);
-                    self.put_off_loads(write.key);
+                    self.metrics.dropped.increment(1);
+                    self.delay_loads(write.key);
                 }
             }
             self.count(&state);
@@ -277,12 +284,13 @@ impl RowCache {
         Writing { cache: self, replacements: self.recent.invalidate(batch) }
     }
 
-    /// As [`RowCache::read`], without caching the pair. A replica that nobody reads would cache every write in vain.
+    /// As [`RowCache::read`], without caching the pair. Otherwise a replica without readers would
+    /// cache every write.
     pub fn peek(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.recent.get(key).map_or_else(|| engine.get(Space::Latest, key), Ok)
     }
 
-    /// What `Latest` has under `key`, which is in no span.
+    /// The `Latest` value of `key`, which is in no span.
     pub fn read(&self, engine: &dyn KvEngine, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if let Some(stored) = self.recent.get(key) {
             return Ok(stored);
@@ -295,7 +303,8 @@ impl RowCache {
         Ok(stored)
     }
 
-    /// To be called by the writer when the pairs from `start` to `end` have been removed without [`RowCache::write`].
+    /// Invalidates `start..end`. The writer calls it after removing those pairs without
+    /// [`RowCache::write`].
     pub fn forget(&self, start: &Bytes, end: &Bytes) {
         let mut state = self.state.write();
         state.purged = self.sequence.fetch_add(2, Ordering::SeqCst) + 2;
@@ -306,7 +315,7 @@ impl RowCache {
         self.count(&state);
     }
 
-    fn put_off_loads(&self, key: &[u8]) {
+    fn delay_loads(&self, key: &[u8]) {
         let counter = self.counter(key);
         if counter.load(Ordering::Relaxed) > -DROPS_MAX * self.options.misses_per_drop {
             counter.fetch_sub(self.options.misses_per_drop, Ordering::Relaxed);
@@ -315,23 +324,23 @@ impl RowCache {
 
     fn count(&self, state: &State) {
         self.spans.store(state.spans.len() as u64, Ordering::Release);
-        self.measure.bytes.set(state.bytes as f64);
+        self.metrics.bytes.set(state.bytes as f64);
     }
 
-    /// The span that holds or would hold `key`.
+    /// The span whose range contains `key`.
     pub fn find(&self, key: &[u8]) -> Option<Arc<Span>> {
         if self.is_empty() {
             return None;
         }
-        let span = self.state.read().holding(key)?.clone();
-        // A store would take the cache line from the other readers.
+        let span = self.state.read().span_containing(key)?.clone();
+        // An unconditional store would contend for the cache line with other readers.
         if !span.used.load(Ordering::Relaxed) {
             span.used.store(true, Ordering::Relaxed);
         }
         Some(span)
     }
 
-    /// What is next for a reader of a range from one of its ends.
+    /// The span or gap at which a scan of `start..end` in `direction` begins.
     pub fn next(&self, start: &[u8], end: &[u8], direction: Direction) -> Next {
         if self.is_empty() {
             return Next::Gap(None);
@@ -341,7 +350,7 @@ impl RowCache {
             Direction::Ascending => {
                 let later = (Bound::Excluded(start), Bound::Excluded(end));
                 let later = state.spans.range::<[u8], _>(later).next();
-                (state.holding(start), later.map(|(start, _)| start.clone()))
+                (state.span_containing(start), later.map(|(start, _)| start.clone()))
             }
             Direction::Descending => {
                 let before = state.spans.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(end)));
@@ -361,13 +370,15 @@ impl RowCache {
         }
     }
 
-    /// Where an ascending scan from `start` can begin instead, because all rows before were deleted by `tau`.
+    /// The key that an ascending scan from `start` can skip to, because all rows before it were
+    /// deleted by `tau`.
     pub fn skip_deleted(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
         self.state.read().deleted.skip(start, tau)
     }
 
-    /// Records that a scan, which began at sequence `seen`, found only tombstones from `start` to `last`. Returns `false` if
-    /// that may not hold any more.
+    /// Records that a scan, which began at sequence number `seen`, found only tombstones from
+    /// `start` to `last`. Returns `false` if the index was written since, or nothing can be
+    /// recorded.
     pub fn note_deleted(&self, start: &[u8], last: &[u8], since: Timestamp, seen: u64) -> bool {
         let prefix = prefix_of(start).filter(|prefix| last.starts_with(prefix));
         let Some(prefix) = prefix.filter(|_| self.options.bytes > 0) else { return false };
@@ -381,7 +392,8 @@ impl RowCache {
         is_current
     }
 
-    /// Where a descending scan that has reached `key` can go on instead, because all rows between were deleted by `tau`.
+    /// The key that a descending scan at `key` can skip to, because all rows in between were
+    /// deleted by `tau`.
     pub fn skip_deleted_run(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
         self.state.read().deleted_runs.skip(key, tau)
     }
@@ -398,7 +410,7 @@ impl RowCache {
         is_current
     }
 
-    /// Counts a look-up that the engine had to answer. Whether its neighbourhood should be loaded now.
+    /// Counts a cache miss. Returns whether the rows around `key` should be loaded now.
     pub fn missed(&self, key: &[u8]) -> bool {
         // The blocks of a large transaction are read in order, and then deleted.
         if self.options.bytes == 0 || table_of(key) == Some(STAGED_TABLE) {
@@ -418,15 +430,15 @@ impl RowCache {
         &self.misses[number % COUNTERS]
     }
 
-    /// Loads the rows around `key`: a span of them, or what there is between two spans.
-    pub fn load(self: &Arc<Self>, instant: &Instant, key: &[u8]) -> Result<(), EngineError> {
+    /// Loads one span around `key`, bounded by the neighbouring spans.
+    pub fn load(self: &Arc<Self>, snapshot: &ScanSnapshot, key: &[u8]) -> Result<(), EngineError> {
         let Some(prefix) = prefix_of(key) else { return Ok(()) };
-        self.load_within(prefix, instant, key)?;
-        let seen = instant.sequence();
+        self.load_within(prefix, snapshot, key)?;
+        let seen = snapshot.sequence();
         let state = self.state.read();
         let is_written = state.written.get(&prefix).is_some_and(|written| *written >= seen);
-        if is_written && state.holding(key).is_none() {
-            self.put_off_loads(key);
+        if is_written && state.span_containing(key).is_none() {
+            self.delay_loads(key);
         }
         Ok(())
     }
@@ -434,7 +446,7 @@ impl RowCache {
     fn load_within(
         self: &Arc<Self>,
         prefix: Prefix,
-        instant: &Instant,
+        snapshot: &ScanSnapshot,
         key: &[u8],
     ) -> Result<(), EngineError> {
         let Some(end) = prefix_end(&prefix) else { return Ok(()) };
@@ -445,12 +457,12 @@ impl RowCache {
             Next::Gap(earlier) => earlier,
         };
         let start = earlier.unwrap_or_else(|| Bytes::copy_from_slice(&prefix));
-        let start = self.half_a_span_before(instant, start, key)?;
-        let Some(mut copy) = self.copy(&start, &end, instant) else {
+        let start = self.half_a_span_before(snapshot, start, key)?;
+        let Some(mut copy) = self.copy(&start, &end, snapshot) else {
             return Ok(());
         };
         let (from, to) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-        let mut pairs = instant.opened().range(Space::Latest, from, to, Direction::Ascending);
+        let mut pairs = snapshot.opened().range(Space::Latest, from, to, Direction::Ascending);
         while let Some((key, stored)) = pairs.next()? {
             if copy.push(key, stored) {
                 return Ok(());
@@ -460,15 +472,15 @@ impl RowCache {
         Ok(())
     }
 
-    /// The key so many rows before `key`, or `start` if there are fewer in between.
+    /// The key half a span before `key`, or `start` if that is nearer.
     fn half_a_span_before(
         &self,
-        instant: &Instant,
+        snapshot: &ScanSnapshot,
         start: Bytes,
         key: &[u8],
     ) -> Result<Bytes, EngineError> {
         let (from, to) = (Bound::Included(&start[..]), Bound::Excluded(key));
-        let mut pairs = instant.opened().range(Space::Latest, from, to, Direction::Descending);
+        let mut pairs = snapshot.opened().range(Space::Latest, from, to, Direction::Descending);
         for row in 1..=self.options.span_rows / 2 {
             match pairs.next()? {
                 None => return Ok(start),
@@ -481,10 +493,15 @@ impl RowCache {
         Ok(Bytes::copy_from_slice(key))
     }
 
-    /// Begins to copy what a view shows from `start` on, at most up to `end`; `None` if some of it may have been written
-    /// since, or is not of one index.
-    pub fn copy(self: &Arc<Self>, start: &[u8], end: &[u8], instant: &Instant) -> Option<Copy> {
-        let seen = instant.sequence();
+    /// Starts building spans from the snapshot's rows in `start..end`. Returns `None` if the range
+    /// may have been written since the view was opened, or is not within one index.
+    pub fn copy(
+        self: &Arc<Self>,
+        start: &[u8],
+        end: &[u8],
+        snapshot: &ScanSnapshot,
+    ) -> Option<SpanBuilder> {
+        let seen = snapshot.sequence();
         let prefix = prefix_of(start)?;
         let is_one_index = prefix_end(&prefix).is_some_and(|last| end <= &last[..]);
         if self.options.bytes == 0 || seen % 2 == 1 || !is_one_index {
@@ -494,10 +511,11 @@ impl RowCache {
         if state.written.get(&prefix).is_some_and(|written| *written > seen) {
             return None;
         }
-        state.copying += 1;
-        // Counted from now on; nothing of this index was written between then and now.
+        state.builders += 1;
+        // Writes are recorded from here on, and this index has not been written since the view was
+        // opened.
         let from = self.sequence();
-        Some(Copy {
+        Some(SpanBuilder {
             cache: Arc::clone(self),
             start: Bytes::copy_from_slice(start),
             rows: Rows::default(),
@@ -510,10 +528,10 @@ impl RowCache {
     fn install(&self, span: Span, from: u64) -> bool {
         let (mut state, seen) = (self.state.write(), span.sequence);
         let is_within = |key: &[u8]| &span.start[..] <= key && key < &span.end[..];
-        // Noted before this copy began are batches that its view has, and one that it may not have.
-        let is_written = state.forgotten > from
+        // Recorded writes up to `seen` are in the view, so only later ones invalidate the span.
+        let is_written = state.discarded_up_to > from
             || state.purged > seen
-            || state.noted.iter().any(|(sequence, key)| *sequence > seen && is_within(key));
+            || state.recent_writes.iter().any(|(sequence, key)| *sequence > seen && is_within(key));
         if is_written || state.overlaps(&span) || !state.make_room(&span, &self.options) {
             self.count(&state);
             return false;
@@ -521,14 +539,14 @@ impl RowCache {
         limits::release(span.size_bytes());
         state.bytes += span.size_bytes();
         state.spans.insert(span.start.clone(), Arc::new(span));
-        self.measure.loaded.increment(1);
+        self.metrics.loaded.increment(1);
         self.count(&state);
         true
     }
 }
 
 impl State {
-    fn holding(&self, key: &[u8]) -> Option<&Arc<Span>> {
+    fn span_containing(&self, key: &[u8]) -> Option<&Arc<Span>> {
         let up_to = (Bound::Unbounded, Bound::Included(key));
         let (_, span) = self.spans.range::<[u8], _>(up_to).next_back()?;
         (key < &span.end[..]).then_some(span)
@@ -554,11 +572,11 @@ impl State {
     }
 
     fn note(&mut self, sequence: u64, key: &[u8]) {
-        if self.noted.len() >= NOTED_MAX.get() {
-            self.noted.clear();
-            self.forgotten = sequence;
+        if self.recent_writes.len() >= RECENT_WRITES_MAX.get() {
+            self.recent_writes.clear();
+            self.discarded_up_to = sequence;
         }
-        self.noted.push_back((sequence, Bytes::copy_from_slice(key)));
+        self.recent_writes.push_back((sequence, Bytes::copy_from_slice(key)));
     }
 
     fn make_room(&mut self, span: &Span, options: &RowCacheOptions) -> bool {
@@ -566,8 +584,8 @@ impl State {
             if self.bytes + span.size_bytes() <= options.bytes {
                 return true;
             }
-            let behind = (Bound::Excluded(&self.hand[..]), Bound::Unbounded);
-            let next = self.spans.range::<[u8], _>(behind).next();
+            let after = (Bound::Excluded(&self.hand[..]), Bound::Unbounded);
+            let next = self.spans.range::<[u8], _>(after).next();
             let Some((start, victim)) = next.or_else(|| self.spans.first_key_value()) else {
                 return false;
             };
@@ -585,26 +603,26 @@ fn prefix_of(key: &[u8]) -> Option<Prefix> {
     key.get(..PREFIX_BYTES)?.try_into().ok()
 }
 
-/// The smallest key behind `key`.
+/// The smallest key greater than `key`.
 pub fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Copies what somebody reads from a view.
-pub struct Copy {
+/// Builds spans from the pairs that a scan reads from an engine view.
+pub struct SpanBuilder {
     cache: Arc<RowCache>,
     start: Bytes,
     rows: Rows,
-    /// The sequence of the view.
+    /// The cache's sequence number when the view was opened.
     seen: u64,
-    /// The sequence from which on keys are noted.
+    /// The sequence number from which written keys are recorded.
     from: u64,
-    /// Pairs that are passed over because the last span was not kept.
+    /// The pairs still to be skipped because the last span was discarded.
     paused_rows: usize,
 }
 
-impl Copy {
-    /// The next pair of the view. `true`: a span is complete with it.
+impl SpanBuilder {
+    /// Adds the view's next pair. Returns `true` if it completes a span.
     pub fn push(&mut self, key: &[u8], stored: &[u8]) -> bool {
         if self.paused_rows > 0 {
             self.paused_rows -= 1;
@@ -623,7 +641,7 @@ impl Copy {
         is_full
     }
 
-    /// There is nothing more before `end`. The next pair begins a new span there.
+    /// Completes the current span at `end`, where the next one begins.
     pub fn end(&mut self, end: &Bytes) {
         let start = std::mem::replace(&mut self.start, end.clone());
         let mut rows = std::mem::take(&mut self.rows);
@@ -643,19 +661,19 @@ impl Copy {
         }
     }
 
-    /// What comes next lies behind other spans.
+    /// Starts the next span at `start`, after the scan has passed cached spans.
     pub fn skip_to(&mut self, start: &Bytes) {
         self.rows = Rows::default();
         self.start = start.clone();
     }
 }
 
-impl Drop for Copy {
+impl Drop for SpanBuilder {
     fn drop(&mut self) {
         let mut state = self.cache.state.write();
-        state.copying -= 1;
-        if state.copying == 0 {
-            state.noted.clear();
+        state.builders -= 1;
+        if state.builders == 0 {
+            state.recent_writes.clear();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reading rows that other replicas keep, each a [`StorageShard`] of them.
+//! Scatter-gather reads from remote replicas, each of which stores one [`StorageShard`].
 //!
 //! ```text
 //!  get(key, τ) ──▶ the nearest replica whose share has the key
@@ -6,11 +6,12 @@
 //!                 └▶ slots 128..256 of a..z at replica 5 ─┘
 //! ```
 //!
-//! The replica here keeps the system's own tables and follows the journals, so watermark, catalog, outcomes and watches need no
-//! other node. A replica that is asked waits until it has got to τ, and then answers as every other would. So nothing has to be
-//! agreed on when one fails: replica 5 dies in the middle of the scan above, after the rows up to `m` were handed on; its slots
-//! are divided among those that have them, and these are asked for what lies behind `m`. A replica refuses slots that it does
-//! not have, so a wrong idea of who has what loses no row.
+//! The local replica stores the system tables and follows the journals, so the watermark, catalog,
+//! outcomes and watches need no other node. A remote replica waits until its watermark reaches τ,
+//! and all replicas then return the same rows. Failover therefore needs no coordination. If replica
+//! 5 fails during the scan above, after the rows up to `m` were returned, its slots are divided
+//! among the other replicas that store them, and the scan resumes there after `m`. A replica
+//! rejects slots that it does not store, so a stale shard map loses no rows.
 //!
 //! Upholds: I2
 
@@ -36,14 +37,15 @@ use serde::{Deserialize, Serialize};
 use self::pushdown::ReplicaFilter;
 use crate::storage::Storage;
 
-/// Keys in one question.
+/// The most keys in one request.
 const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 
-/// What a replica is asked for.
+/// A read request to a remote replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Wanted {
     Keys(Vec<Bytes>),
-    /// The first rows of a range that are in the share. The system's own count as in the first slot.
+    /// The first rows of a range that are in the storage shard. System rows count as part of the
+    /// first slot.
     Range {
         start: Bytes,
         end: Bytes,
@@ -51,7 +53,7 @@ pub enum Wanted {
         share: StorageShard,
         rows: u32,
     },
-    /// The same, without most of the rows that fail one of the tests. Since cluster version 2.
+    /// Like `Range`, but omits most rows that fail one of the tests. Since cluster version 2.
     Filtered {
         range: Range,
         tests: Vec<ColumnTest>,
@@ -79,28 +81,29 @@ pub struct Range {
     rows: u32,
 }
 
-/// What it answers.
+/// A replica's response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Found {
-    /// Of the first keys, as many as fit into a page; at least one.
+    /// The values of the leading keys that fit into one page; at least one.
     Values(Vec<Option<Bytes>>),
     Page(Page),
 }
 
-/// The way to the replicas of other nodes.
+/// The client for the replicas on other nodes.
 pub trait Replicas: Send + Sync {
-    /// Who keeps what, in the order in which they should be asked.
+    /// Each replica's node and storage shard, in order of preference.
     fn holders(&self) -> Vec<(u32, StorageShard)>;
 
     /// Whether all replicas understand [`Wanted::Filtered`].
     fn can_filter(&self) -> bool;
 
-    /// Asks all at the same time, and blocks for a bounded time until each has answered or failed. In the order of the questions.
-    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>>;
+    /// Sends the requests in parallel, and blocks for a bounded time until each has a result. The
+    /// results are in request order.
+    fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>>;
 }
 
 impl Storage {
-    /// Answers another node, as of a timestamp that this replica has reached.
+    /// Serves another node's request. The watermark must have reached `tau`.
     pub fn find(&self, tau: Timestamp, wanted: Wanted) -> Result<Found, ReadError> {
         let own = self.options().share;
         match wanted {
@@ -136,13 +139,14 @@ impl Storage {
     }
 }
 
-/// The reason in [`ReadError::Unreachable`] when a replica has not failed, but others should be asked first.
+/// The reason in [`ReadError::Unreachable`] when a replica is slow but has not failed, so others
+/// should be tried first.
 pub const LATE: &str = "the replica did not answer in time";
 
-/// Those that one read may still ask, and why the last of the others failed.
+/// The replicas that one read may still try, and the last failure.
 struct Candidates {
     holders: Vec<(u32, StorageShard)>,
-    /// Those that have been moved to the end of `holders`.
+    /// The slow replicas, which were moved to the end of `holders`.
     late: Vec<u32>,
     failure: Option<ReadError>,
 }
@@ -153,26 +157,26 @@ impl Candidates {
     }
 
     fn divide(&mut self, share: StorageShard) -> Result<Vec<(u32, StorageShard)>, ReadError> {
-        let nobody =
+        let no_replica =
             || ReadError::Unreachable("the cluster has no replica of these rows".to_owned());
-        share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(nobody))
+        share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(no_replica))
     }
 
-    fn strike(&mut self, node: u32, answer: Result<Found, ReadError>) {
-        let is_late = matches!(&answer, Err(ReadError::Unreachable(reason)) if reason == LATE);
+    fn record_failure(&mut self, node: u32, response: Result<Found, ReadError>) {
+        let is_late = matches!(&response, Err(ReadError::Unreachable(reason)) if reason == LATE);
         if is_late && !self.late.contains(&node) {
-            // The others may turn out to be dead.
+            // Keep the slow replica as a last resort, in case the others are down.
             self.late.push(node);
             self.holders.sort_by_key(|(holder, _)| *holder == node);
             return;
         }
         self.holders.retain(|(holder, _)| *holder != node);
-        let unfit = || ReadError::Engine(format!("unexpected response from node {node}"));
-        self.failure = Some(answer.err().unwrap_or_else(unfit));
+        let unexpected = || ReadError::Engine(format!("unexpected response from node {node}"));
+        self.failure = Some(response.err().unwrap_or_else(unexpected));
     }
 }
 
-/// All rows, for a node that keeps only the system's own.
+/// Reads system tables locally and user rows from remote replicas.
 pub struct Scattered {
     pub here: Arc<Storage>,
     pub replicas: Arc<dyn Replicas>,
@@ -206,19 +210,19 @@ impl ReadStorage for Scattered {
                     None => values[place] = self.here.get(&keys[place], tau)?,
                 }
             }
-            let question = |(node, places): (&u32, &Vec<usize>)| {
+            let request = |(node, places): (&u32, &Vec<usize>)| {
                 (*node, Wanted::Keys(places.iter().map(|place| keys[*place].clone()).collect()))
             };
-            let answers = self.replicas.ask(tau, asked.iter().map(question).collect());
-            for ((node, places), answer) in asked.into_iter().zip(answers) {
+            let responses = self.replicas.ask(tau, asked.iter().map(request).collect());
+            for ((node, places), response) in asked.into_iter().zip(responses) {
                 let mut places = places.into_iter();
-                match answer {
+                match response {
                     Ok(Found::Values(found)) if !found.is_empty() => {
                         for (value, place) in found.into_iter().zip(&mut places) {
                             values[place] = value;
                         }
                     }
-                    other => candidates.strike(node, other),
+                    other => candidates.record_failure(node, other),
                 }
                 open.extend(places);
             }
@@ -230,7 +234,7 @@ impl ReadStorage for Scattered {
         if request.end[..] <= FIRST_USER_TABLE.to_be_bytes()[..] {
             return self.here.scan(request);
         }
-        Ok(Box::new(PagedCursor::new(Gathering::new(self.replicas.clone()), request)))
+        Ok(Box::new(PagedCursor::new(MergedScan::new(self.replicas.clone()), request)))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -257,7 +261,8 @@ impl ReadStorage for Scattered {
         self.here.oldest_snapshot()
     }
 
-    /// The others hear of it by [`Storage::oldest_hold`], long before their retention is over.
+    /// Heartbeats report [`Storage::oldest_local_pin`] to the replicas, long before their retention
+    /// period ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }
@@ -267,28 +272,29 @@ impl ReadStorage for Scattered {
     }
 }
 
-/// One scan. Each slot is in `dry`, in `flowing`, or exhausted.
-struct Gathering {
+/// Merges the replicas' pages for one scan. Each slot is in `unfetched`, in `buffered`, or
+/// exhausted.
+struct MergedScan {
     replicas: Arc<dyn Replicas>,
-    /// Slots whose next row is not known.
-    dry: Vec<StorageShard>,
-    /// Slots with rows that are not handed on yet.
-    flowing: Vec<(StorageShard, Rows)>,
+    /// The slots whose next page must be fetched.
+    unfetched: Vec<StorageShard>,
+    /// The slots with fetched rows that are not yet returned.
+    buffered: Vec<(StorageShard, Rows)>,
 }
 
-impl Gathering {
-    fn new(replicas: Arc<dyn Replicas>) -> Gathering {
-        Gathering { replicas, dry: vec![StorageShard::ALL], flowing: Vec::new() }
+impl MergedScan {
+    fn new(replicas: Arc<dyn Replicas>) -> MergedScan {
+        MergedScan { replicas, unfetched: vec![StorageShard::ALL], buffered: Vec::new() }
     }
 
     fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
         let mut candidates = Candidates::new(&*self.replicas);
         let filter = rest.filter.as_ref().filter(|_| self.replicas.can_filter());
         let tests = filter.map(|filter| filter.column_tests()).unwrap_or_default();
-        while let Some(share) = self.dry.last() {
+        while let Some(share) = self.unfetched.last() {
             let parts = candidates.divide(*share)?;
-            self.dry.pop();
-            let question = |&(node, share): &(u32, StorageShard)| {
+            self.unfetched.pop();
+            let request = |&(node, share): &(u32, StorageShard)| {
                 let (start, end, direction) =
                     (rest.start.clone(), rest.end.clone(), rest.direction);
                 if tests.is_empty() {
@@ -297,49 +303,49 @@ impl Gathering {
                 let range = Range { start, end, direction, share, rows };
                 (node, Wanted::Filtered { range, tests: tests.clone() })
             };
-            let answers = self.replicas.ask(rest.tau, parts.iter().map(question).collect());
-            for ((node, share), answer) in parts.into_iter().zip(answers) {
-                match answer {
-                    Ok(Found::Page(page)) => self.flowing.push((share, page.unpack()?)),
+            let responses = self.replicas.ask(rest.tau, parts.iter().map(request).collect());
+            for ((node, share), response) in parts.into_iter().zip(responses) {
+                match response {
+                    Ok(Found::Page(page)) => self.buffered.push((share, page.unpack()?)),
                     other => {
-                        candidates.strike(node, other);
-                        self.dry.push(share);
+                        candidates.record_failure(node, other);
+                        self.unfetched.push(share);
                     }
                 }
             }
         }
-        self.flowing.retain(|(_, page)| !page.rows.is_empty());
+        self.buffered.retain(|(_, page)| !page.rows.is_empty());
         Ok(())
     }
 }
 
-impl PageSource for Gathering {
+impl PageSource for MergedScan {
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         self.refill(rest, rows)?;
         let mut rows = VecDeque::new();
-        // The next row of dry slots may come before all that are here.
-        while self.dry.is_empty() {
-            let fronts = self.flowing.iter().map(|(_, page)| &page.rows[0].key).enumerate();
+        // Stop when a slot needs a new page, because its next row may precede all buffered rows.
+        while self.unfetched.is_empty() {
+            let fronts = self.buffered.iter().map(|(_, page)| &page.rows[0].key).enumerate();
             let first = match rest.direction {
                 Direction::Ascending => fronts.min_by_key(|(_, key)| *key),
                 Direction::Descending => fronts.min_by_key(|(_, key)| Reverse(*key)),
             };
             let Some((place, _)) = first else { break };
-            let (share, page) = &mut self.flowing[place];
+            let (share, page) = &mut self.buffered[place];
             rows.extend(page.rows.pop_front());
             if page.rows.is_empty() {
-                self.dry.extend(page.more.then_some(*share));
-                self.flowing.swap_remove(place);
+                self.unfetched.extend(page.more.then_some(*share));
+                self.buffered.swap_remove(place);
             }
         }
-        Ok(Rows { more: !self.dry.is_empty(), rows })
+        Ok(Rows { more: !self.unfetched.is_empty(), rows })
     }
 
     fn cut(&self, _rest: &ScanRequest, _parts: u32) -> Result<Vec<Bytes>, ReadError> {
         Ok(Vec::new())
     }
 
-    fn duplicate(&self) -> Gathering {
-        Gathering::new(self.replicas.clone())
+    fn duplicate(&self) -> MergedScan {
+        MergedScan::new(self.replicas.clone())
     }
 }

@@ -12,17 +12,19 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
-/// Fewer keys of one index do not pay for opening a scan.
+/// The fewest keys of one index that justify opening a scan.
 pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
-/// A scan is given up when it has passed more pairs than this for each key, after an allowance of [`SCAN_KEYS_MIN`].
+/// A scan is abandoned when it has read more pairs than this per key, after an allowance of
+/// [`SCAN_KEYS_MIN`].
 const PAIRS_PER_KEY: usize = 4;
 
-/// What is stored under each key. Any order is correct, but only ascending keys are scanned for.
+/// The `Latest` value of each key. Any order is correct, but only ascending keys are read with a
+/// scan.
 pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
     read_with(engine, keys, |key| engine.get(Space::Latest, key))
 }
 
-/// As [`read`], with `get` for the keys that are not scanned for.
+/// As [`read`], with `get` for the keys that no scan reads.
 pub fn read_with(
     engine: &dyn KvEngine,
     keys: &[&[u8]],
@@ -72,7 +74,7 @@ mod tests {
     use crate::engine::memory::MemoryEngine;
 
     #[test]
-    fn dense_sparse_absent_and_unordered_keys_read_as_point_reads_do() {
+    fn batched_reads_equal_point_reads() {
         let key = |number: u32| {
             [&[0, 0, 1, 0, 0, (number / 9_000) as u8], &number.to_be_bytes()[..]].concat()
         };

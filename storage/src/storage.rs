@@ -24,28 +24,28 @@ use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::{Cursor, as_of, as_of_under};
 use crate::engine::{EngineError, KvEngine, KvView, Space};
-use crate::horizon::{Holder, Horizon};
-use crate::instant::Instant;
+use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
     APPLIED_KEY, Applied, HORIZON_KEY, LOADED_KEY, decode_timestamp, outcome_key, split_latest,
 };
-use crate::maintenance::Dirt;
-use crate::measure::Measure;
+use crate::maintenance::DirtyFlag;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
 use crate::row_cache::RowCache;
+use crate::scan_snapshot::ScanSnapshot;
 use crate::sorted_reads::{self, SCAN_KEYS_MIN};
+use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
 /// A delivery larger than this is applied in several batches.
 const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
 const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
-/// What the writer owns.
+/// The state under the writer lock.
 struct Writer {
     applied: Applied,
-    /// What the engine holds. A watermark that moves without any transaction is not worth a write: it stays in memory
-    /// until the next one, so readers alone never make the disk work.
+    /// The [`Applied`] record in the engine. A watermark that advances without transactions is
+    /// stored only with the next batch, so a read-only workload causes no disk writes.
     stored: Applied,
     versions: Queue,
     outcomes: Queue,
@@ -62,13 +62,13 @@ pub enum Condition {
     Full {
         reason: String,
     },
-    /// The process must end and start again.
+    /// The process must restart.
     Failed {
         reason: String,
     },
 }
 
-/// See the crate.
+/// One node's MVCC replica.
 pub struct Storage {
     engine: Arc<dyn KvEngine>,
     row_cache: Arc<RowCache>,
@@ -84,15 +84,15 @@ pub struct Storage {
     deletions: RangeDeletions,
     watches: Watches,
     condition: RwLock<Condition>,
-    reach: OnceLock<Arc<dyn WatermarkWait>>,
-    pub(crate) dirt: Dirt,
+    crossbar: OnceLock<Arc<dyn WatermarkWait>>,
+    pub(crate) dirty: DirtyFlag,
     batches: Operations,
     flushes: Operations,
-    measure: Arc<Measure>,
+    metrics: Arc<StorageMetrics>,
 }
 
 impl Storage {
-    /// Opens what the engine holds: the newest state that was made durable, or a newer one.
+    /// Opens storage at the last durable state, or a newer one.
     pub fn open(
         engine: Arc<dyn KvEngine>,
         options: StorageOptions,
@@ -137,27 +137,29 @@ impl Storage {
                 purging: None,
                 bulk_garbage,
             }),
-            reach: OnceLock::new(),
-            dirt: Dirt::default(),
+            crossbar: OnceLock::new(),
+            dirty: DirtyFlag::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
-            measure: Arc::new(Measure::new()),
+            metrics: Arc::new(StorageMetrics::new()),
         }))
     }
 
-    /// Where waiting readers turn to. Without it they are told that the replica has not got that far.
-    pub fn connect(&self, reach: Arc<dyn WatermarkWait>) {
-        // A second crossbar would be a mistake of the caller's that changes nothing here.
-        let _ = self.reach.set(reach);
+    /// Sets the crossbar that readers wait on for the watermark. Without one, a read above the
+    /// watermark fails.
+    pub fn connect(&self, crossbar: Arc<dyn WatermarkWait>) {
+        // Only the first call has an effect.
+        let _ = self.crossbar.set(crossbar);
     }
 
-    /// What has been applied: journals deliver again from behind these positions.
+    /// The applied watermark and positions. The journals redeliver the entries after these
+    /// positions.
     pub fn applied(&self) -> Applied {
         self.writer.lock().applied.clone()
     }
 
-    /// What the engine holds and what is applied, at one instant.
-    pub(crate) fn instant(&self) -> (Box<dyn KvView>, Applied) {
+    /// An engine view and the [`Applied`] record that matches it.
+    pub(crate) fn view_with_applied(&self) -> (Box<dyn KvView>, Applied) {
         let writer = self.writer.lock();
         (self.engine.view(), writer.applied.clone())
     }
@@ -186,14 +188,14 @@ impl Storage {
         &self.options
     }
 
-    /// The oldest snapshot that is pinned by this node itself.
+    /// The oldest snapshot that this node has pinned for its own reads.
     pub fn oldest_hold(&self) -> Option<Timestamp> {
-        self.horizon.oldest_local_hold()
+        self.horizon.oldest_local_pin()
     }
 
     /// As [`ReadStorage::pin_snapshot`], for the oldest snapshot of another node.
     pub fn hold_for_peer(&self, tau: Timestamp) -> SnapshotPin {
-        self.horizon.hold(Holder::Peer, tau)
+        self.horizon.pin(PinOwner::Peer, tau)
     }
 
     /// Bytes in use.
@@ -201,7 +203,8 @@ impl Storage {
         self.engine.approximate_bytes()
     }
 
-    /// When a transaction committed; `None` if it has not, as far as is applied, or too long ago.
+    /// The transaction's commit timestamp; `None` if no such commit is applied, or its outcome has
+    /// expired.
     pub fn outcome(&self, id: TransactionId) -> Result<Option<Timestamp>, ReadError> {
         let stored = self.engine.get(Space::Outcomes, &outcome_key(id))?;
         Ok(stored.map(|bytes| decode_timestamp(&bytes)).transpose()?)
@@ -216,7 +219,7 @@ impl Storage {
             let batch = self.builder().finish(&mut applied).0;
             self.engine.write(&batch).inspect_err(|error| self.note(error))?;
             writer.stored = applied;
-            self.dirt.mark();
+            self.dirty.mark();
         }
         Ok(())
     }
@@ -227,24 +230,25 @@ impl Storage {
         StorageProgress { pending_batch, pending_flush }
     }
 
-    /// Makes what is applied durable and returns what that is. Journals may forget up to these positions.
+    /// Makes the applied transactions durable. The journals may be trimmed up to the returned
+    /// positions.
     pub fn persist(&self) -> Result<Applied, EngineError> {
         let applied = self.writer.lock().stored.clone();
         let _running = self.flushes.begin();
         self.engine.persist().inspect_err(|error| self.note(error))?;
-        self.measure.persists.increment(1);
+        self.metrics.persists.increment(1);
         Ok(applied)
     }
 
-    /// Sets gauges that nobody needs more often than once in a while.
+    /// Updates the gauges that are not maintained on the hot path.
     pub(crate) fn report(&self) {
-        self.measure.size_bytes.set(self.engine.approximate_bytes() as f64);
-        self.measure.horizon_seconds.set(self.horizon.get().0 as f64 / 1e9);
-        self.measure.holds.set(self.horizon.holds() as f64);
+        self.metrics.size_bytes.set(self.engine.approximate_bytes() as f64);
+        self.metrics.horizon_seconds.set(self.horizon.get().0 as f64 / 1e9);
+        self.metrics.pins.set(self.horizon.pin_count() as f64);
     }
 
-    /// The horizon moves before anything is removed, so a read that still finds itself above it afterwards has seen
-    /// everything it needed.
+    /// Call it after a read. The horizon advances before any removal, so a read that is still at or
+    /// above it has missed no version.
     fn check_horizon(&self, tau: Timestamp) -> Result<(), ReadError> {
         let oldest = self.horizon.get();
         if tau < oldest { Err(ReadError::TooOld { oldest }) } else { Ok(()) }
@@ -255,16 +259,15 @@ impl Storage {
         if tau > watermark { Err(ReadError::NotYet { watermark }) } else { Ok(()) }
     }
 
-    /// What reads at `tau` see.
-    fn instant_at(&self, tau: Timestamp, deletions: Option<Arc<DeletionSet>>) -> Instant {
+    fn snapshot_at(&self, tau: Timestamp, deletions: Option<Arc<DeletionSet>>) -> ScanSnapshot {
         let (engine, cache) = (self.engine.clone(), self.row_cache.clone());
-        Instant::new(engine, cache, self.horizon.clone(), tau, deletions)
+        ScanSnapshot::new(engine, cache, self.horizon.clone(), tau, deletions)
     }
 
     /// Reads a pair of `Latest` that the row cache lacks, for a read at `tau`.
     fn get_uncached(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, EngineError> {
         if self.row_cache.missed(key) {
-            self.row_cache.load(&self.instant_at(tau, None), key)?;
+            self.row_cache.load(&self.snapshot_at(tau, None), key)?;
         }
         self.row_cache.read(self.engine.as_ref(), key)
     }
@@ -321,14 +324,14 @@ impl Storage {
             self.engine.write(&batch)?;
             writing.finish();
             deletions.into_iter().for_each(|set| self.deletions.replace(set));
-            self.dirt.mark();
+            self.dirty.mark();
             writer.stored = applied.clone();
-            self.measure.applied_transactions.increment(transactions as u64);
-            self.measure.written_bytes.increment(batch.size_bytes() as u64);
+            self.metrics.applied_transactions.increment(transactions as u64);
+            self.metrics.written_bytes.increment(batch.size_bytes() as u64);
         }
-        self.measure.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
+        self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
-        // Before the watermark: who sees that sees this.
+        // Stored before the watermark, so a reader that sees the new watermark also sees these.
         self.changed_at.fetch_max(last.0, Ordering::Release);
         self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
         self.watermark.store(applied.watermark.0, Ordering::Release);
@@ -349,7 +352,7 @@ impl Storage {
             if transaction.tau_commit <= done {
                 continue;
             }
-            // Two journals may commit at the same instant; both belong into one batch.
+            // Two journals may commit at the same timestamp, and such commits must share a batch.
             let is_full = builder.size_bytes() >= BATCH_BYTES.get()
                 || builder.transactions() >= BATCH_TRANSACTIONS.get()
                 || fires(Site::DeliverySplit);
@@ -387,7 +390,7 @@ impl DeliverySink for Storage {
                 let reason = error.to_string();
                 Err(match error {
                     EngineError::Full { .. } | EngineError::Unavailable(_) => {
-                        self.measure.refused_writes.increment(1);
+                        self.metrics.refused_writes.increment(1);
                         ApplyError::Retry { reason }
                     }
                     _ => ApplyError::Fatal { reason },
@@ -407,11 +410,11 @@ impl ReadStorage for Storage {
         if watermark >= tau {
             return Box::pin(std::future::ready(Ok(())));
         }
-        let Some(reach) = self.reach.get() else {
+        let Some(crossbar) = self.crossbar.get() else {
             return Box::pin(std::future::ready(Err(ReadError::NotYet { watermark })));
         };
-        let reached = reach.wait_for(tau);
-        // The node is stopping, or too busy: another may have got that far.
+        let reached = crossbar.wait_for(tau);
+        // The node is stopping or overloaded. Another replica may have reached `tau`.
         Box::pin(async move { reached.await.map_err(|_| ReadError::NotYet { watermark }) })
     }
 
@@ -431,11 +434,11 @@ impl ReadStorage for Storage {
             None => self.visible(key, self.get_uncached(key, tau)?, tau)?,
         };
         self.check_horizon(tau)?;
-        self.measure.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
+        self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
         Ok(value)
     }
 
-    /// What the row cache lacks is read in key order, and with a scan where the keys are close together.
+    /// Uncached keys are read in key order, with a scan where they are close together.
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
         let is_batched = keys.len() >= SCAN_KEYS_MIN.get() && self.deletions.current().is_none();
@@ -452,7 +455,7 @@ impl ReadStorage for Storage {
         let stored = sorted_reads::read_with(self.engine.as_ref(), &sorted, get)?;
         for ((key, position), stored) in uncached.into_iter().zip(stored) {
             values[position] = self.visible(key, stored, tau)?;
-            self.measure
+            self.metrics
                 .read_bytes
                 .increment(values[position].as_ref().map_or(0, Bytes::len) as u64);
         }
@@ -464,8 +467,8 @@ impl ReadStorage for Storage {
         self.check_horizon(request.tau)?;
         let deletions = self.deletions.current();
         let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
-        let instant = Arc::new(self.instant_at(request.tau, deletions));
-        Ok(Box::new(Cursor::new(instant, request, self.measure.clone())))
+        let snapshot = Arc::new(self.snapshot_at(request.tau, deletions));
+        Ok(Box::new(Cursor::new(snapshot, request, self.metrics.clone())))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -484,7 +487,7 @@ impl ReadStorage for Storage {
         Timestamp(self.staged_changed_at.load(Ordering::Acquire))
     }
 
-    /// Most keys are settled by the timestamp of their newest version.
+    /// For most keys, the timestamp of the newest version is enough to rule out a change.
     fn changed_keys(
         &self,
         keys: &[Bytes],
@@ -506,15 +509,16 @@ impl ReadStorage for Storage {
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {
-        self.horizon.oldest_hold()
+        self.horizon.oldest_pin()
     }
 
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
-        self.horizon.hold(Holder::Local, tau)
+        self.horizon.pin(PinOwner::Local, tau)
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
-        // What is being applied now is noted nowhere, and would be above the caller's next snapshot.
+        // Wait for the delivery in progress. The watch would miss its writes, which may be above
+        // the caller's next snapshot.
         let _applied = self.writer.lock();
         Some(self.watches.begin(start, end))
     }

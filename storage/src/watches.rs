@@ -1,4 +1,4 @@
-//! Which keys of a range change, for whoever makes another form of its rows while they are written.
+//! Tracks the changed keys of a range, for jobs that rewrite its rows while they are being written.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +10,10 @@ use protocol::Timestamp;
 use protocol::storage::ChangeWatch;
 use protocol::transaction::DecidedTransaction;
 
-/// Changed keys that one watch remembers. Above it the watch is of no use any more.
+/// The most changed keys per watch. A watch that exceeds this fails.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 
-/// All live watches. Applying costs one load while there is none.
+/// All live watches. While there is none, the cost per transaction is one atomic load.
 #[derive(Default)]
 pub struct Watches {
     any: AtomicBool,
@@ -23,12 +23,12 @@ pub struct Watches {
 struct Watch {
     start: Bytes,
     end: Bytes,
-    /// When each key was written last; `None` after too many.
+    /// The last commit timestamp of each changed key; `None` after an overflow.
     changed: Mutex<Option<HashMap<Box<[u8]>, Timestamp>>>,
 }
 
 impl Watches {
-    /// No transaction is being applied meanwhile.
+    /// The caller must hold the writer lock.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
         let watch = Arc::new(Watch { start, end, changed: Mutex::new(Some(HashMap::new())) });
         self.live.lock().push(Arc::downgrade(&watch));
@@ -36,7 +36,7 @@ impl Watches {
         watch
     }
 
-    /// Before the watermark says that the transaction is applied.
+    /// Must be called before the watermark covers the transaction.
     pub fn note(&self, transaction: &DecidedTransaction) {
         if !self.any.load(Ordering::Acquire) {
             return;
@@ -48,7 +48,7 @@ impl Watches {
 }
 
 impl Watch {
-    /// Whether it goes on.
+    /// Returns `false` once the watch has overflowed.
     fn note(&self, transaction: &DecidedTransaction) -> bool {
         let written = transaction.writes.iter().map(|write| &write.key);
         let added = transaction.row_deltas.iter().map(|row_delta| &row_delta.key);
@@ -69,7 +69,8 @@ impl ChangeWatch for Watch {
         let mut guard = self.changed.lock();
         let changed = guard.as_mut()?;
         let mut keys: Vec<Bytes> = changed.keys().map(|key| Bytes::copy_from_slice(key)).collect();
-        // What changed later may have changed before as well: it is told now and again.
+        // A key that changed after `up_to` may have changed before too, so it is returned now and
+        // kept for the next call.
         changed.retain(|_, tau| *tau > up_to);
         drop(guard);
         keys.sort_unstable();
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_tells_every_change_of_its_range_until_it_is_taken_as_of_later() {
+    fn watch_reports_each_change_until_taken() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));
@@ -115,6 +116,6 @@ mod tests {
         assert_eq!(taken(20), Vec::<Bytes>::new());
         drop(watch);
         watches.note(&transaction(30, &["c"], &[]));
-        assert!(!watches.any.load(Ordering::Acquire), "nobody watches any more");
+        assert!(!watches.any.load(Ordering::Acquire), "the dropped watch is removed");
     }
 }

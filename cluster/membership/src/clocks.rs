@@ -1,6 +1,7 @@
 //! Clock synchronization between nodes: sends and answers probes, and calibrates the node's clock.
 //!
-//! The rules are in [`estimator`]. A node that has always been alone probes nobody and follows its wall clock.
+//! The rules are in [`estimator`]. A node that has never had peers sends no probes and follows its
+//! wall clock.
 
 mod estimator;
 mod peer;
@@ -27,15 +28,16 @@ use crate::heartbeat::Heartbeat;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
 const INTERVAL: Duration = Duration::from_millis(900);
-/// Between rounds while this node or another is not settled.
+/// The interval between rounds while this node's estimate or a peer's is not settled.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// A round waits this long for answers. Later ones count in the next round.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// The first probe of a round also wakes the peer, so it measures worse than the second.
+/// The probes per round. The first also wakes the peer's runtime, so the second measures a shorter
+/// round trip.
 const PROBES: usize = 2;
-/// A node that was outvoted for this long exits.
+/// A node exits after its peers have disproved its declared clock bound for this long.
 const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
 /// A stored watermark is never this far ahead of cluster time.
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
@@ -67,7 +69,8 @@ fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX).min(86_400 * SECOND)
 }
 
-/// A clock minus the counter. Preemption between the two readings only lowers it, so the largest of a few is the best.
+/// The offset of `time` from the hardware counter. Preemption between the two readings only lowers
+/// it, so the largest of three is used.
 fn offset_of(time: impl Fn() -> Timestamp) -> i64 {
     let read = || time().0.cast_signed() - counter_nanos();
     read().max(read()).max(read())
@@ -125,8 +128,8 @@ impl ClockSync {
         self.journals.get_or_init(|| journals);
     }
 
-    /// The voters of the first journal. No transaction begins without a majority of them, so needing one here costs no
-    /// availability.
+    /// The voters of the first journal. No transaction begins without a majority of them, so
+    /// requiring that majority for the clock costs no availability.
     fn voters(&self) -> Vec<u32> {
         let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
         let members =
@@ -161,7 +164,8 @@ impl ClockSync {
         let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
         let voters = self.voters();
         self.with_estimator(|estimator| {
-            // Others rely on the `latest` they were told. Reading it makes sure that it never falls.
+            // Peers rely on the `latest` that this node has reported. Reading the clock records it,
+            // so that the new calibration cannot lower it.
             self.clock.now();
             self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
         });
@@ -185,12 +189,13 @@ impl ClockSync {
         }
     }
 
-    /// Binaries of cluster version 1 tell their wall clock and its bound in their heartbeat.
+    /// Binaries of cluster version 1 report their wall clock and its bound in their heartbeat.
     async fn probe_legacy(&self, route: Route) -> Option<(Report, Bounds)> {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // Assuming that its wall clock is ours gives a counter that is ours, if it runs on this machine.
+        // Derive the peer's counter by assuming that its wall clock equals ours, which is exact on
+        // the same machine.
         let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
         let record = self.membership.get(u32::try_from(route.node).ok()?)?;
         let report = Report {
@@ -218,7 +223,7 @@ impl ClockSync {
                 Some(())
             })
         });
-        // Probes that take longer go on by themselves.
+        // Probes that time out here continue in the background.
         let _ = tokio::time::timeout(timeout, join_all(probes)).await;
         self.update();
     }
@@ -290,7 +295,8 @@ impl ClockSync {
         self.wake.notify_one();
     }
 
-    /// Waits until the clock is synchronized and new snapshots include `time`. Those of a lone node always do.
+    /// Waits until the clock is synchronized and new snapshots include `time`. Returns at once on a
+    /// single node.
     pub async fn wait_until(&self, time: Timestamp) {
         while self.membership.is_multi_node()
             && !(self.clock.is_synchronized() && self.clock.now().latest >= time)

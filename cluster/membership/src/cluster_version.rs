@@ -29,9 +29,11 @@ use crate::{ChangeError, Identity, wire};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// A cluster has tried the new binary throughout its rolling upgrade.
+/// The default delay before finalization in a cluster. It is short because the rolling upgrade has
+/// already exercised the new binary.
 const CLUSTER_DELAY: Duration = Duration::from_secs(60);
-/// For a lone node the delay is the only chance to try it.
+/// The default delay on a single node, where it is the only time to test the new binary before
+/// rollback becomes impossible.
 const LONE_NODE_DELAY: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -48,13 +50,14 @@ pub struct NodeVersion {
     prepared: ClusterVersion,
     active: ClusterVersion,
     is_ready: bool,
-    /// How long this node wants all nodes to be ready before automatic finalization; `None` holds it.
+    /// How long all nodes must be ready before automatic finalization; `None` if it is held on this
+    /// node.
     delay: Option<Duration>,
 }
 
 type Answers = BTreeMap<u32, Result<NodeVersion, String>>;
 
-/// What status and `sys.cluster_version` show.
+/// The version state shown in status and in `sys.cluster_version`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct VersionStatus {
     pub active: ClusterVersion,
@@ -64,7 +67,7 @@ pub struct VersionStatus {
     pub pending: Option<String>,
 }
 
-/// This node's part in upgrades.
+/// Tracks this node's cluster version and coordinates finalization.
 pub struct Versions {
     context: Arc<Context>,
     changes: Arc<MembershipChanges>,
@@ -86,7 +89,8 @@ fn all_support(answers: &Answers) -> Result<Vec<(u32, NodeVersion)>, String> {
     answers.iter().map(check).collect()
 }
 
-/// How long these answers must stand before automatic finalization, or what prevents it.
+/// How long all nodes must stay ready before automatic finalization, or the reason that prevents
+/// it.
 fn required_delay(answers: &Answers) -> Result<Duration, String> {
     let nodes = all_support(answers)?;
     if nodes.iter().any(|(_, version)| version.prepared >= ClusterVersion::LATEST) {
@@ -256,7 +260,7 @@ impl Versions {
     }
 }
 
-/// Answers other nodes.
+/// Serves other nodes' version requests.
 pub struct VersionService(pub Arc<Versions>);
 
 impl Service for VersionService {

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_leave_unless_too_few_voters_would_be_left() {
+    fn decommission_requires_enough_remaining_voters() {
         use NodeState::{Drained, Gone, Leaving, Member};
         let leave = |nodes: &[u32], force| Command::Decommission { nodes: nodes.to_vec(), force };
         let four = snapshot(&[Member, Member, Drained, Member]);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_drained_and_serves_again_unless_it_is_the_last() {
+    fn drain_is_reversible_and_rejected_for_the_last_node() {
         use NodeState::{Drained, Member};
         let two = snapshot(&[Member, Member]);
         assert_eq!(after(&two, &Command::Drain { node: 2 }, 0), Ok(vec![(2, Drained)]));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_checked_and_what_is_not_given_stays() {
+    fn set_validates_settings_and_keeps_omitted_ones() {
         let set = |replicas, regions: Option<&str>| Command::Set {
             journal_replicas: replicas,
             leader_regions: regions.map(|region| vec![region.to_owned()]),

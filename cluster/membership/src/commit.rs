@@ -25,9 +25,9 @@ use self::batching::CommitBatcher;
 use crate::hooks::Event;
 use crate::member::Context;
 
-/// How long an in-doubt commit is investigated.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-const SETTLE_POLL: Duration = Duration::from_millis(50);
+/// The time limit for resolving an in-doubt commit.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
+const RESOLVE_POLL: Duration = Duration::from_millis(50);
 /// How long a "too old" refusal is delayed so that the retry gets a snapshot above the new leader's floor.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// A commit is reported as unknown after this long without a quorum. One that was never sent is refused sooner.
@@ -84,12 +84,12 @@ impl CommitService {
         match (outcome, in_doubt) {
             (Outcome::Unknown { reason }, Some(in_doubt)) => {
                 hooks.observe(Event::CommitInDoubt);
-                let settled = settle(&self.adjudicators, storage, in_doubt).await;
-                let settled = settled.inspect(|_| hooks.observe(Event::DoubtResolved));
-                settled.unwrap_or(Outcome::Unknown { reason })
+                let resolved = poll_outcome(&self.adjudicators, storage, in_doubt).await;
+                let resolved = resolved.inspect(|_| hooks.observe(Event::DoubtResolved));
+                resolved.unwrap_or(Outcome::Unknown { reason })
             }
             (Outcome::Refused(Refusal::TooOld { floor }), _) => {
-                // On timeout the retry is refused again.
+                // After a timeout, the client's retry is rejected again.
                 let _ = tokio::time::timeout(FLOOR_TIMEOUT, storage.wait_for(floor)).await;
                 Outcome::Refused(Refusal::TooOld { floor })
             }
@@ -109,21 +109,21 @@ async fn delivered(
 }
 
 /// Polls the shard's leader until the outcome is certain; `None` on timeout.
-async fn settle(
+async fn poll_outcome(
     adjudicators: &Cluster,
     storage: &Arc<Storage>,
     in_doubt: InDoubtCommit,
 ) -> Option<Outcome> {
-    let look = async {
+    let poll = async {
         loop {
             let found = |up_to| delivered(storage.clone(), in_doubt.id, up_to);
             if let Some(outcome) = adjudicators.resolve_in_doubt(&in_doubt, found).await {
                 return outcome;
             }
-            tokio::time::sleep(SETTLE_POLL).await;
+            tokio::time::sleep(RESOLVE_POLL).await;
         }
     };
-    tokio::time::timeout(SETTLE_TIMEOUT, look).await.ok()
+    tokio::time::timeout(RESOLVE_TIMEOUT, poll).await.ok()
 }
 
 /// Resolves when this node reaches no majority of voters and its watermark has stalled.

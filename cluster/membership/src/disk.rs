@@ -1,10 +1,11 @@
-//! Disk health, and what a node with a sick disk does about it.
+//! Disk health. A disk that is full, stalled or slow is *sick*, and its node gives up its
+//! leaderships.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | `detector` | judges the disk from samples of its progress, and by comparison with the peers' disks |
 //! | `monitor` | takes the samples; gives up leadership and stays out of elections while the disk is sick |
-//! | `forwarding` | has a peer commit the operator's commands |
+//! | `forwarding` | forwards drain and undrain commands to a peer with a healthy disk |
 //!
 //! Example: the leader's file system freezes. Its WAL writer finishes nothing for two seconds, while the heartbeats of the
 //! followers report no such wait. The leader asks a follower to stand for election, which takes no write of its own, and
@@ -41,7 +42,7 @@ impl DiskHealth {
         }
     }
 
-    /// The same as in JSON.
+    /// The name used in JSON.
     pub fn name(self) -> &'static str {
         match self {
             DiskHealth::Healthy => "healthy",

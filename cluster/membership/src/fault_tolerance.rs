@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::NodeRecord;
 
-/// In addition to the nodes that are unreachable now.
+/// The further node failures that the cluster survives, in addition to the nodes that are
+/// unreachable now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FaultTolerance {
     pub max_node_failures_without_losing_availability: usize,
@@ -24,8 +25,9 @@ pub fn minimum_replicas(nodes: &[NodeRecord]) -> usize {
 }
 
 impl FaultTolerance {
-    /// Commits need a majority of each journal's voters, and half of them have all that was committed. Journals are trimmed, so
-    /// both need a copy of every row as well.
+    /// Availability needs a majority of each journal's voters. Durability needs half of them, since
+    /// any half includes a voter with every committed entry. Journals are trimmed, so both also
+    /// need a replica of every row.
     pub fn of(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> FaultTolerance {
         let spare_copies = minimum_replicas(running).saturating_sub(1);
         let spare = |needed: fn(usize) -> usize| {
@@ -47,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_have_failed_and_rows_with_few_copies_count() {
+    fn failed_nodes_and_few_replicas_lower_tolerance() {
         let spare = |running: &[NodeRecord]| {
             let found = FaultTolerance::of(running, &[&[1, 2, 3, 4, 5, 6]]);
             (

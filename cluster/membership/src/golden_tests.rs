@@ -55,7 +55,7 @@ fn with_current_names(kind: &str, json: &str) -> String {
 }
 
 #[test]
-fn messages_have_the_bytes_that_they_always_had() {
+fn message_encodings_match_golden_bytes() {
     let mut changed = Vec::new();
     for line in include_str!("../golden/messages-1.txt").lines() {
         let [kind, golden, meaning] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {

@@ -17,7 +17,8 @@ use crate::{Membership, wire};
 
 /// How long the commits in flight may take to finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(750);
-/// The same for a while after a timeout, so that a stalled disk does not delay each of the node's shards in turn.
+/// The drain timeout for a while after one has expired, so that a stalled disk does not delay each
+/// of the node's shards in turn.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 const SHORT_DRAIN_PERIOD: Duration = Duration::from_secs(3);
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -35,12 +35,12 @@ use crate::disk::detector::DiskReport;
 use crate::placement::write_locality::WriteLocality;
 use crate::{Membership, NodeRecord, NodeState, wire};
 
-/// Also the request timeout.
+/// The interval between rounds, and the request timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A silent node's snapshot stays pinned for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
 
-/// What a node reports about itself.
+/// A node's response to a heartbeat request.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
     pub time: Timestamp,
@@ -57,7 +57,8 @@ pub(crate) struct Progress {
     pub caller_state: Option<NodeState>,
 }
 
-/// Trailing fields that cannot be read count as absent: the node is alive all the same.
+/// Undecodable trailing fields are ignored, because the response still proves that the node is
+/// alive.
 fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
     Some((heartbeat, wire::take_optional(&mut trailing).unwrap_or_default()))
@@ -68,7 +69,7 @@ fn decode(body: &[u8]) -> Option<(Heartbeat, Option<Progress>)> {
 pub struct HeartbeatResponse {
     pub heartbeat: Heartbeat,
     pub round_trip: Duration,
-    /// Its disk is stalled, or it lacks a commit that this node had applied a round earlier.
+    /// The node's disk is stalled, or it lacks a commit that this node had applied a round earlier.
     pub is_lagging: bool,
     /// `None` from an older release.
     pub(crate) progress: Option<Progress>,
@@ -213,7 +214,8 @@ impl Heartbeats {
     /// Polls every peer once.
     pub async fn round(&self) {
         let others = self.membership.peers();
-        // Not the watermark, which moves only where somebody reads.
+        // Lag is measured against the last commit, because the watermark advances only on nodes
+        // with readers.
         let applied = self.changed_at.swap(self.storage.changed_at().0, Ordering::Relaxed);
         let responses =
             join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
@@ -233,7 +235,8 @@ impl Heartbeats {
             .record_round(self.membership.nodes().into_iter().filter_map(count));
     }
 
-    /// A node with a sick disk takes its own state from the peer that has applied most, until it has caught up.
+    /// While its disk is sick, and until it has caught up, a node takes its own state from the peer
+    /// with the highest watermark.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
         let reports = responses.values().filter_map(|response| response.progress);
@@ -248,9 +251,8 @@ impl Heartbeats {
     fn pin_snapshots(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let mut pins = self.pins.lock();
         for (node, response) in responses {
-            let hold =
-                response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold_for_peer(tau));
-            pins.insert(*node, (Instant::now(), hold));
+            let pin = response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold_for_peer(tau));
+            pins.insert(*node, (Instant::now(), pin));
         }
         pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());
     }
@@ -261,7 +263,7 @@ impl Heartbeats {
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
             self.round().await;
-            // The timeout is the usual end of the pause.
+            // The pause normally ends by timing out.
             let _ = tokio::time::timeout(INTERVAL, self.poll_soon.notified()).await;
         }
     }
@@ -279,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_with_and_without_trailing_fields_are_read_by_both_releases() {
+    fn heartbeat_decodes_with_and_without_trailing_fields() {
         let (time, clock_error) = (Timestamp(1), Duration::ZERO);
         let heartbeat = Heartbeat { time, clock_error, commits: 7, oldest_snapshot: None };
         let disk = DiskReport {

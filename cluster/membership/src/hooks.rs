@@ -8,7 +8,7 @@ use protocol::JournalId;
 use protocol::adjudication::TimestampCloser;
 use protocol::journal::{JournalSink, Position};
 
-/// Something that a checker cannot see from outside.
+/// An internal event that is reported to the simulator's checkers.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
     CommitInDoubt,
@@ -25,7 +25,7 @@ pub enum Mutation {
     RemoveVoterFirst,
 }
 
-/// The defaults change nothing.
+/// The simulator's hooks. The default implementations leave the node unchanged.
 pub trait Hooks: Send + Sync {
     fn journal_config(&self, config: JournalConfig) -> JournalConfig {
         config
@@ -35,12 +35,12 @@ pub trait Hooks: Send + Sync {
         adjudicator::Config::default()
     }
 
-    /// Where journals deliver their entries.
+    /// The sink that journals deliver their entries to.
     fn journal_sink(&self, crossbar: Arc<Crossbar>) -> Arc<dyn JournalSink> {
         crossbar
     }
 
-    /// Where the crossbar requests closed timestamps.
+    /// The crossbar's source of closed timestamps.
     fn closed_timestamps(
         &self,
         adjudicators: Arc<dyn TimestampCloser>,

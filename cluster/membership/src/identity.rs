@@ -12,7 +12,8 @@ use crate::Role;
 
 /// The format at cluster version 1. From version 2 on, the format is this plus the version.
 pub const FORMAT: u32 = 3;
-/// The same with home regions. A binary without them would look for rows in the wrong journals.
+/// The version 1 format of a cluster with home regions. A binary without them would look for rows
+/// in the wrong journals.
 pub const FORMAT_WITH_HOMES: u32 = 4;
 pub const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 
@@ -28,7 +29,7 @@ pub struct Identity {
     /// Each home region has one more shard.
     #[serde(default, skip_serializing_if = "is_default")]
     pub home_regions: Vec<String>,
-    /// TLS and passwords, or neither.
+    /// Whether the cluster uses TLS and passwords.
     pub secure: bool,
     /// `None` on the node that initialized the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,7 +50,8 @@ pub struct Identity {
     /// On the first node of a cluster that was created as a standby: the id of its global database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_of: Option<Uuid>,
-    /// Nodes that a recovery has given up. They count as removed before that can be committed.
+    /// The nodes that a quorum recovery has declared lost. They count as decommissioned before that
+    /// can be committed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_nodes: BTreeSet<u32>,
 }
@@ -62,14 +64,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 
 pub enum JoinProgress {
-    /// It has an id. Its storage snapshot may be incomplete.
+    /// The node has an id. Its storage snapshot may be incomplete.
     #[serde(rename = "halfway")]
     Admitted,
     #[serde(rename = "wholly")]
     Complete,
 }
 
-/// What is fixed when a cluster is initialized.
+/// The settings that are fixed when a cluster is initialized.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterConfig {
     /// Defaults to 4.
@@ -112,7 +114,7 @@ impl Identity {
         ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
     }
 
-    /// Shuts out binaries that do not support `version`.
+    /// Raises the format, so that binaries that do not support `version` reject the directory.
     pub fn prepare(&mut self, version: ClusterVersion) {
         if version > self.prepared_version() {
             self.format = FORMAT + version.0;

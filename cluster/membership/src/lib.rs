@@ -1,4 +1,5 @@
-//! Cluster membership: what turns the roles on several nodes into one cluster.
+//! Cluster membership: joins nodes into a cluster, places voters and leaders, and detects and
+//! repairs failures.
 //!
 //! The *desired* membership is a system table with one row per node, changed by ordinary transactions. The *actual*
 //! membership is the Raft configuration of each journal. Every journal's leader reconciles the two, one step at a time.

@@ -60,7 +60,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a failed node waits for the crossbar, which may be stuck on the failed disk.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where cluster time comes from.
+/// The source of cluster time.
 pub enum ClockSource {
     /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the operator's error bound.
     System { max_offset: Option<Duration> },
@@ -75,7 +75,7 @@ pub struct MemberConfig {
     pub network: Network,
     /// The RPC registry of `network`.
     pub services: transport::Services,
-    /// Where peers reach this node.
+    /// The address at which peers reach this node.
     pub node_addr: String,
     pub clock: ClockSource,
     /// The storage shard is taken from `identity`.
@@ -190,7 +190,8 @@ impl Member {
         &self.quorum
     }
 
-    /// This node's disk. A lone node finds a stall only by comparing two calls.
+    /// This node's disk health. A single node samples only here, so it detects a stall by comparing
+    /// two calls.
     pub fn disk_health(&self) -> DiskHealth {
         self.disk.health()
     }
@@ -227,7 +228,7 @@ impl Member {
                     tokio::time::sleep(LEADER_POLL).await;
                 }
             }
-            // The journals of a restored cluster are younger than its rows.
+            // A restored cluster's rows may be newer than its journals' floor.
             let floor = self.adjudicators.floor().await.max(self.storage().loaded_at());
             if let Some(sync) = &self.clock_sync {
                 sync.resume_from(floor).await;
@@ -271,7 +272,8 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
-        // Whoever replaces disks one by one takes readiness as the sign to go on, so the vote must have moved by then.
+        // An operator who replaces disks one by one proceeds once this node is ready, so the old
+        // node's vote must have moved by then.
         let begun = tokio::time::Instant::now();
         for node in replaced {
             tracing::warn!(node, "decommissioning the node that had this address before");

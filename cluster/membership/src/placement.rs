@@ -86,7 +86,8 @@ impl Placement<'_> {
         u64::from(node) == self.own
     }
 
-    /// A failed connection shows a killed process at once; only heartbeats show a frozen one.
+    /// Whether the node is responsive. A failed connection reveals a killed process at once; only
+    /// heartbeats reveal a frozen one.
     fn answers(&self, node: u32) -> bool {
         self.is_own(node) || (self.is_reachable)(node) && (self.liveness)(node).answers()
     }
@@ -99,8 +100,8 @@ impl Placement<'_> {
     /// Whether the node votes, or can vote immediately.
     fn is_eligible(&self, record: &NodeRecord) -> bool {
         let is_caught_up = || {
-            let lacks = self.member(record.node).and_then(|member| member.lag);
-            lacks.is_some_and(|lacks| lacks <= MAX_LAG_TO_VOTE) && self.answers(record.node)
+            let lag = self.member(record.node).and_then(|member| member.lag);
+            lag.is_some_and(|lag| lag <= MAX_LAG_TO_VOTE) && self.answers(record.node)
         };
         let is_voter = self.is_own(record.node) || self.votes(record.node);
         record.may_vote() && (is_voter || is_caught_up())
@@ -142,7 +143,7 @@ impl Placement<'_> {
             let is_unchosen =
                 |one: &&&NodeRecord| chosen.iter().all(|other| other.node != one.node);
             let next = eligible.iter().filter(is_unchosen).min_by_key(rank);
-            chosen.push(next.expect("there are more than are chosen"));
+            chosen.push(next.expect("enough nodes are eligible"));
         }
         chosen.into_iter().map(|record| u64::from(record.node)).collect()
     }
@@ -165,7 +166,7 @@ impl Placement<'_> {
 
     /// Whether the member is another voter that could lead at once.
     fn can_take_over(&self, member: &Member) -> bool {
-        let is_caught_up = member.lag.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        let is_caught_up = member.lag.is_some_and(|lag| lag <= MAX_LAG_TO_LEAD);
         let is_well = |node| (self.is_reachable)(node) && (self.may_lead)(node);
         let is_other_voter = member.is_voter && member.node != self.own;
         is_other_voter && is_caught_up && u32::try_from(member.node).is_ok_and(is_well)
@@ -239,11 +240,8 @@ mod tests {
     }
 
     fn status(members: &[(u64, bool, Option<u64>)]) -> GroupStatus {
-        let members = members.iter().map(|&(node, votes, lacks)| Member {
-            node,
-            is_voter: votes,
-            lag: lacks,
-        });
+        let members =
+            members.iter().map(|&(node, votes, lag)| Member { node, is_voter: votes, lag });
         let members = members.collect();
         GroupStatus { leader: Some(1), term: 1, members, is_changing: false, is_joint: false }
     }
@@ -291,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_learns_and_three_vote_when_they_have_caught_up() {
+    fn learners_are_promoted_once_three_have_caught_up() {
         let three = zones(&["a", "b", "c"]);
         let plain = ClusterSettings::default();
         assert_eq!(step(&status(&[(1, true, None)]), &three[..2], &plain), Step::AddLearner(2));
@@ -302,18 +300,22 @@ mod tests {
         assert_eq!(step(&silent, &three, &plain), Step::Wait);
         let near = status(&[(1, true, None), (2, false, Some(0)), (3, false, Some(9))]);
         assert_eq!(step(&near, &three, &plain), vote(&[1, 2, 3]));
-        assert_eq!(step_without(&near, &three, &plain, 3), Step::Wait, "nobody votes who is dead");
+        assert_eq!(
+            step_without(&near, &three, &plain, 3),
+            Step::Wait,
+            "a dead node is not promoted"
+        );
         let mut done = all_caught_up(&three, &[1, 2, 3]);
         assert_eq!(step(&done, &three, &plain), Step::Done);
         done.is_joint = true;
-        assert_eq!(step(&done, &three, &plain), vote(&[1, 2, 3]), "an earlier leader's is ended");
+        assert_eq!(step(&done, &three, &plain), vote(&[1, 2, 3]), "joint consensus is completed");
         let mut joining = three.clone();
         joining[2].state = NodeState::Joining;
         assert_eq!(step(&near, &joining, &plain), Step::Done, "not before it has joined");
     }
 
     #[test]
-    fn voters_stand_where_the_loss_of_a_place_takes_few() {
+    fn voters_are_spread_over_regions_and_zones() {
         let plain = ClusterSettings::default();
         let nodes = zones(&["a", "a", "b", "c"]);
         assert_eq!(step(&all_caught_up(&nodes, &[1]), &nodes, &plain), vote(&[1, 3, 4]));
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_loses_the_vote_to_another_and_then_the_journal() {
+    fn leaving_voter_is_replaced_then_removed() {
         let plain = ClusterSettings::default();
         let mut nodes = zones(&["a", "b", "c", "c"]);
         nodes[2].state = NodeState::Leaving;
@@ -341,21 +343,25 @@ mod tests {
         assert_eq!(step(&voted, &nodes, &plain), Step::RemoveLearner(3));
         let left = status(&[(1, true, None), (2, true, Some(0)), (4, true, Some(0))]);
         assert_eq!(step(&left, &nodes, &plain), Step::Done);
-        // The one that takes its place has not caught up, and after a crash nobody knows how far it is.
+        // The replacement has not caught up, or its lag is unknown after a crash.
         nodes[2].state = NodeState::Leaving;
         let mut early = all_caught_up(&nodes, &[1, 2, 3]);
-        for lacks in [Some(MAX_LAG_TO_VOTE + 1), None] {
-            early.members[3].lag = lacks;
-            assert_eq!(step_without(&early, &nodes, &plain, 3), Step::Done, "three go on voting");
+        for lag in [Some(MAX_LAG_TO_VOTE + 1), None] {
+            early.members[3].lag = lag;
+            assert_eq!(
+                step_without(&early, &nodes, &plain, 3),
+                Step::Done,
+                "the voters are unchanged"
+            );
         }
         nodes[2] = NodeRecord::gone(3);
-        // Forced, with nobody to take the place: one votes rather than two.
+        // A forced removal without a replacement leaves one voter rather than two.
         let two = [nodes[0].clone(), nodes[1].clone(), NodeRecord::gone(3)];
         assert_eq!(step(&all_caught_up(&two, &[1, 2, 3]), &two, &plain), vote(&[1]));
     }
 
     #[test]
-    fn the_leader_hands_over_when_another_is_wanted_more() {
+    fn leadership_moves_to_a_better_ranked_voter() {
         let plain = ClusterSettings::default();
         let mut nodes = vec![record(1, "e", "a"), record(2, "w", "a"), record(3, "n", "a")];
         let all = all_caught_up(&nodes, &[1, 2, 3]);
@@ -374,12 +380,12 @@ mod tests {
         assert_eq!(
             step(&all_caught_up(&two, &[1]), &two, &plain),
             vote(&[3]),
-            "who votes alone leads"
+            "a sole voter must be able to lead"
         );
     }
 
     #[test]
-    fn leadership_is_not_moved_to_a_node_with_a_sick_disk() {
+    fn leadership_avoids_nodes_with_sick_disks() {
         let nodes = [record(1, "e", "a"), record(2, "w", "a"), record(3, "n", "a")];
         let (status, settings) = (&all_caught_up(&nodes, &[1, 2, 3]), &settings(3, &["n", "w"]));
         let next = |sick: &[u32]| {
@@ -402,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_home_has_a_voter_of_its_journal_and_that_one_leads() {
+    fn home_region_gets_a_voter_and_the_leader() {
         let regions = ["e", "w", "n", "s"];
         let nodes: Vec<NodeRecord> =
             (1..).zip(regions).map(|(node, region)| record(node, region, "a")).collect();
@@ -424,12 +430,12 @@ mod tests {
         };
         assert_eq!(next(&[1], "s", 0), vote(&[1, 2, 4]));
         assert_eq!(next(&[1, 2, 4], "s", 0), Step::TransferLeader(4));
-        assert_eq!(next(&[1, 2, 4], "s", 4), Step::Done, "who is wanted next leads meanwhile");
+        assert_eq!(next(&[1, 2, 4], "s", 4), Step::Done, "the next best node keeps leading");
         assert_eq!(next(&[1, 2, 3], "e", 0), Step::Done);
     }
 
     #[test]
-    fn what_was_chosen_is_chosen_again() {
+    fn voter_choice_is_stable() {
         for seed in 0..2_000 {
             let mut random = StdRng::seed_from_u64(seed);
             let mut nodes: Vec<NodeRecord> = Vec::new();

@@ -1,4 +1,4 @@
-//! What a node needs from its machine: a data directory and threads.
+//! The machine resources that a node uses: a data directory and threads.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_is_the_leader_and_most_voters_whatever_learners_do() {
+    fn quorum_needs_leader_and_voter_majority() {
         let has = |leader, answering: &[u64]| {
             let member = |node| journal::Member { node, is_voter: node <= 4, lag: None };
             let members = (1..=7).map(member).collect();

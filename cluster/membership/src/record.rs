@@ -198,7 +198,7 @@ impl NodeRecord {
         }
         let fields = (self, more, &self.tags, self.share);
         let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
-        // Left out when false, so that other rows are as cluster version 2 has them.
+        // Omitted when false, so that other rows keep the encoding of cluster version 2.
         bytes.extend(self.is_ephemeral.then_some(1_u8));
         bytes
     }
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn localities_are_named_or_refused() {
+    fn locality_parses_region_and_zone_only() {
         let locality: Locality = "region=eu-west,zone=a".parse().expect("well formed");
         assert_eq!((locality.region.as_str(), locality.zone.as_str()), ("eu-west", "a"));
         assert_eq!(locality.to_string().parse(), Ok(locality));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_its_bytes_and_a_plain_one_is_what_earlier_programs_wrote() {
+    fn node_record_round_trips_and_keeps_version_1_bytes() {
         let plain = NodeRecord {
             node: 7,
             node_addr: "10.0.0.7:7432".to_owned(),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_survive_their_bytes_and_are_no_node() {
+    fn settings_round_trip_under_their_own_key() {
         let leader_regions = vec!["eu".to_owned()];
         let settings = ClusterSettings { journal_replicas: 6, leader_regions };
         let written = settings.write();

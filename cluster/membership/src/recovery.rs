@@ -71,8 +71,9 @@ pub(crate) async fn declare_lost(context: &Context, lost: &[u32]) -> Result<(), 
     Ok(())
 }
 
-/// The nodes whose journals run, including this one. A node answers heartbeats before it has read its log, and also when it
-/// has found it corrupt. Asking about no lost nodes changes nothing, and every release answers it only once its journals run.
+/// The nodes whose journals are running, including this one. Heartbeats cannot show this: a node
+/// responds to them before it has read its WAL, and even if the WAL is corrupt. A recovery check
+/// with no lost nodes has no effect, and every release serves it only once its journals run.
 pub(crate) async fn nodes_with_journals(context: &Context) -> BTreeSet<u32> {
     let (membership, request) = (&context.membership, (Phase::Ask, BTreeSet::<u64>::new()));
     let mut peers: Vec<u32> = membership.nodes().iter().map(|one| one.node).collect();

@@ -33,21 +33,22 @@ use crate::{Membership, NodeRecord, NodeState, Platform, wire};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A replica that failed is tried last for this long.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
-/// The same for one that was too late. If it stays so, heartbeats show it by then.
+/// A replica that was too slow is tried last for this long. If it stays slow, heartbeats show that
+/// by then.
 const LATENESS_PENALTY: Duration = Duration::from_secs(2);
 /// The ranking of the replicas is used for this long.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// A read of more keys is not short.
+/// The most keys in a read that counts as short for hedging.
 const SHORT_READ_KEYS: usize = 16;
 
 /// Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// It is silent, lagging or stalled, or has recently failed or been late.
+    /// The replica is unresponsive, lagging or stalled, or has recently failed or been too slow.
     is_avoided: bool,
     is_out_of_service: bool,
     is_in_other_zone: bool,
-    /// Only for another region.
+    /// Set only for a replica in another region.
     round_trip: Option<Duration>,
 }
 
@@ -116,7 +117,7 @@ impl RemoteReplicas {
         *self.ranking.lock() = None;
     }
 
-    /// Best first.
+    /// The replicas, best first.
     fn ranked(&self) -> Arc<[Holder]> {
         let (now, membership_version) = (Instant::now(), *self.membership_version.borrow());
         let mut ranking = self.ranking.lock();
@@ -151,7 +152,7 @@ impl RemoteReplicas {
     }
 }
 
-/// Who besides `asked` has all of `shares`. `holders` are sorted best first.
+/// Finds replicas other than `asked` that store all of `shares`. `holders` is sorted best first.
 fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Alternative {
     let others = || holders.iter().filter(|one| !asked.contains(&one.node));
     let single = others().find(|one| shares.iter().all(|share| one.share.includes(*share)));
@@ -162,7 +163,7 @@ fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Al
         Some(one) if !one.rank.is_avoided => Alternative::Replica(one.node),
         _ if is_divisible() => Alternative::Several,
         Some(one) => Alternative::Replica(one.node),
-        None => Alternative::Nobody,
+        None => Alternative::Unavailable,
     }
 }
 
@@ -220,7 +221,7 @@ impl Replicas for RemoteReplicas {
     }
 }
 
-/// Answers gateways.
+/// Serves the remote reads of gateway nodes.
 pub(crate) struct ReadService {
     pub platform: Arc<dyn Platform>,
     pub storage: Arc<Storage>,
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_alternative_has_all_slots_of_the_read_and_is_healthy_if_possible() {
+    fn alternative_covers_all_slots_and_prefers_healthy_replicas() {
         let share = |text: &str| text.parse::<StorageShard>().expect("a share");
         let of = |wanted: &[&str], asked: &[u32], avoided: u32| {
             let holder = |(node, text): (u32, &str)| {
@@ -270,6 +271,6 @@ mod tests {
         assert_eq!(of(&["1/4", "3/4"], &[1], 0), Alternative::Replica(4));
         assert_eq!(of(&["1/4", "3/4"], &[1], 4), Alternative::Several);
         assert_eq!(of(&["1/1"], &[1, 2], 4), Alternative::Replica(4));
-        assert_eq!(of(&["1/1"], &[1, 4], 2), Alternative::Nobody);
+        assert_eq!(of(&["1/1"], &[1, 4], 2), Alternative::Unavailable);
     }
 }

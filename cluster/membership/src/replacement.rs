@@ -2,9 +2,9 @@
 //!
 //! | step | rule |
 //! | --- | --- |
-//! | a node with corrupt files asks whether it may give them up | the others have a quorum and its rows without it |
+//! | a node with corrupt files asks whether it may discard them | the other nodes have a quorum and a replica of its rows |
 //! | a node finishes joining at the address of an earlier one | the earlier one is silent, and is decommissioned |
-//! | a member's address answers for another cluster | its peers send a [`Claim`], since it may have created that by mistake |
+//! | a member's address answers for another cluster | its peers send a [`Claim`], since the node may have initialized that cluster by mistake |
 //!
 //! The first rule is checked in a transaction that drains the asking node, and drained nodes do not count as the others. So
 //! two nodes that ask at once cannot each rely on the other.
@@ -31,7 +31,8 @@ use crate::{ChangeError, NodeRecord, NodeState, recovery, wire};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The earlier nodes that `new` replaces. It has received the journals at their address, so they are not there.
+/// The earlier nodes that `new` replaces. It has received the journals at their address, so they no
+/// longer run there.
 pub(crate) fn predecessors(
     snapshot: &MembershipSnapshot,
     new: &NodeRecord,
@@ -46,7 +47,7 @@ pub(crate) fn predecessors(
     let replaced: Vec<NodeRecord> = snapshot.present().filter(is_replaced).cloned().collect();
     let stays = |one: &&NodeRecord| one.state.is_established() && !replaced.contains(one);
     let staying: Vec<NodeRecord> = snapshot.present().filter(stays).chain([new]).cloned().collect();
-    // The last copy of some rows is given up only by an operator.
+    // Only an operator may remove the last replica of any rows.
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
@@ -74,7 +75,7 @@ fn release(
     if !others.iter().any(|one| one.can_seed(own.role, own.share)) {
         return refused("no other node that is running and not drained has this node's rows");
     }
-    // A joining node has no rows to count on, and must not become eligible to vote.
+    // A joining node stays joining, because the drained state would make it eligible to vote.
     let state = if own.state == NodeState::Joining { own.state } else { NodeState::Drained };
     Ok(vec![NodeRecord { state, ..own.clone() }.write(), snapshot.settings.write()])
 }
@@ -116,7 +117,7 @@ impl Service for ReleaseService {
     }
 }
 
-/// Asks a peer whether this node may give up its log and rows.
+/// Asks a peer whether this node may discard its WAL and rows.
 pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String> {
     let route = Route { node: peer.into(), class: Class::Control, service: ServiceId::Replacement };
     let answer = network.request(route, wire::encode(&()), RELEASE_TIMEOUT).await;
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_replaces_only_a_silent_node_at_its_address_whose_duties_are_covered() {
+    fn new_node_replaces_only_a_silent_redundant_predecessor() {
         let replaced = |snapshot: &MembershipSnapshot, new: NodeRecord, answers: bool| {
             let found = predecessors(snapshot, &new, |_| answers);
             found.iter().map(|one| one.node).collect::<Vec<_>>()
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_released_only_while_the_others_have_a_quorum_and_its_rows() {
+    fn release_needs_quorum_and_another_replica() {
         let may = |snapshot: &MembershipSnapshot, voters: &[u64], silent: u32| {
             let voters = [voters.iter().copied().collect()];
             release(snapshot, 1, &voters, |node| node != silent).is_ok()

@@ -21,7 +21,7 @@ use crate::platform::{Folder, open_storage};
 use crate::snapshot::{FetchError, Fetcher};
 use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
 
-/// Between two rounds through the sources.
+/// The pause after all sources have failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A node whose storage must be replaced before it can run.
@@ -84,7 +84,8 @@ impl Resync {
         let Identity { node_id, role, share, .. } = self.identity;
         let region = self.membership.get(node_id).unwrap_or_default().locality.region;
         let mut nodes = self.membership.nodes();
-        // The membership here is old: a node that was joining may be a member by now. If not, it refuses.
+        // The local membership table is stale: a joining node may be a member by now. If not, it
+        // rejects the request.
         let as_member = |one: &NodeRecord| NodeRecord { state: NodeState::Member, ..one.clone() };
         nodes.retain(|one| one.node != node_id && as_member(one).can_seed(role, share));
         nodes.sort_by_key(|one| one.locality.region != region);

@@ -45,7 +45,8 @@ pub enum FetchError {
     Local(String),
 }
 
-/// Fills one folder with a snapshot. What the folder holds is deleted, unless it is the start of that snapshot.
+/// Fills one folder with a snapshot. Existing contents are deleted, unless they are a prefix of
+/// that snapshot.
 pub struct Fetcher<'a> {
     pub network: &'a Network,
     pub platform: &'a Arc<dyn Platform>,
@@ -82,7 +83,7 @@ impl Fetcher<'_> {
         }
     }
 
-    /// A folder that cannot be read has none, and is replaced.
+    /// The position of an unfinished snapshot. An unreadable folder has none, so it is replaced.
     async fn position(&self) -> Option<Position> {
         let engine = self.platform.exists(self.folder).then(|| self.open())?.await.ok()?;
         self.on_disk(move || Position::of(engine.as_ref())).await.ok()?

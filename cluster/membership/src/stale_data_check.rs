@@ -51,7 +51,7 @@ impl Service for StaleDataService {
     }
 }
 
-/// What the reachable peers remember about this node.
+/// Asks the reachable peers what this node has acknowledged to them.
 pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     let asked = membership.peers().into_iter().map(|node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };

@@ -69,7 +69,7 @@ impl Trimmer {
             .unwrap_or_default()
     }
 
-    /// Where the size limit would cut each journal.
+    /// The position to trim each journal to, in order to meet the size limit.
     fn at_limit(&self) -> Positions {
         // Older binaries cannot resync.
         let may_limit = self.context.membership.is_multi_node()

@@ -107,7 +107,8 @@ pub struct Membership {
     platform: Arc<dyn Platform>,
     network: Network,
     nodes: RwLock<BTreeMap<u32, NodeRecord>>,
-    /// Removed, whatever the table says.
+    /// The nodes that a recovery declared lost. They count as decommissioned, whatever the table
+    /// says.
     lost: BTreeSet<u32>,
     settings: RwLock<ClusterSettings>,
     /// This node's state according to its peers, while its disk keeps it from applying the change.
@@ -231,7 +232,7 @@ impl Membership {
         self.reported_state.read().is_some()
     }
 
-    /// Takes a drain or an undrain that this node has not applied yet.
+    /// Records a drain or undrain that peers report and this node has not applied yet.
     pub(crate) fn set_reported_state(&self, state: Option<NodeState>) {
         let stored = self.get(self.node_id).map(|record| record.state);
         let state = state.filter(|state| {
@@ -295,7 +296,7 @@ impl Membership {
         peers.map(|record| u64::from(record.node)).collect()
     }
 
-    /// What other clusters say about this node's address.
+    /// The latest claim by another cluster that this node's address belongs to one of its members.
     pub fn claims(&self) -> watch::Receiver<Option<Claim>> {
         self.claims.subscribe()
     }

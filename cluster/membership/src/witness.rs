@@ -35,7 +35,8 @@ impl DeliverySink for WitnessSink {
         {
             return Ok(());
         }
-        // Journals are trimmed to the stored positions. If storage has failed for good, the retry says so.
+        // Journals are trimmed to the stored positions. If storage has failed permanently, the
+        // retry returns the fatal error.
         self.storage
             .store_positions()
             .map_err(|error| ApplyError::Retry { reason: error.to_string() })

@@ -26,19 +26,19 @@ pub struct Newest {
     pub changed: bool,
 }
 
-/// Each key has a *place*, which holds `None` if the key has no version.
+/// Each key has a slot, addressed by its index. The slot is `None` if the key has no version.
 #[derive(Default)]
 pub struct NewestVersions<'a> {
-    /// In the order of first use, which for a large transaction is that of the keys.
+    /// In order of first use, which is key order for a large transaction.
     versions: Vec<(&'a [u8], Option<Newest>)>,
-    places: HashTable<usize>,
-    /// The place after the one that was asked for last.
+    slots: HashTable<usize>,
+    /// The slot after the one last requested. Checking it first avoids hashing for sorted keys.
     next: usize,
 }
 
 impl<'a> NewestVersions<'a> {
     fn find(&self, key: &[u8]) -> Option<usize> {
-        self.places.find(hash(key), |place| self.versions[*place].0 == key).copied()
+        self.slots.find(hash(key), |slot| self.versions[*slot].0 == key).copied()
     }
 
     fn push(&mut self, key: &'a [u8], stored: Option<Bytes>) -> Result<usize, EngineError> {
@@ -46,10 +46,10 @@ impl<'a> NewestVersions<'a> {
             let (tau, value) = split_latest(&stored)?;
             Ok(Newest { tau, value: value.map(|value| stored.slice_ref(value)), changed: false })
         });
-        let place = self.versions.len();
+        let slot = self.versions.len();
         self.versions.push((key, version.transpose()?));
-        self.places.insert_unique(hash(key), place, |place| hash(self.versions[*place].0));
-        Ok(place)
+        self.slots.insert_unique(hash(key), slot, |slot| hash(self.versions[*slot].0));
+        Ok(slot)
     }
 
     /// Reads the stored versions of many keys together.
@@ -65,41 +65,41 @@ impl<'a> NewestVersions<'a> {
         }
         self.next = self.versions.len();
         self.versions.reserve(keys.len());
-        self.places.reserve(keys.len(), |place| hash(self.versions[*place].0));
+        self.slots.reserve(keys.len(), |slot| hash(self.versions[*slot].0));
         for (key, stored) in keys.iter().zip(sorted_reads::read(engine, &keys)?) {
             self.push(key, stored)?;
         }
         Ok(())
     }
 
-    pub fn place_of(
+    pub fn slot_of(
         &mut self,
         key: &'a [u8],
         read: impl FnOnce() -> Result<Option<Bytes>, EngineError>,
     ) -> Result<usize, EngineError> {
         let is_next = self.versions.get(self.next).is_some_and(|(next, _)| *next == key);
-        let place = match is_next.then_some(self.next).or_else(|| self.find(key)) {
-            Some(place) => place,
+        let slot = match is_next.then_some(self.next).or_else(|| self.find(key)) {
+            Some(slot) => slot,
             None => self.push(key, read()?)?,
         };
-        self.next = place + 1;
-        Ok(place)
+        self.next = slot + 1;
+        Ok(slot)
     }
 
     pub fn len(&self) -> usize {
         self.versions.len()
     }
 
-    pub fn get(&self, place: usize) -> Option<&Newest> {
-        self.versions[place].1.as_ref()
+    pub fn get(&self, slot: usize) -> Option<&Newest> {
+        self.versions[slot].1.as_ref()
     }
 
-    pub fn take(&mut self, place: usize) -> Option<Newest> {
-        self.versions[place].1.take()
+    pub fn take(&mut self, slot: usize) -> Option<Newest> {
+        self.versions[slot].1.take()
     }
 
-    pub fn set(&mut self, place: usize, version: Newest) {
-        self.versions[place].1 = Some(version);
+    pub fn set(&mut self, slot: usize, version: Newest) {
+        self.versions[slot].1 = Some(version);
     }
 
     pub fn any_changed(&self, is_wanted: impl Fn(&[u8], Timestamp) -> bool) -> bool {

@@ -1,11 +1,11 @@
-//! Skips deleted rows that the row cache knows of, and reports further ones to it: those at the start of an ascending scan,
-//! and runs of them anywhere in a descending one.
+//! Skips ranges that the row cache knows to be deleted, and reports new ones to it: leading
+//! tombstones in an ascending scan, and any run of tombstones in a descending scan.
 
 use bytes::Bytes;
 use protocol::Timestamp;
 
-use crate::instant::Instant;
 use crate::layout::split_latest;
+use crate::scan_snapshot::ScanSnapshot;
 
 /// The tombstones that a scan has met before any live row.
 pub struct LeadingTombstones {
@@ -16,23 +16,24 @@ pub struct LeadingTombstones {
 
 impl LeadingTombstones {
     /// Moves `start` past the rows that are known to be deleted.
-    pub fn skip(instant: &Instant, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
-        let known = instant.cache().skip_deleted(start, instant.tau());
-        // Tombstones that were collected before the range was found are unknown to it, and may be later than `tau`.
-        if let Some(known) = known.filter(|_| !instant.is_below_horizon()) {
+    pub fn skip(snapshot: &ScanSnapshot, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
+        let known = snapshot.cache().skip_deleted(start, snapshot.tau());
+        // The cached range ignores tombstones that were already collected, and those may be newer
+        // than `tau`.
+        if let Some(known) = known.filter(|_| !snapshot.is_below_horizon()) {
             *start = known.min(end.clone());
         }
         LeadingTombstones { start: start.clone(), count: 0, newest: Timestamp::ZERO }
     }
 
-    /// Takes the scan's next pair. Returns whether more are of interest.
-    pub fn push(&mut self, instant: &Instant, key: &[u8], stored: &[u8]) -> bool {
+    /// Takes the scan's next pair. Returns `false` when tracking should stop.
+    pub fn push(&mut self, snapshot: &ScanSnapshot, key: &[u8], stored: &[u8]) -> bool {
         let Ok((deleted_at, None)) = split_latest(stored) else { return false };
         self.count += 1;
         self.newest = self.newest.max(deleted_at);
-        let cache = instant.cache();
+        let cache = snapshot.cache();
         !self.count.is_multiple_of(cache.options().tombstones_per_step)
-            || cache.note_deleted(&self.start, key, self.newest, instant.first_sequence())
+            || cache.note_deleted(&self.start, key, self.newest, snapshot.first_sequence())
     }
 }
 
@@ -43,14 +44,15 @@ pub struct TombstoneRun {
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
-    /// The index was written since the scan began, so what the scan finds is not reported.
+    /// The index was written after the scan began, so its tombstones are no longer reported.
     is_outdated: bool,
 }
 
 impl TombstoneRun {
-    /// Takes the scan's next pair. Returns a lower key, from which up to `key` the scan would find no row.
+    /// Takes the scan's next pair. Returns a lower key to skip to, if no live row lies between it
+    /// and `key`.
     #[inline]
-    pub fn push(&mut self, instant: &Instant, key: &[u8], stored: &[u8]) -> Option<Bytes> {
+    pub fn push(&mut self, snapshot: &ScanSnapshot, key: &[u8], stored: &[u8]) -> Option<Bytes> {
         let Ok((deleted_at, None)) = split_latest(stored) else {
             self.restart(&[]);
             return None;
@@ -62,15 +64,16 @@ impl TombstoneRun {
         self.count += 1;
         let newest = self.newest.map_or(deleted_at, |newest| newest.max(deleted_at));
         self.newest = Some(newest);
-        let cache = instant.cache();
+        let cache = snapshot.cache();
         if self.count < cache.options().tombstones_per_step {
             return None;
         }
         self.is_outdated = self.is_outdated
-            || !cache.note_deleted_run(key, &self.end, newest, instant.first_sequence());
-        // Tombstones that were collected before a run was found are unknown to it, and may be later than `tau`.
+            || !cache.note_deleted_run(key, &self.end, newest, snapshot.first_sequence());
+        // A cached run ignores tombstones that were already collected, and those may be newer than
+        // `tau`.
         let lower =
-            cache.skip_deleted_run(key, instant.tau()).filter(|_| !instant.is_below_horizon());
+            cache.skip_deleted_run(key, snapshot.tau()).filter(|_| !snapshot.is_below_horizon());
         self.restart(lower.as_deref().unwrap_or(key));
         lower
     }

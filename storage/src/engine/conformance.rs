@@ -1,4 +1,4 @@
-//! What every engine must do, and a random run in which both implementations are compared step by step.
+//! Conformance tests for the engines, including a randomized comparison with a map.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -66,7 +66,7 @@ fn range(
 }
 
 #[test]
-fn a_batch_writes_to_several_spaces_and_the_last_write_to_a_key_wins() {
+fn batch_spans_spaces_and_last_write_wins() {
     on_both(|engine| {
         let mut batch = WriteBatch::new();
         batch.put(Space::Latest, b"k", &[b"1", b"2"]);
@@ -116,7 +116,7 @@ fn ranges_obey_their_bounds_in_both_directions() {
 }
 
 #[test]
-fn a_view_and_its_streams_see_one_instant() {
+fn view_and_streams_ignore_later_writes() {
     on_both(|engine| {
         for number in 0..500u32 {
             put(&*engine, Space::Latest, &number.to_be_bytes(), b"old");
@@ -151,7 +151,7 @@ fn a_view_and_its_streams_see_one_instant() {
 }
 
 #[test]
-fn what_is_persisted_survives_reopening() {
+fn persisted_writes_survive_reopening() {
     let folder = tempfile::tempdir().expect("a folder");
     let engine = disk(&folder);
     for number in 0..5_000u32 {
@@ -169,7 +169,7 @@ fn what_is_persisted_survives_reopening() {
 }
 
 #[test]
-fn an_ingested_batch_is_durable_together_with_all_before_it() {
+fn ingestion_makes_earlier_batches_durable() {
     let folder = tempfile::tempdir().expect("a folder");
     for round in 0..30_u8 {
         let (engine, mut batch) = (disk(&folder), WriteBatch::new());
@@ -187,7 +187,7 @@ fn an_ingested_batch_is_durable_together_with_all_before_it() {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_keeps_reads() {
+fn full_disk_rejects_writes_and_serves_reads() {
     let folder = tempfile::tempdir().expect("a folder");
     put(&*disk(&folder), Space::Latest, b"k", b"v");
     let options = DiskOptions { reserve_bytes: u64::MAX / 2, ..DiskOptions::default() };

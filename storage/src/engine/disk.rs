@@ -1,13 +1,13 @@
-//! The engine on disk: one fjall keyspace.
+//! The disk engine: one fjall keyspace.
 //!
-//! All spaces share one keyspace and are told apart by the first byte of the key. A memtable of a single keyspace holds
-//! whole batches, so what survives a crash is always a prefix of the batches, without relying on the order in which
-//! several memtables are flushed and the journal is synced; and there is one memtable to flush instead of six.
+//! All spaces share the keyspace and are distinguished by the key's first byte. A single memtable
+//! holds whole batches, so a crash always leaves a prefix of the batches, whatever the order of
+//! flushes and journal syncs. There is also only one memtable to flush instead of six.
 //!
-//! Rules from our measurements of fjall 3.1: no `clear`, no FIFO compaction, no separation of keys and values; a poisoned
-//! database or a panic inside it is fatal for the process, which then starts again from what is on disk and lets the
-//! journals deliver the rest. A full disk must not get that far, because fjall poisons itself when a write fails: below
-//! a reserve of free bytes writes are refused before fjall sees them.
+//! With fjall 3.1, the engine uses no `clear`, no FIFO compaction and no key-value separation. A
+//! poisoned database or a panic in fjall is fatal: the process restarts from the disk, and the
+//! journals redeliver the rest. fjall poisons itself when a write fails, so writes are rejected
+//! before they reach it once free space falls below a reserve.
 
 mod folder;
 mod ingest;
@@ -36,39 +36,42 @@ use super::corruption::{CorruptionLatch, verify_files};
 use super::long_keys;
 use super::{EngineError, KvEngine, KvView, Space, WriteBatch};
 
-/// How often free space is asked for: after this many bytes written, and at every write while the disk is full.
+/// Free space is checked after this many bytes are written, and on every write while the disk is
+/// full.
 const CHECK_SPACE_EVERY_BYTES: u64 = 4 << 20;
 
-/// Room taken for each of fjall's journal files, which are sparse otherwise: as many bytes as fjall gives them.
+/// The space preallocated for each of fjall's sparse journal files. It equals their length.
 const FJALL_JOURNAL_BYTES: u64 = 64 << 20;
 
-/// Rows that are read from disk, and looked up in the cache, together.
+/// The size of a data block, the unit of disk reads and of the block cache.
 const BLOCK_BYTES: u32 = 16 << 10;
-/// Keys stored whole among those that share a beginning with the one before. A whole key need not be put together when it
-/// is read, and a look-up in a block ends at it.
+/// Every so many keys in a block, one is stored without prefix compression. A short interval makes
+/// scans and lookups within a block cheaper.
 const RESTART_INTERVAL: u8 = 4;
-/// Whether the index and the filter of a file are written in parts, by level. Files are compressed from level 2 on, so one may
-/// hold gigabytes of rows. Until an index is written, each of its keys keeps the block that it was read from in memory.
+/// Whether an SSTable's index and filter are partitioned, by level. Files are compressed from level
+/// 2 on, so one may hold gigabytes of rows. Until an index partition is written, each of its keys
+/// keeps its source block in memory.
 const IS_PARTITIONED: [bool; 3] = [false, false, true];
 
 /// Keys no longer than this are looked up without allocating.
 const SHORT_KEY_BYTES: usize = 256;
 
-/// How much is verified to explain a failed write. The process cannot exit before that is done.
+/// The most bytes verified to diagnose a failed write. The verification delays the process's exit.
 const DIAGNOSIS_BYTES: u64 = 2 << 30;
 
-/// How the disk engine uses the machine.
+/// The disk engine's resource limits.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
-    /// Blocks of rows and indexes kept in memory.
+    /// The size of the block cache.
     pub cache_bytes: u64,
-    /// Size at which the newest writes are sorted out to a file.
+    /// The size at which a memtable is flushed.
     pub memtable_bytes: u64,
     /// A batch with this many writes goes straight to a file.
     pub ingest_writes: usize,
     /// Threads that flush and compact.
     pub worker_threads: usize,
-    /// Writes are refused when the device has less free than this. Room for flushing and compacting what is accepted.
+    /// Writes are rejected when less space is free. The reserve is for flushing and compacting
+    /// accepted writes.
     pub reserve_bytes: u64,
     /// Data files that are kept open.
     pub open_files: usize,
@@ -80,7 +83,7 @@ impl Default for DiskOptions {
             cache_bytes: 256 << 20,
             memtable_bytes: 64 << 20,
             ingest_writes: 16 << 10,
-            // With two or more, fjall's first one spins while the others compact.
+            // With two or more workers, fjall's first one busy-waits while the others compact.
             worker_threads: 1,
             reserve_bytes: 128 << 20,
             open_files: 900,
@@ -88,7 +91,7 @@ impl Default for DiskOptions {
     }
 }
 
-/// See the module.
+/// The LSM tree engine.
 pub struct DiskEngine {
     load_compaction: LoadCompaction,
     database: Database,
@@ -107,8 +110,8 @@ pub struct DiskEngine {
     needs_compaction: AtomicBool,
     written_since_check: AtomicU64,
     full: AtomicBool,
-    /// Journal files of fjall that have their room.
-    roomy: Mutex<HashSet<PathBuf>>,
+    /// The journal files of fjall that are already preallocated.
+    preallocated: Mutex<HashSet<PathBuf>>,
     memtables: Memtables,
     /// Whether scans must look into the overflow areas. Set before the first long key is written.
     has_long_keys: AtomicBool,
@@ -116,7 +119,7 @@ pub struct DiskEngine {
 }
 
 impl DiskEngine {
-    /// Opens or creates the engine in `folder`, which it owns alone.
+    /// Opens or creates the engine in `folder`, which must contain nothing else.
     pub fn open(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
         let fatal = |error: std::io::Error| EngineError::Fatal(error.to_string());
         let is_new = folder::prepare(folder).map_err(fatal)?;
@@ -125,7 +128,8 @@ impl DiskEngine {
                 .cache_size(options.cache_bytes)
                 .max_cached_files(Some(options.open_files))
                 .worker_threads(options.worker_threads)
-                // Nothing is lost by keeping a batch in the process: until `persist` the journals hold it anyway.
+                // Buffering a batch in the process is safe: the Raft journals keep it until
+                // `persist`.
                 .manual_journal_persist(true)
                 .open()
                 .map_err(translate)?;
@@ -161,10 +165,10 @@ impl DiskEngine {
                 needs_compaction: AtomicBool::new(false),
                 written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
                 full: AtomicBool::new(false),
-                roomy: Mutex::default(),
+                preallocated: Mutex::default(),
                 memtables: Memtables::default(),
             };
-            engine.take_room_for_journals();
+            engine.preallocate_journals();
             Ok(engine)
         })
     }
@@ -188,14 +192,14 @@ impl DiskEngine {
         paths.filter(|path| path.extension().is_some_and(|end| end == "jnl")).collect()
     }
 
-    /// Fills the holes of fjall's journal files, so that a disk that somebody else fills from one moment to the next
-    /// cannot fail a write that was admitted before.
-    fn take_room_for_journals(&self) {
-        let mut roomy = self.roomy.lock();
+    /// Preallocates fjall's sparse journal files, so that an accepted write cannot fail when
+    /// another process suddenly fills the disk.
+    fn preallocate_journals(&self) {
+        let mut preallocated = self.preallocated.lock();
         let files = self.journal_files();
-        roomy.retain(|path| files.contains(path));
+        preallocated.retain(|path| files.contains(path));
         for path in files {
-            if roomy.contains(&path) {
+            if preallocated.contains(&path) {
                 continue;
             }
             let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
@@ -205,22 +209,25 @@ impl DiskEngine {
                 .map(|file| rustix::fs::fallocate(&file, flags, 0, FJALL_JOURNAL_BYTES));
             // A file system without this call, or a full disk: the next check tries again.
             if matches!(taken, Ok(Ok(()))) {
-                roomy.insert(path);
+                preallocated.insert(path);
             }
         }
     }
 
-    /// Has the system write out fjall's journal. Only to save time: errors show in fjall's own sync.
+    /// Syncs fjall's journal files in advance. Errors are ignored, because fjall's own sync reports
+    /// them.
     fn sync_journal_files(&self) {
         for path in self.journal_files() {
             let _ = File::open(path).and_then(|file| file.sync_data());
         }
     }
 
-    /// Has the next memtable written when this one is full; the more wait for the disk, the larger it may become.
+    /// Seals the active memtable when it is full. Its limit grows with the number of memtables that
+    /// await a flush.
     ///
-    /// fjall would leave it to its worker and send it a message with every write until then. A worker that compacts for long
-    /// finds its queue full, waits for room in it to ask itself for the flush, and nothing is flushed any more.
+    /// fjall would send its worker a rotation request with every write instead. During a long
+    /// compaction these fill the worker's queue, and the worker then deadlocks when it enqueues the
+    /// flush for itself.
     fn begin_memtable_when_full(&self) -> Result<(), fjall::Error> {
         let waiting = self.tree.sealed_memtable_count() as u64;
         let size = self.tree.tree.active_memtable().size();
@@ -240,7 +247,7 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Refuses when the device is nearly full.
+    /// Fails if the write would use the disk's reserve.
     fn check_space(&self, batch_bytes: u64) -> Result<(), EngineError> {
         let written = self.written_since_check.fetch_add(batch_bytes, Ordering::Relaxed);
         if written + batch_bytes < CHECK_SPACE_EVERY_BYTES && !self.full.load(Ordering::Relaxed) {
@@ -256,20 +263,20 @@ impl DiskEngine {
             return Err(EngineError::Full { free_bytes, needed_bytes });
         }
         self.written_since_check.store(0, Ordering::Relaxed);
-        self.take_room_for_journals();
+        self.preallocate_journals();
         Ok(())
     }
 }
 
-/// The memtables that fjall uses, held so that it never is the last to let go of one.
+/// Extra references to fjall's memtables, so that fjall never drops the last one.
 ///
-/// It lets go while it has the lock that every read takes, and to free 64 MiB of small rows takes a quarter of a second; the
-/// more so if several come together, because an old snapshot had needed them.
+/// fjall drops a memtable under the lock that every read takes, and freeing 64 MiB of small rows
+/// takes a quarter of a second. When an old snapshot ends, several may be freed at once.
 #[derive(Default)]
 struct Memtables(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl Memtables {
-    /// Takes note of the one that is written next, and has those that fjall does not use any more freed elsewhere.
+    /// Retains the active memtable, and frees those that fjall no longer uses on another thread.
     fn hold(&self, active: Arc<dyn Any + Send + Sync>) {
         let mut held = self.0.lock();
         if !held.last().is_some_and(|last| Arc::ptr_eq(last, &active)) {
@@ -278,14 +285,14 @@ impl Memtables {
         let unused: Vec<_> = held.extract_if(.., |one| Arc::strong_count(one) == 1).collect();
         drop(held);
         if !unused.is_empty() {
-            // Without a thread they are freed here.
+            // If the thread cannot start, the memtables are freed here.
             let _ = std::thread::Builder::new().name("memtables".into()).spawn(|| drop(unused));
         }
     }
 }
 
-/// Runs something of fjall's; a panic in it leaves locks poisoned, so it is fatal. Blocks that it caches are not charged to
-/// the calling statement.
+/// Runs a call into fjall. A panic leaves its locks poisoned, so it becomes a fatal error. Blocks
+/// that fjall caches are not charged to the calling statement's memory limit.
 fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     limits::uncharged(|| catch_unwind(AssertUnwindSafe(action))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -316,7 +323,7 @@ fn translate(error: fjall::Error) -> EngineError {
     }
 }
 
-/// Calls `action` with the key behind its space's byte.
+/// Calls `action` with the key prefixed by its space's byte.
 fn with_spaced_key<T>(space: Space, key: &[u8], action: impl FnOnce(&[u8]) -> T) -> T {
     let mut short = [0; SHORT_KEY_BYTES];
     if key.len() < SHORT_KEY_BYTES {
@@ -393,7 +400,8 @@ impl KvEngine for DiskEngine {
 
     fn persist(&self) -> Result<(), EngineError> {
         guarded(|| {
-            // fjall syncs under the lock that writers need. Most of the waiting is done before, without the lock.
+            // fjall syncs under the lock that writers need, so most of the data is synced first,
+            // without that lock.
             self.database.persist(PersistMode::Buffer).map_err(translate)?;
             self.sync_journal_files();
             self.database.persist(PersistMode::SyncAll).map_err(translate)?;
@@ -464,12 +472,12 @@ mod tests {
 
     use super::*;
 
-    /// Long enough for thousands of writes, more than fjall's worker has room for messages.
+    /// Long enough for thousands of writes, which would overflow the queue of fjall's worker.
     const BUSY: Duration = Duration::from_secs(1);
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn memtables_are_written_and_let_go_although_the_worker_was_busy_for_long() {
+    fn memtables_are_flushed_and_freed_after_a_busy_worker() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };
@@ -498,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_detached_view_and_its_streams_do_not_keep_later_memtables() {
+    fn detached_view_retains_no_later_memtables() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let options =
             DiskOptions { memtable_bytes: 64 << 10, reserve_bytes: 0, ..Default::default() };

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_any_length_behave_as_in_a_map_after_a_restart() {
+    fn long_keys_match_a_map_after_reopening() {
         let mut keys = Vec::new();
         for length in [2, PREFIX_BYTES, ORDINARY_KEY_BYTES, ORDINARY_KEY_BYTES + 1, 140_000] {
             for (fill, last) in [(1, 0), (1, 1), (1, 2), (0xFF, 0xFF)] {

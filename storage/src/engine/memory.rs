@@ -1,8 +1,8 @@
-//! The engine in memory: a map from key to the few values that some view can still see.
+//! The in-memory engine: a map from each key to the values that open views can still see.
 //!
-//! Every batch has a number. A view is a number too; it sees the last value at or before it. A value that has been
-//! replaced stays only as long as a view is older than its replacement, so without views this is a plain map and taking
-//! a view costs the same whatever the size.
+//! Batches are numbered, and a view sees the last value at or before its batch number. A replaced
+//! value is kept only while a view is older than its replacement. Without views this is a plain
+//! map, and opening a view takes constant time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -17,7 +17,7 @@ use super::{EngineError, KvEngine, KvView, Pair, PairStream, Pairs, Space, Write
 /// Pairs that an iterator fetches under one lock.
 const FETCH: usize = 64;
 
-/// What an entry costs beside its key and value.
+/// The estimated overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: u64 = 96;
 
 /// The values of one key that can still be seen, oldest first. Nearly always one.
@@ -36,11 +36,11 @@ struct Tables {
 #[derive(Default)]
 struct Shared {
     tables: RwLock<Tables>,
-    /// How many views are open at each batch.
+    /// The number of open views, by batch number.
     views: Mutex<BTreeMap<u64, usize>>,
 }
 
-/// See the module.
+/// The engine for tests and simulations.
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
     shared: Arc<Shared>,
@@ -65,7 +65,7 @@ impl Tables {
         &mut self.spaces[space as usize - 1]
     }
 
-    /// `newest_view`: no view is newer.
+    /// `newest_view` is the batch number of the newest open view.
     fn set(
         &mut self,
         space: Space,
@@ -79,7 +79,7 @@ impl Tables {
         if let Some(values) = self.space_mut(space).get_mut(key) {
             let last = values.last_mut().expect("a key has at least one value");
             if last.0 == batch || newest_view.is_none_or(|view| view < last.0) {
-                // Nobody can see the value that is being replaced.
+                // No open view can see the replaced value.
                 freed = last.1.as_ref().map_or(0, |value| value.len() as u64);
                 *last = (batch, value);
                 if values.len() > 1 {
@@ -99,7 +99,7 @@ impl Tables {
         self.size_bytes = (self.size_bytes + added).saturating_sub(freed);
     }
 
-    /// Forgets values that no view can see.
+    /// Drops the values that no open view can see.
     fn forget(&mut self, oldest_view: u64) {
         while self.replaced.front().is_some_and(|(batch, ..)| *batch <= oldest_view) {
             let (_, space, key) = self.replaced.pop_front().expect("there is a front");
@@ -120,7 +120,7 @@ impl Tables {
 }
 
 impl Shared {
-    /// The oldest view (the far future if there is none) and the newest.
+    /// The batch numbers of the oldest view (`u64::MAX` if there is none) and of the newest.
     fn views_from_to(&self) -> (u64, Option<u64>) {
         let views = self.views.lock();
         let oldest = views.first_key_value().map_or(u64::MAX, |(at, _)| *at);
@@ -169,7 +169,7 @@ impl KvEngine for MemoryEngine {
     }
 }
 
-/// Keeps what was there at one batch.
+/// A snapshot as of batch `at`.
 struct MemoryView {
     shared: Arc<Shared>,
     at: u64,
@@ -234,7 +234,7 @@ struct MemoryPairs {
     end: Bound<Bytes>,
     direction: Direction,
     fetched: VecDeque<(Bytes, Bytes)>,
-    /// The pair shown last.
+    /// The pair last returned.
     current: Option<(Bytes, Bytes)>,
     exhausted: bool,
 }

@@ -33,7 +33,7 @@ pub trait Base: Send + Sync {
     fn range(&self, start: Vec<u8>, end: Option<Vec<u8>>, direction: Direction) -> Pairs;
 }
 
-/// The name of the base without which `local` is incomplete.
+/// The name of the base that `local` depends on, if it belongs to a clone.
 pub fn base_name(local: &dyn KvEngine) -> Result<Option<String>, EngineError> {
     Ok(local.get(Space::Meta, BASE_KEY)?.map(|name| String::from_utf8_lossy(&name).into_owned()))
 }
@@ -44,7 +44,7 @@ pub fn set_base_name(local: &dyn KvEngine, name: &str) -> Result<(), EngineError
     local.write(&batch)
 }
 
-/// See the module.
+/// A local engine layered over a [`Base`].
 pub struct OverlayEngine {
     local: Arc<dyn KvEngine>,
     base: Arc<dyn Base>,
@@ -90,7 +90,8 @@ impl KvEngine for OverlayEngine {
         if batch.writes().all(|write| write.value.is_some()) {
             return self.local.write(batch);
         }
-        // A needless whiteout is harmless, so a base that fails is not asked again.
+        // An unnecessary whiteout is harmless, so after one failure the base is not queried again
+        // for this batch.
         let mut has_failed = false;
         let mut may_be_in_base =
             |key| has_failed || self.base.get(key).inspect_err(|_| has_failed = true) != Ok(None);

@@ -11,7 +11,7 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// Beyond this, every second step of a range is forgotten.
+/// At this many steps, every second step of a range is dropped.
 const STEPS_MAX: usize = 33;
 
 /// From the start of its range up to `end`, exclusive, a read at `since` or later finds no row.
@@ -30,7 +30,7 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
 }
 
 impl DeletedRanges {
-    /// The first key after `start` that a read at `tau` may find, if a range tells.
+    /// The key that a read at `tau` can skip to from `start`, if a range covers `start`.
     pub fn skip(&self, start: &[u8], tau: Timestamp) -> Option<Bytes> {
         let (_, steps) = self.0.range::<[u8], _>(up_to(start)).next_back()?;
         let step = steps.iter().rfind(|step| step.since <= tau)?;
@@ -63,7 +63,7 @@ impl DeletedRanges {
         self.0.insert(first, steps);
     }
 
-    /// Ends the range that holds `key`, if one does, before it.
+    /// Truncates the range that contains `key`, if any, just before `key`.
     pub fn note_write(&mut self, key: &[u8]) {
         let Some((start, steps)) = self.0.range_mut::<[u8], _>(up_to(key)).next_back() else {
             return;
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_skips_only_what_was_deleted_before_it() {
+    fn snapshot_skips_only_earlier_deletions() {
         let mut ranges = DeletedRanges::default();
         add(&mut ranges, 10, 20, 5);
         add(&mut ranges, 20, 30, 9);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_ends_the_range_even_if_it_has_absorbed_another() {
+    fn write_truncates_a_merged_range() {
         let mut ranges = DeletedRanges::default();
         add(&mut ranges, 20, 30, 1);
         add(&mut ranges, 10, 40, 1);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_range_keeps_its_oldest_and_its_newest_step() {
+    fn long_range_keeps_oldest_and_newest_steps() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

@@ -12,7 +12,7 @@ use protocol::threshold::Threshold;
 
 use super::successor;
 
-/// Beyond this all are forgotten, which also removes those whose tombstones are long collected.
+/// At this many runs all are dropped, including those whose tombstones were collected long ago.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
 /// Adjacent runs stay apart, so that an older snapshot can use some of them. Beyond this many they are merged in pairs.
 const ADJACENT_MAX: usize = 32;
@@ -37,7 +37,7 @@ impl DeletedRuns {
         self.after(key).next().filter(|(_, run)| &run.start[..] <= key)
     }
 
-    /// The lowest key from which up to `key` a read at `tau` is known to find no row, if that is below `key`.
+    /// The lowest key that a descending read at `tau` can skip to from `key`, if any.
     pub fn skip(&self, key: &[u8], tau: Timestamp) -> Option<Bytes> {
         let is_usable = |run: &&Run| run.since <= tau;
         let mut run = self.holding(key).map(|(_, run)| run).filter(is_usable)?;
@@ -59,7 +59,7 @@ impl DeletedRuns {
         self.merge_around(start);
     }
 
-    /// Takes `key` out of the run that holds it, if one does.
+    /// Splits the run that contains `key`, if any, around `key`.
     pub fn note_write(&mut self, key: &[u8]) {
         let end = self.holding(key).map(|(end, _)| end.clone());
         let Some((end, run)) = end.and_then(|end| self.0.remove_entry(&end)) else { return };
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_skips_neither_later_deletions_nor_written_keys() {
+    fn skip_stops_at_later_deletions_and_written_keys() {
         let mut runs = DeletedRuns::default();
         runs.add(&[20], &[30], Timestamp(5));
         runs.add(&[10], &[25], Timestamp(9));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn adjacent_runs_stay_few() {
+    fn adjacent_runs_are_merged() {
         let mut runs = DeletedRuns::default();
         (1..200).rev().for_each(|at| runs.add(&[at], &[at + 1], Timestamp(200 - u64::from(at))));
         assert!(runs.0.len() <= ADJACENT_MAX);

@@ -19,7 +19,7 @@ const CACHE_BYTES_PER_SLOT: usize = 16 * PAIR_BYTES_MAX;
 const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 1 << 16;
 
-/// What `Latest` has under a key; `None` if it has nothing.
+/// A key's `Latest` value; `None` if the key is absent.
 pub type Stored = Option<Bytes>;
 
 type Slot = Mutex<Option<(Box<[u8]>, Stored)>>;
@@ -74,7 +74,7 @@ impl RecentPairs {
         Replacements(cached)
     }
 
-    /// The batch has been written. It wrote each key once.
+    /// Caches the new versions after the batch is written. A batch writes each key once.
     pub fn replace(&self, replacements: Replacements<'_>) {
         for (key, stored) in replacements.0 {
             self.insert(key, stored, || true);

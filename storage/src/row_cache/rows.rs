@@ -1,20 +1,22 @@
-//! Pairs of key and value, one behind the other, and how one of them is found.
+//! A sorted buffer of keys and values, with interpolation search.
 //!
-//! Each look at a key costs a miss of the processor's cache, and halving two thousand rows looks at eleven. Keys of rows
-//! are often numbers that follow each other: where a key stands is guessed from its distance to the first and the last, and
-//! looked for from there in doubling steps. A bad guess costs twice the looks of halving, a good one takes a single look.
+//! Each probe costs a CPU cache miss, and a binary search of two thousand rows makes eleven. Row
+//! keys are often consecutive numbers, so the search interpolates the position between the first
+//! and last keys, then gallops from there. A good guess takes one probe, and a bad one about twice
+//! as many as a binary search.
 
 use std::cmp::Ordering;
 
 #[derive(Default)]
 pub struct Rows {
     bytes: Vec<u8>,
-    /// Where each key and its value begin.
+    /// The offsets of each key and its value.
     places: Vec<(u32, u32)>,
     scale: Scale,
 }
 
-/// What distinguishes the keys: the eight bytes behind those that all of them share, of the first and the last.
+/// The interpolation scale: the length of the keys' common prefix, and the next eight bytes of the
+/// first and last keys.
 #[derive(Default)]
 struct Scale {
     shared: usize,
@@ -22,7 +24,7 @@ struct Scale {
     last: u64,
 }
 
-/// The bytes behind the shared ones as a number in the order of the keys.
+/// The eight bytes after the common prefix, as a number that sorts like the key.
 fn head(key: &[u8], shared: usize) -> u64 {
     let mut head = [0; 8];
     let rest = key.get(shared..).unwrap_or_default();
@@ -41,7 +43,7 @@ impl Rows {
         self.bytes.extend_from_slice(stored);
     }
 
-    /// No pair will be added.
+    /// Prepares the buffer for searches. No more pairs may be added.
     pub fn finish(&mut self) {
         self.bytes.shrink_to_fit();
         self.places.shrink_to_fit();
@@ -67,7 +69,7 @@ impl Rows {
         &self.bytes[self.places[index].1 as usize..end]
     }
 
-    /// Where the key stands if those between the first and the last are spread evenly.
+    /// The index that `key` would have if the keys were uniformly distributed.
     fn guess(&self, key: &[u8]) -> usize {
         let Scale { shared, first, last } = self.scale;
         let (range, distance) = (last - first, head(key, shared).clamp(first, last) - first);
@@ -78,13 +80,13 @@ impl Rows {
         }
     }
 
-    /// The index of the first key at or behind `key`. The rows are finished.
+    /// The index of the first key at or after `key`. Requires [`Rows::finish`].
     pub fn first_at(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.places.len());
         if high == 0 {
             return 0;
         }
-        // Below `low` all keys are smaller, from `high` on none is.
+        // Invariant: the keys before `low` are less than `key`, and those from `high` on are not.
         let (mut look, mut step) = (self.guess(key), 1);
         while low < high {
             match self.key(look).cmp(key) {
@@ -92,7 +94,7 @@ impl Rows {
                 Ordering::Less => low = look + 1,
                 Ordering::Greater => high = look,
             }
-            // Away from the guess in growing steps, until both sides are known and halving is faster.
+            // Gallop away from the guess, and switch to bisection once that takes smaller steps.
             let middle = low.midpoint(high);
             look = if low > look {
                 middle.min(low + step)
@@ -127,7 +129,7 @@ mod tests {
         rows
     }
 
-    /// Compares with the definition, for each key and its neighbours.
+    /// Compares the search with `partition_point`, for each key and its neighbours.
     fn check(mut keys: Vec<Vec<u8>>) {
         keys.sort();
         keys.dedup();
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_found_however_they_are_spread() {
+    fn search_is_correct_for_any_key_distribution() {
         check(Vec::new());
         check(vec![b"one".to_vec()]);
         let numbered = |of: &dyn Fn(u64) -> u64| {
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn evenly_spread_keys_are_guessed() {
+    fn interpolation_is_exact_for_uniform_keys() {
         let keys: Vec<Vec<u8>> = (0..2_048_u32).map(|n| n.to_be_bytes().to_vec()).collect();
         let rows = rows(&keys);
         assert!(keys.iter().enumerate().all(|(index, key)| rows.guess(key) == index));

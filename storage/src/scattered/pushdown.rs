@@ -1,5 +1,5 @@
-//! The part of a gateway's filter that a storage replica evaluates. The gateway applies its whole filter to what arrives, so the
-//! replica keeps every row that it cannot judge.
+//! Filter pushdown to a storage replica. The gateway node reapplies its whole filter, so the
+//! replica returns any row that it cannot evaluate.
 
 use std::error::Error;
 use std::mem::discriminant;

@@ -12,7 +12,7 @@ const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=8_192);
 #[derive(Default)]
 pub(super) struct BulkGarbage {
     bytes: u64,
-    /// All of it is collected when the horizon has come here.
+    /// All the counted garbage is collectable once the horizon reaches this timestamp.
     due_at: Timestamp,
     /// The count that the engine last found too small for a full compaction.
     declined_bytes: u64,

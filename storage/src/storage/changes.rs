@@ -1,4 +1,4 @@
-//! Finds out from the versions of a key whether it changed in an interval.
+//! Determines from a key's versions whether it changed in an interval.
 
 use std::ops::Bound::Included;
 

@@ -12,14 +12,14 @@ use crate::layout::{HORIZON_KEY, encode_timestamp};
 use crate::range_deletions::RangeDeletion;
 
 impl Storage {
-    /// Collects what has become due, until nothing is left or `most` pieces are removed. Returns how many were.
+    /// Collects garbage until none is due or `most` items are removed. Returns the number removed.
     pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
         let mut removed = 0;
         while removed < most {
             let Some(step) = self.collect_step().inspect_err(|error| self.note(error))? else {
                 break;
             };
-            self.measure.collected_versions.increment(step);
+            self.metrics.collected_versions.increment(step);
             removed += step;
             if step > 0 {
                 reached(Mark::VersionsCollected);
@@ -74,7 +74,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Lets the engine compact, when [`Storage::collect`] has left nothing. Returns whether it should be called again soon.
+    /// Lets the engine compact, after [`Storage::collect`] has removed all due garbage. Returns
+    /// whether it should be called again soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
         self.reclaim().and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
     }

@@ -1,4 +1,4 @@
-//! The contract of reading, case by case. Checks: I2.
+//! The read contract of MVCC storage. Checks: I2.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,7 +38,7 @@ fn value(storage: &Storage, key: &[u8], tau: u64) -> Option<Bytes> {
 }
 
 #[test]
-fn a_read_sees_the_version_of_its_time() {
+fn read_sees_the_version_at_its_timestamp() {
     on_both(|engine| {
         let storage = open(engine);
         put(&storage, 10, vec![write(b"a", Some(b"x"))]);
@@ -60,7 +60,7 @@ fn a_read_sees_the_version_of_its_time() {
 }
 
 #[test]
-fn a_change_is_reported_even_if_it_was_undone() {
+fn changed_keys_reports_reverted_changes() {
     // One value for each timestamp from 1 on.
     let (x, y) = (Some(&b"x"[..]), Some(&b"y"[..]));
     let values = [None, x, x, y, x, None, None, x, y, y];
@@ -85,7 +85,7 @@ fn a_change_is_reported_even_if_it_was_undone() {
 }
 
 #[test]
-fn the_watermark_is_readable_after_an_idle_collection_and_a_restart() {
+fn watermark_is_readable_after_idle_gc_and_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"a", Some(b"old"))]);
@@ -98,7 +98,7 @@ fn the_watermark_is_readable_after_an_idle_collection_and_a_restart() {
 }
 
 #[test]
-fn two_commits_to_a_key_in_one_delivery_are_both_kept() {
+fn delivery_keeps_every_version_of_a_key() {
     on_both(|engine| {
         let storage = open(engine);
         let all = (1..=5)
@@ -113,7 +113,7 @@ fn two_commits_to_a_key_in_one_delivery_are_both_kept() {
 }
 
 #[test]
-fn what_is_applied_already_is_skipped() {
+fn redelivered_transactions_are_skipped() {
     on_both(|engine| {
         let storage = open(engine.clone());
         let first = delivery(vec![transaction(10, vec![write(b"k", Some(b"1"))])], 10, 1);
@@ -142,23 +142,28 @@ fn row(counter: i64) -> Bytes {
     bytes.into()
 }
 
-fn adding(tau: u64, key: &'static [u8], amount: i64) -> DecidedTransaction {
+fn delta_transaction(tau: u64, key: &'static [u8], amount: i64) -> DecidedTransaction {
     let key = Bytes::from_static(key);
     let row_deltas = vec![RowDelta { key, deltas: vec![Delta { column: 0, amount }] }];
     DecidedTransaction { row_deltas, ..transaction(tau, Vec::new()) }
 }
 
 #[test]
-fn additions_are_folded_in_order_and_every_sum_can_be_read() {
+fn deltas_apply_in_order_and_keep_each_version() {
     on_both(|engine| {
         let storage = open(engine.clone());
         put(&storage, 10, vec![write(b"k", Some(&row(100)))]);
-        // Two journals gave the same instant: nobody reads between them.
-        let other = DecidedTransaction { id: id_of(999), ..adding(12, b"k", 20) };
-        let all = vec![adding(11, b"k", 1), adding(12, b"k", 2), other, adding(13, b"k", -200)];
+        // Two journals commit at the same timestamp, and no read falls between them.
+        let other = DecidedTransaction { id: id_of(999), ..delta_transaction(12, b"k", 20) };
+        let all = vec![
+            delta_transaction(11, b"k", 1),
+            delta_transaction(12, b"k", 2),
+            other,
+            delta_transaction(13, b"k", -200),
+        ];
         storage.apply(&delivery(all.clone(), 13, 2)).expect("applies");
         storage.apply(&delivery(all, 13, 2)).expect("skips what is applied");
-        storage.apply(&delivery(vec![adding(14, b"k", 7)], 14, 3)).expect("applies");
+        storage.apply(&delivery(vec![delta_transaction(14, b"k", 7)], 14, 3)).expect("applies");
         put(&storage, 15, vec![write(b"k", None)]);
         drop(storage);
         let storage = open(engine);
@@ -166,13 +171,13 @@ fn additions_are_folded_in_order_and_every_sum_can_be_read() {
             assert_eq!(value(&storage, b"k", tau), Some(row(sum)), "{tau}");
         }
         assert_eq!(value(&storage, b"k", 15), None);
-        let failed = storage.apply(&delivery(vec![adding(16, b"k", 1)], 16, 5));
-        assert!(matches!(failed, Err(ApplyError::Fatal { .. })), "an addition to a deleted row");
+        let failed = storage.apply(&delivery(vec![delta_transaction(16, b"k", 1)], 16, 5));
+        assert!(matches!(failed, Err(ApplyError::Fatal { .. })), "a delta on a deleted row");
     });
 }
 
 #[test]
-fn a_large_delivery_is_applied_in_parts_and_completely() {
+fn large_delivery_is_applied_in_several_batches() {
     on_both(|engine| {
         let storage = open(engine);
         let all: Vec<_> = (1..=20_000u64)
@@ -204,7 +209,7 @@ impl RowFilter for Even {
 }
 
 #[test]
-fn filter_and_limit_are_applied_where_the_rows_are() {
+fn scan_applies_filter_and_limit() {
     on_both(|engine| {
         let storage = open(engine);
         put(&storage, 10, (0..=200).map(|byte| write(&[byte], Some(b"row"))).collect());
@@ -231,7 +236,7 @@ fn filter_and_limit_are_applied_where_the_rows_are() {
 }
 
 #[test]
-fn the_parts_of_a_scan_are_its_rest_in_order() {
+fn split_scan_returns_the_remaining_rows_in_order() {
     on_both(|engine| {
         let storage = open(engine);
         let key = |number: u32| (number * 7).to_be_bytes();
@@ -268,7 +273,7 @@ fn the_parts_of_a_scan_are_its_rest_in_order() {
 }
 
 #[test]
-fn a_scan_is_one_instant_while_transactions_are_applied_and_collected() {
+fn scan_is_isolated_from_applies_and_gc() {
     on_both(|engine| {
         let storage = open(engine);
         let write_all = |tau: u64| {
@@ -288,7 +293,7 @@ fn a_scan_is_one_instant_while_transactions_are_applied_and_collected() {
             let mut scans = 0;
             while !stop.load(Ordering::Acquire) || scans == 0 {
                 let tau = ReadStorage::watermark(&*storage).0;
-                let _hold = storage.pin_snapshot(Timestamp(tau));
+                let _pin = storage.pin_snapshot(Timestamp(tau));
                 let direction =
                     if scans % 2 == 0 { Direction::Ascending } else { Direction::Descending };
                 match scan(&*storage, b"", b"\xff", tau, direction, 7) {
@@ -311,14 +316,14 @@ fn a_scan_is_one_instant_while_transactions_are_applied_and_collected() {
 }
 
 #[test]
-fn collection_leaves_what_a_hold_needs_and_removes_the_rest() {
+fn gc_keeps_only_pinned_versions() {
     on_both(|engine| {
         let storage = open(engine.clone());
         for tau in (100..=1_000).step_by(100) {
             put(&storage, tau, vec![write(b"k", Some(&tau.to_be_bytes()))]);
         }
         put(&storage, 1_050, vec![write(b"k", None), write(b"other", Some(b"o"))]);
-        let hold = storage.pin_snapshot(Timestamp(450));
+        let pin = storage.pin_snapshot(Timestamp(450));
         put(&storage, 3_000, vec![]);
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 3, "the versions of 100 to 300");
         assert_eq!(value(&storage, b"k", 450).as_deref(), Some(400u64.to_be_bytes().as_slice()));
@@ -327,7 +332,7 @@ fn collection_leaves_what_a_hold_needs_and_removes_the_rest() {
             Err(ReadError::TooOld { oldest: Timestamp(450) })
         ));
         assert!(scan(&*storage, b"", b"z", 449, Direction::Ascending, 9).is_err());
-        drop(hold);
+        drop(pin);
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 8, "the rest and the deletion");
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 0);
         assert_eq!(value(&storage, b"k", 3_000), None);
@@ -344,7 +349,7 @@ fn collection_leaves_what_a_hold_needs_and_removes_the_rest() {
 }
 
 #[test]
-fn a_read_of_a_hot_row_never_returns_an_older_version() {
+fn hot_row_read_is_never_stale() {
     on_both(|engine| {
         let storage = open(engine);
         let write_at = |tau: u64| put(&storage, tau, vec![write(b"hot", Some(&tau.to_be_bytes()))]);
@@ -360,7 +365,7 @@ fn a_read_of_a_hot_row_never_returns_an_older_version() {
 }
 
 #[test]
-fn the_space_of_a_bulk_delete_is_given_back_after_a_restart() {
+fn bulk_delete_space_is_reclaimed_after_restart() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let open_disk = || {
         let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
@@ -392,7 +397,7 @@ fn the_space_of_a_bulk_delete_is_given_back_after_a_restart() {
 }
 
 #[test]
-fn changes_of_the_catalog_are_dated_also_after_a_restart() {
+fn catalog_change_timestamp_survives_restart() {
     on_both(|engine| {
         let storage = open(engine.clone());
         assert_eq!(storage.catalog_changed_at(), Timestamp::ZERO);
@@ -408,7 +413,7 @@ fn changes_of_the_catalog_are_dated_also_after_a_restart() {
     });
 }
 
-/// Fails writes as it is told.
+/// An engine whose writes return an injected error.
 struct Failing {
     memory: MemoryEngine,
     failure: Mutex<Option<EngineError>>,
@@ -442,7 +447,7 @@ impl KvEngine for Failing {
 }
 
 #[test]
-fn a_full_disk_is_survived_and_a_broken_one_is_fatal() {
+fn full_disk_is_retryable_and_engine_failure_is_fatal() {
     let engine = Arc::new(Failing { memory: MemoryEngine::new(), failure: Mutex::new(None) });
     let storage = open(engine.clone());
     put(&storage, 10, vec![write(b"k", Some(b"1"))]);
@@ -459,12 +464,15 @@ fn a_full_disk_is_survived_and_a_broken_one_is_fatal() {
     let next = delivery(vec![transaction(30, vec![write(b"k", Some(b"3"))])], 30, 30);
     assert!(matches!(storage.apply(&next), Err(ApplyError::Fatal { .. })));
     *engine.failure.lock() = None;
-    assert!(matches!(storage.apply(&next), Err(ApplyError::Fatal { .. })), "for good");
+    assert!(
+        matches!(storage.apply(&next), Err(ApplyError::Fatal { .. })),
+        "the failure is permanent"
+    );
     assert_eq!(value(&storage, b"k", 20).as_deref(), Some(b"2".as_slice()));
 }
 
 #[test]
-fn stored_nonsense_is_reported_as_corruption() {
+fn invalid_records_are_reported_as_corruption() {
     let engine = Arc::new(MemoryEngine::new());
     let storage = open(engine.clone());
     put(&storage, 10, vec![write(b"k", Some(b"1"))]);
@@ -477,11 +485,11 @@ fn stored_nonsense_is_reported_as_corruption() {
     assert!(matches!(opened.err(), Some(EngineError::Corrupt(_))));
 }
 
-/// Notes what it hears.
+/// Records the last durable position and the number of reports.
 #[derive(Clone, Default)]
-struct Heard(Arc<AtomicU64>, Arc<AtomicU64>);
+struct RecordedEvents(Arc<AtomicU64>, Arc<AtomicU64>);
 
-impl MaintenanceEvents for Heard {
+impl MaintenanceEvents for RecordedEvents {
     fn durable(&self, applied: &Applied) {
         self.0.store(applied.positions[&JournalId(0)].0, Ordering::SeqCst);
         self.1.fetch_add(1, Ordering::SeqCst);
@@ -492,15 +500,15 @@ impl MaintenanceEvents for Heard {
 }
 
 #[test]
-fn durable_positions_are_reported_while_dirty_and_at_the_end_but_never_when_idle() {
+fn maintenance_reports_positions_only_when_dirty_or_stopping() {
     on_both(|engine| {
         let options =
             StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };
         let storage = Storage::open(engine, options).expect("opens");
-        let heard = Heard::default();
-        let maintenance = Maintenance::start(storage.clone(), heard.clone()).expect("starts");
+        let events = RecordedEvents::default();
+        let maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
         put(&storage, 5, vec![write(b"k", Some(b"v"))]);
-        while heard.0.load(Ordering::SeqCst) != 5 {
+        while events.0.load(Ordering::SeqCst) != 5 {
             std::thread::yield_now();
         }
         put(&storage, 6, vec![write(b"k", None)]);
@@ -508,7 +516,7 @@ fn durable_positions_are_reported_while_dirty_and_at_the_end_but_never_when_idle
         storage.apply(&delivery(vec![], 7, 7)).expect("applies");
         assert_eq!(ReadStorage::watermark(&*storage), Timestamp(7));
         drop(maintenance);
-        assert_eq!(heard.0.load(Ordering::SeqCst), 6);
-        assert!(heard.1.load(Ordering::SeqCst) <= 3, "two rounds and the end");
+        assert_eq!(events.0.load(Ordering::SeqCst), 6);
+        assert!(events.1.load(Ordering::SeqCst) <= 3, "two rounds and the end");
     });
 }

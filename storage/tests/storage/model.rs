@@ -20,7 +20,7 @@ use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, Storage};
 const OPERATIONS: usize = 100_000;
 const RETENTION: u64 = 2_000;
 
-/// What a test breaks on purpose, to see that the comparison notices.
+/// An injected bug, which the comparison with the model must detect.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Broken {
     /// The collector removes a version that reads still need.
@@ -29,7 +29,7 @@ enum Broken {
     Pages,
 }
 
-/// A storage with its model and with everything its journal ever held.
+/// A storage, its model, and the full contents of its journal.
 struct World {
     engine: Arc<dyn KvEngine>,
     broken: Option<Broken>,
@@ -38,7 +38,7 @@ struct World {
     /// The transaction at index `n` has position `n + 1`.
     journal: Vec<DecidedTransaction>,
     tau: u64,
-    holds: Vec<(u64, SnapshotPin)>,
+    pins: Vec<(u64, SnapshotPin)>,
     /// Reads below this may be refused.
     may_refuse_below: u64,
     /// Until then, nothing is written to the range of the last range tombstone.
@@ -54,13 +54,13 @@ impl World {
             model: Model::default(),
             journal: Vec::new(),
             tau: 100,
-            holds: Vec::new(),
+            pins: Vec::new(),
             may_refuse_below: 0,
             unwritten_until: 0,
         }
     }
 
-    /// Delivers everything behind `position` in deliveries of random size.
+    /// Delivers all transactions after `position`, in deliveries of random size.
     fn deliver_from(&mut self, mut position: usize, random: &mut StdRng) {
         while position < self.journal.len() {
             let end = (position + random.random_range(1..30)).min(self.journal.len());
@@ -104,16 +104,16 @@ impl World {
                 self.engine.write(&batch).expect("writes");
             }
         }
-        let held = self.holds.iter().map(|(tau, _)| *tau).min().unwrap_or(u64::MAX);
+        let held = self.pins.iter().map(|(tau, _)| *tau).min().unwrap_or(u64::MAX);
         let horizon = self.tau.saturating_sub(RETENTION).min(held);
         self.may_refuse_below = self.may_refuse_below.max(horizon);
     }
 
-    /// A timestamp to read at: mostly recent, sometimes held, sometimes too old.
+    /// A random read timestamp: mostly recent, sometimes pinned, sometimes below the horizon.
     fn read_at(&self, random: &mut StdRng) -> u64 {
         match random.random_range(0..4) {
             0 => self.tau,
-            1 if !self.holds.is_empty() => self.holds[random.random_range(0..self.holds.len())].0,
+            1 if !self.pins.is_empty() => self.pins[random.random_range(0..self.pins.len())].0,
             2 => random.random_range(0..=self.tau),
             _ => random.random_range(self.tau.saturating_sub(RETENTION)..=self.tau),
         }
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// A scan during which transactions are applied, versions collected, and others read.
+    /// A scan that is interleaved with applies, garbage collection and other reads.
     fn interrupted_scan(&mut self, random: &mut StdRng) {
         if self.journal.is_empty() {
             return;
@@ -210,26 +210,26 @@ impl World {
             200..210 => self.collect(),
             210..220 => {
                 let tau = random.random_range(self.tau.saturating_sub(RETENTION)..=self.tau);
-                self.holds.push((tau, self.storage.pin_snapshot(Timestamp(tau))));
+                self.pins.push((tau, self.storage.pin_snapshot(Timestamp(tau))));
             }
-            220..230 if !self.holds.is_empty() => {
-                self.holds.swap_remove(random.random_range(0..self.holds.len()));
+            220..230 if !self.pins.is_empty() => {
+                self.pins.swap_remove(random.random_range(0..self.pins.len()));
             }
             230..240 => self.interrupted_scan(random),
             _ => self.read(random),
         }
     }
 
-    /// Opens again with what `engine` still has, and has the journal deliver the rest.
+    /// Reopens storage on `engine` and redelivers the lost transactions.
     fn reopen(&mut self, engine: Arc<dyn KvEngine>, random: &mut StdRng) {
-        self.holds.clear();
+        self.pins.clear();
         self.engine = engine.clone();
         self.storage = Storage::open(engine, short_retention(RETENTION)).expect("opens");
         let applied = self.storage.applied();
         let position = applied.positions.get(&JournalId(0)).map_or(0, |position| position.0);
         let exact = self.journal.partition_point(|one| one.tau_commit <= applied.watermark);
         assert_eq!(position as usize, exact, "positions and watermark are of one batch");
-        // Delivering more than asked for changes nothing.
+        // Redelivering transactions that are already applied has no effect.
         let from = exact.saturating_sub(random.random_range(0..20));
         self.deliver_from(from, random);
         assert_eq!(ReadStorage::watermark(&*self.storage), self.last());
@@ -246,17 +246,21 @@ fn run(engine: Arc<dyn KvEngine>, operations: usize) {
     for _ in 0..operations {
         world.operation(&mut random);
     }
-    world.holds.clear();
+    world.pins.clear();
     world.collect();
     world.check_everything();
     let recent = world.journal.last().expect("there were commits").tau_commit;
     assert_eq!(world.storage.outcome(id_of(recent.0)).expect("reads"), Some(recent));
     let old = world.journal[0].tau_commit;
-    assert_eq!(world.storage.outcome(id_of(old.0)).expect("reads"), None, "long ago");
+    assert_eq!(
+        world.storage.outcome(id_of(old.0)).expect("reads"),
+        None,
+        "the outcome has expired"
+    );
 }
 
 #[test]
-fn what_is_broken_on_purpose_is_noticed() {
+fn model_detects_injected_bugs() {
     for broken in [Broken::Collector, Broken::Pages] {
         let mut random = StdRng::seed_from_u64(seed());
         let mut world = World::new(Arc::new(MemoryEngine::new()));
@@ -292,7 +296,7 @@ fn ingested_batches_equal_the_model_at_every_timestamp() {
 }
 
 #[test]
-fn crashes_at_random_points_lose_nothing_that_the_journal_holds() {
+fn journal_replay_recovers_from_random_crashes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut engine = Arc::new(CrashEngine::new());
     let mut world = World::new(engine.clone());
@@ -310,7 +314,8 @@ fn crashes_at_random_points_lose_nothing_that_the_journal_holds() {
     world.check_everything();
 }
 
-/// The journal file of a copied folder, cut somewhere behind what had been made durable.
+/// Copies an engine's folder, and truncates its journal file at a random offset after the durable
+/// part.
 fn copy_as_if_power_failed(
     from: &std::path::Path,
     to: &std::path::Path,
@@ -344,7 +349,7 @@ fn journal_bytes(folder: &std::path::Path) -> u64 {
 }
 
 #[test]
-fn a_disk_whose_last_writes_are_torn_off_is_completed_by_the_journal() {
+fn journal_replay_recovers_from_torn_writes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
@@ -370,7 +375,7 @@ fn a_disk_whose_last_writes_are_torn_off_is_completed_by_the_journal() {
 }
 
 #[test]
-fn a_deleted_range_gives_its_disk_space_back() {
+fn range_deletion_reclaims_disk_space() {
     let folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { ingest_writes: 1_000, reserve_bytes: 0, ..Default::default() };
     let engine = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
@@ -404,7 +409,7 @@ fn a_deleted_range_gives_its_disk_space_back() {
 
 /// Rows are pushed, also late and out of order, and popped from the front, while old and new snapshots scan.
 #[test]
-fn a_queue_is_scanned_correctly_and_without_its_tombstones() {
+fn ascending_scan_skips_queue_tombstones() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
     let mut world = World::new(Arc::new(MemoryEngine::new()));
@@ -450,7 +455,7 @@ fn a_queue_is_scanned_correctly_and_without_its_tombstones() {
 
 /// Rows are pushed on top, also late and lower down, and popped from the top, while old and new snapshots scan.
 #[test]
-fn a_stack_is_scanned_correctly_and_without_its_tombstones() {
+fn descending_scan_skips_stack_tombstones() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
     let mut world = World::new(Arc::new(MemoryEngine::new()));

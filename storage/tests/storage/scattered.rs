@@ -1,4 +1,4 @@
-//! Rows in shares on several replicas, which fail at random, read as from one replica that has all.
+//! Reads from sharded replicas that fail at random must equal reads from one full replica.
 //!
 //! Checks: I2
 
@@ -20,11 +20,11 @@ use storage::copy::copy_in;
 use storage::scattered::{Found, LATE, Replicas, Scattered, Wanted};
 use storage::{MemoryEngine, Storage, StorageOptions};
 
-/// Each slot is in two of them.
+/// Each slot is in two of these storage shards.
 const SHARES: [&str; 6] = ["1/2", "2/2", "1/4", "2/4", "3/4", "4/4"];
 const COMMITS: u64 = 10;
 
-/// Whenever a read looks for replicas, they come in another order and another one fails.
+/// For each read, shuffles the replicas and makes a random one fail.
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
@@ -53,7 +53,7 @@ impl Replicas for Unreliable {
     }
 }
 
-/// Of a system table or one of two others; eight to a stripe.
+/// A random key of a system table or one of two user tables, with eight keys per stripe.
 fn key(random: &mut StdRng) -> Bytes {
     let table = TableId(*[4, 2_000, 2_001].choose(random).expect("three"));
     let number = random.random_range(0..800_u64) << 9;
@@ -85,7 +85,7 @@ fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
     Storage::open(engine, StorageOptions { share, ..StorageOptions::default() }).expect("opens")
 }
 
-/// A whole replica, and shares that were copied from it half-way through its history.
+/// A full replica, and sharded replicas that were copied from it halfway through its history.
 fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
     let whole =
         Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");
@@ -115,7 +115,7 @@ fn everything() -> ScanRequest {
 
 fn read(storage: &dyn ReadStorage, request: ScanRequest) -> Result<Vec<StoredRow>, ReadError> {
     let (mut cursor, mut rows) = (storage.scan(request)?, Vec::new());
-    // Cut when it is under way.
+    // Split the scan after it has started.
     if cursor.next_batch(&mut rows, 7)? {
         for mut part in cursor.split(3)? {
             while part.next_batch(&mut rows, 50)? {}
@@ -125,7 +125,7 @@ fn read(storage: &dyn ReadStorage, request: ScanRequest) -> Result<Vec<StoredRow
 }
 
 #[test]
-fn scattered_rows_read_as_those_of_one_replica_while_replicas_fail() {
+fn sharded_reads_equal_local_reads_despite_failures() {
     for seed in 0..4 {
         let random = &mut StdRng::seed_from_u64(seed);
         let (whole, scattered) = world(random, &SHARES);
@@ -152,14 +152,15 @@ fn scattered_rows_read_as_those_of_one_replica_while_replicas_fail() {
 }
 
 #[test]
-fn a_share_that_nobody_answers_for_is_an_error_and_no_fewer_rows() {
+fn unavailable_storage_shard_fails_the_read() {
     let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
     let foreign = Wanted::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
-/// Replica 0 has all rows and is late so many times. The two that share the rows are dead.
+/// Replica 0 has all rows and times out the given number of times. The two sharded replicas are
+/// down.
 struct LateOrDead(Arc<Storage>, Mutex<u32>);
 
 impl Replicas for LateOrDead {
@@ -185,7 +186,7 @@ impl Replicas for LateOrDead {
 }
 
 #[test]
-fn a_late_replica_is_asked_once_more_when_the_others_are_dead() {
+fn slow_replica_is_retried_when_the_others_are_down() {
     let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1]);
     let read_with_late = |times| {
         let replicas = Arc::new(LateOrDead(whole.clone(), Mutex::new(times)));

@@ -28,7 +28,7 @@ use super::peer::{
     Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLEW_PPM, Source, drift,
 };
 
-/// How long a probe lets a node serve fresh reads.
+/// How long a successful probe allows a node to serve fresh reads.
 const LEASE: i64 = 5 * SECOND;
 /// How long a silent node is still taken into account.
 const PEER_EXPIRY: i64 = 7 * SECOND;
@@ -38,7 +38,7 @@ const JUMP_LIMIT: i64 = 500 * MILLISECOND;
 const WALL_STEP: i64 = 100 * MILLISECOND;
 /// A clock this far behind another node's steps instead of slewing. Steps must be large enough for others to notice.
 const PEER_STEP: i64 = 20 * MILLISECOND;
-/// A clock this near the wall clocks is left alone.
+/// A clock within this distance of the wall clocks is not adjusted.
 const DEAD_BAND: i64 = MILLISECOND / 20;
 /// The kernel's bound is considered only when measuring gives a worse one than this, as between regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
@@ -49,7 +49,7 @@ pub const CEILING_MARGIN: i64 = 2 * SECOND;
 
 const _: () = assert!(LEASE < PEER_EXPIRY);
 
-/// What this machine says at one moment.
+/// One reading of this machine's clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Local {
     pub counter: i64,
@@ -103,13 +103,13 @@ impl Estimator {
         }
     }
 
-    /// Takes the time of a node that has been alone until now.
+    /// Sets the clock, as when a single node gets its first peer.
     pub fn set(&mut self, offset: i64) {
         (self.clock, self.source) = (offset, Source::Measured);
     }
 
-    /// Takes note of the highest timestamp in the journals. It is far ahead if the wall clocks were set back while all
-    /// nodes were down.
+    /// Steps the clock to the journals' highest timestamp if that is far ahead, which happens if
+    /// the wall clocks were set back while all nodes were down.
     pub fn observe_floor(&mut self, floor: i64, now: i64) {
         let peers =
             self.peers.values().map(|peer| peer.translate(peer.report.bounds.high, now).high);
@@ -143,7 +143,7 @@ impl Estimator {
         self.peers.get(&node)
     }
 
-    /// False while the node waits for others: to answer at all, or to take part in a step.
+    /// False while the node waits for peers to respond, or to complete a clock step.
     pub fn is_settled(&self) -> bool {
         self.is_settled
     }
@@ -279,13 +279,15 @@ impl Estimator {
         }
         let sent = self
             .quorum(voters, peers, Bounds::exact(local.counter), |peer| Bounds::exact(peer.sent));
-        // Without a majority the clock may drift ahead by less than the others would step for.
+        // Without a majority, the clock may be ahead of the peers' by up to `PEER_STEP`, below
+        // which they do not step.
         let alone = Bounds { low: self.clock - PEER_STEP, high: self.clock };
         (median(self).unwrap_or(alone), sent.map(|sent| sent.low))
     }
 
     fn slew(&mut self, now: i64, median: Bounds, walls: Bounds) {
-        // The pull of the wall clocks is limited first, so that agreement takes priority.
+        // Limit the correction towards the wall clocks first, so that agreement between nodes takes
+        // priority.
         let limit = drift((now - self.calibration.at).min(SECOND), SLEW_PPM);
         let middle = median.middle();
         let pull = middle.clamp(walls.low - DEAD_BAND, walls.high + DEAD_BAND) - middle;
@@ -314,7 +316,8 @@ impl Estimator {
         let mut low = trusted().map(|peer| peer.earliest.low).max()?;
         let mut high = trusted().map(|peer| peer.latest.high).min()?;
         if low > high {
-            // They contradict each other. Spanning the gap keeps this node's reads fresh.
+            // The trusted peers contradict each other. Spanning the gap keeps this node's reads
+            // fresh.
             low = trusted().map(|peer| peer.latest.low).min()?;
             high = trusted().map(|peer| peer.earliest.high).max()?;
         }
@@ -333,9 +336,10 @@ impl Estimator {
         }
     }
 
-    /// The nodes that disprove this node's declared bound, each with how far its wall clock is ahead. They must agree with
-    /// each other and outnumber those that agree with this node, so some node always remains. A starting node has no
-    /// `own_votes`: it yields to those that run.
+    /// The nodes that disprove this node's declared bound, each with how far its wall clock is
+    /// ahead. They must agree with each other and outnumber the nodes that agree with this one, so
+    /// not all nodes can be outvoted. A starting node passes zero for `own_votes`, so running nodes
+    /// prevail.
     pub fn outvoted_by(&self, local: Local, own_votes: usize) -> Option<Vec<(u32, i64)>> {
         let wall = |bounds: Bounds, error: i64| bounds.widened(error + JUMP_LIMIT / 2);
         let own = wall(Bounds::exact(local.wall), self.declared_error?);

@@ -1,4 +1,4 @@
-//! What one node knows about the clock of another, from timed probes.
+//! Estimates a peer's clock from timed probes.
 //!
 //! Times are nanoseconds. A clock is described by its *offset*: its time minus a hardware counter.
 
@@ -68,7 +68,8 @@ pub enum Source {
     Measured,
     /// Its wall clock, within a bound from the operator or the kernel.
     Wall,
-    /// The same, on a binary of cluster version 1, which reports its wall clock even after a jump that it does not follow.
+    /// Like `Wall`, on a binary of cluster version 1, which reports its wall clock even after a
+    /// jump that its timestamps do not follow.
     LegacyWall,
 }
 
@@ -105,14 +106,15 @@ pub struct Peer {
     pub report: Report,
     /// Our counter when the probe was sent.
     pub sent: i64,
-    /// Both nodes run on one machine, so its counter is ours and network delay does not matter.
+    /// Both nodes run on one machine and share a counter, so network delay does not matter.
     pub shares_counter: bool,
-    /// Its counter minus ours.
+    /// The peer's counter minus ours.
     counter_offset: Bounds,
 }
 
 impl Peer {
-    /// The report was made at some moment of `round_trip`. Earlier probes narrow the result, so one slow answer costs nothing.
+    /// The report was created at some point during `round_trip`. Earlier probes narrow the
+    /// estimate, so one slow response does not widen it.
     pub fn new(
         report: Report,
         round_trip: Bounds,

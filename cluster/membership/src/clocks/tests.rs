@@ -139,7 +139,8 @@ impl World {
         }
     }
 
-    /// Every connected node serves, within `bound`, and its time of day is within a second of `wall_error`.
+    /// Asserts that every connected node can serve fresh reads with an uncertainty of at most
+    /// `bound`, and that its time of day is within a second of `wall_error`.
     fn assert_healthy(&self, bound: i64, wall_error: i64) {
         for machine in self.machines.iter().filter(|machine| !machine.is_cut_off) {
             let (local, calibration) = (machine.local(self.now), machine.calibration);
@@ -191,7 +192,7 @@ fn timesyncd_with_partitions_and_restarts_keeps_reads_fresh() {
 }
 
 #[test]
-fn an_hour_without_ntp_costs_no_more_than_the_network_delay() {
+fn uncertainty_stays_within_network_delay_without_ntp() {
     for delay in [LAN, WAN] {
         for mut world in worlds(Daemon::Outage, delay, [None; 4]).take(3) {
             world.run(HOUR);
@@ -201,7 +202,7 @@ fn an_hour_without_ntp_costs_no_more_than_the_network_delay() {
 }
 
 #[test]
-fn jumps_are_followed_only_when_a_majority_makes_them() {
+fn cluster_time_follows_only_majority_jumps() {
     let declared = Some(5 * MILLISECOND);
     for declared in [[None; 4], [declared; 4], [None, declared, None, None]] {
         for mut world in worlds(Daemon::Unsynchronized, LAN, declared) {
@@ -217,7 +218,7 @@ fn jumps_are_followed_only_when_a_majority_makes_them() {
 }
 
 #[test]
-fn the_kernels_bound_is_used_between_regions_unless_probes_disprove_it() {
+fn kernel_bound_is_used_across_regions_unless_disproved() {
     for mut world in worlds(Daemon::Chrony, WAN, [None; 4]) {
         world.assert_healthy(2 * MILLISECOND, 0);
         world.set_walls([-150 * MILLISECOND, 0, 0, 0]);
@@ -234,7 +235,7 @@ fn the_kernels_bound_is_used_between_regions_unless_probes_disprove_it() {
 }
 
 #[test]
-fn only_nodes_that_agree_with_each_other_disprove_a_declared_bound() {
+fn only_agreeing_nodes_disprove_a_declared_bound() {
     for mut world in worlds(Daemon::Unsynchronized, LAN, [Some(MILLISECOND); 4]) {
         world.set_walls([HOUR, 0, 0, 0]);
         world.run(3 * SECOND);

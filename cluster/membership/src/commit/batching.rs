@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_full_batch_is_released_together_and_a_lone_commit_waits_once() {
+    async fn full_batch_is_released_together_and_lone_commit_waits_once() {
         let batcher = Arc::new(CommitBatcher(Mutex::new(State {
             batch_size: 2 * MIN_CONCURRENCY,
             ..State::default()

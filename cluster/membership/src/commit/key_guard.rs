@@ -6,8 +6,9 @@ use storage::engine::long_keys::needs_overflow;
 
 /// Refuses a request with a key that is too long.
 ///
-/// `has_old_nodes` tells whether some node may lack storage for long keys. `is_stored` tells whether a key exists. An
-/// oversized key that exists has stopped all such nodes already, so it can always be deleted.
+/// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
+/// whether a key exists. An existing oversized key has already stopped all such nodes, so it can
+/// always be deleted.
 pub fn check(
     request: &CommitRequest,
     has_old_nodes: impl Fn() -> bool,
@@ -36,9 +37,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_passes_only_if_every_node_can_apply_it() {
+    fn key_is_accepted_only_if_every_node_can_store_it() {
         let (put, delete) = (Some(Bytes::new()), None);
-        // Zero bytes double in the key of an old version.
+        // `History` escapes a zero byte as two bytes.
         for (key, value, has_old_nodes, is_stored, passes) in [
             (vec![1; 65_000], &put, true, false, true),
             (vec![0; 40_000], &put, false, false, true),

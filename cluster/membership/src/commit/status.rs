@@ -19,11 +19,12 @@ use protocol::transaction::{OUTCOME_RETENTION_NANOS, Outcome, TransactionStatus}
 use protocol::{Timestamp, TransactionId};
 use storage::Storage;
 
-use super::{AttemptIds, settle};
+use super::{AttemptIds, poll_outcome};
 
 /// The time in an id comes from the system clock, which may differ from commit timestamps by this much.
 const CLOCK_MARGIN_NANOS: u64 = 3_600_000_000_000;
-/// The same for ids from around a restore point. It is small so that the new cluster can soon resolve its own commits.
+/// The margin after a restore point. It is small, so that the restored cluster can soon resolve its
+/// own commits.
 const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 
 /// Whether storage would still list the commit at `now`. A restored cluster lists none up to `loaded_at`.
@@ -36,7 +37,8 @@ fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool 
     (oldest..latest).contains(&Timestamp(created))
 }
 
-/// When one of the commit's attempts was applied here; the outer `None` if storage cannot be read.
+/// The commit timestamp, if one of the attempts was applied locally. The outer `None` means that
+/// storage cannot be read.
 fn applied(storage: &Storage, attempts: &[TransactionId]) -> Option<Option<Timestamp>> {
     attempts.iter().find_map(|attempt| storage.outcome(*attempt).transpose()).transpose().ok()
 }
@@ -63,15 +65,15 @@ pub async fn resolve(
     if !is_retained(id, cutoff, storage.loaded_at()) {
         return Some(TransactionStatus::Forgotten);
     }
-    let questions = attempts.into_iter().flat_map(|id| {
+    let queries = attempts.into_iter().flat_map(|id| {
         shards.shards().map(move |deciding_shard| InDoubtCommit {
             id,
             tau_start: cutoff,
             deciding_shard,
         })
     });
-    let questions: Vec<_> = questions.map(|one| settle(adjudicators, storage, one)).collect();
-    for outcome in join_all(questions).await {
+    let queries: Vec<_> = queries.map(|one| poll_outcome(adjudicators, storage, one)).collect();
+    for outcome in join_all(queries).await {
         match outcome? {
             Outcome::Committed { tau_commit } => {
                 return Some(TransactionStatus::Committed { tau_commit });

@@ -1,4 +1,4 @@
-//! Judges a disk from samples of its progress. A state machine without I/O.
+//! Classifies a disk's health from samples of its progress. A state machine without I/O.
 //!
 //! | health | begins when | ends when |
 //! | --- | --- | --- |
@@ -19,27 +19,28 @@ use super::{DiskHealth, FreeSpace};
 
 /// The lowest stall limit.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
-/// A wait of so many limits is a stall whatever the peers report.
+/// A wait of this many times the limit is a stall, whatever the peers report.
 const LIMITS_WITHOUT_COMPARISON: u32 = 5;
-/// A WAL write is slow from this fraction of the limit on.
+/// A WAL write is slow if it takes at least the limit divided by this.
 const SLOW_DIVISOR: u32 = 5;
 const SLOW_WRITES_MIN: u32 = 3;
 /// How many times longer than a peer a node must wait to count as worse.
 const WORSE_FACTOR: u32 = 4;
 /// How long a finished wait is remembered.
 const WINDOW: Duration = Duration::from_secs(10);
-/// How long a node must have been well before leadership is moved back to it.
+/// How long a disk must be healthy again before leadership is moved back to its node.
 const PROBATION: Duration = Duration::from_secs(10);
-/// Waits are divided by these: a WAL write, a storage batch, a storage flush, and the allocation of a segment. The later
-/// ones move much more data, so they take longer on a healthy disk too.
+/// The divisors for the waits of a WAL write, a storage batch, a storage flush and a segment
+/// allocation. The later operations move much more data, so they take longer on a healthy disk too.
 const DIVISORS: [u32; 4] = [1, 2, 2, 5];
 const WAL: usize = 0;
 
-/// What a node's heartbeats say of its disk.
+/// The disk state that a node reports in its heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
     pub health: DiskHealth,
-    /// The disk is sick or was a short while ago. A node that starts or stops sets it too, so that it is not made leader.
+    /// The disk is sick or recently was. Also set while the node starts or stops, so that it is not
+    /// made leader.
     pub is_on_probation: bool,
     /// Within the last ten seconds, including a wait that has not ended.
     pub longest_wait: Duration,
@@ -69,7 +70,8 @@ pub struct Detector {
     limit: Duration,
     now: Duration,
     pending: [Pending; DIVISORS.len()],
-    /// Only waits that span two samples, so the window bounds their number.
+    /// Recently finished waits. Only those that span two samples are kept, so the window bounds
+    /// their number.
     finished: VecDeque<Finished>,
     space: FreeSpace,
     is_stalled: bool,
@@ -78,7 +80,7 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// An operator who tolerates long stalls in elections tolerates them here too.
+    /// A minimum election timeout above the default stall limit raises that limit.
     pub fn new(min_election_timeout: Duration) -> Detector {
         Detector {
             limit: STALL_LIMIT.max(min_election_timeout),
@@ -133,7 +135,8 @@ impl Detector {
         self.is_slow = self.slow_write().is_some_and(is_worse);
     }
 
-    /// Whether the peers' reports would decide on a stall.
+    /// Whether a wait has reached the limit, and needs the peers' reports to be confirmed as a
+    /// stall.
     pub fn needs_comparison(&self) -> bool {
         !self.is_stalled && self.current_wait() >= self.limit
     }
@@ -149,7 +152,7 @@ impl Detector {
         }
     }
 
-    /// Whether this disk is sick, and the peer's is neither sick nor about to be found so.
+    /// Whether this disk is sick, and the peer's is not sick and has much shorter waits.
     pub fn is_worse_than(&self, peer: &DiskReport) -> bool {
         let own_wait = match self.health() {
             DiskHealth::Healthy | DiskHealth::LowSpace => return false,
@@ -205,7 +208,8 @@ mod tests {
         Sample { log: LogProgress { pending_batch: Some(batch), ..idle().log }, ..idle() }
     }
 
-    /// Three nodes that sample and compare at every tick. Returns what the first is afterwards.
+    /// Runs three detectors that sample and compare at every tick. Returns the first one's final
+    /// health.
     fn run(nodes: &mut [Detector; 3], ticks: u64, at: impl Fn(u64) -> [Sample; 3]) -> DiskHealth {
         for tick in 0..ticks {
             for (node, sample) in nodes.iter_mut().zip(at(tick)) {
@@ -224,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_hangs_on_one_node_is_a_stall_until_it_returns() {
+    fn hung_wal_write_is_a_stall_until_it_returns() {
         let nodes = &mut three();
         let hanging = |tick| [writing(0), writing(tick), writing(tick)];
         assert_eq!(run(nodes, 20, hanging), DiskHealth::Healthy);
@@ -239,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hanging_storage_file_is_a_stall_while_the_wal_goes_on() {
+    fn hung_storage_is_a_stall_despite_a_healthy_wal() {
         for (pending_batch, pending_flush) in [(Some(7), None), (None, Some(7))] {
             let (nodes, storage) = (&mut three(), StorageProgress { pending_batch, pending_flush });
             let hanging = |tick| [Sample { storage, ..writing(tick) }, idle(), idle()];
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_disks_hang_none_is_worse_than_another() {
+    fn no_disk_is_worse_when_all_hang() {
         let nodes = &mut three();
         run(nodes, 10, |_| [writing(0), idle(), idle()]);
         for tick in 10..300 {
@@ -276,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_election_timeout_raises_the_limit() {
+    fn longer_election_timeout_raises_the_stall_limit() {
         let nodes = &mut [Duration::from_secs(30); 3].map(Detector::new);
         assert_eq!(run(nodes, 300, |_| [writing(0), idle(), idle()]), DiskHealth::Healthy);
         assert_eq!(run(nodes, 1, |_| [writing(0), idle(), idle()]), DiskHealth::Stalled);
     }
 
     #[test]
-    fn low_space_is_a_warning_and_refused_space_is_a_sickness() {
+    fn low_space_warns_and_failed_allocation_is_full() {
         let log = LogProgress { is_full: true, ..idle().log };
         for (sample, expected) in [
             (Sample { space: FreeSpace::Low, ..idle() }, DiskHealth::LowSpace),

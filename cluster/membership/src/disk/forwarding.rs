@@ -1,4 +1,5 @@
-//! Drain and undrain for a node that cannot commit them, because its disk is full or stalled: a peer does it.
+//! Forwards drain and undrain to a peer when this node cannot commit them, because its disk is full
+//! or stalled.
 //!
 //! The node may not be able to apply the change either. It learns its own state from [heartbeats](crate::heartbeat).
 
@@ -27,7 +28,8 @@ struct Request {
 /// The message for the operator, or the reason for a refusal.
 type Response = Result<String, String>;
 
-/// A peer's answer. `None` if this node should commit the command itself, or no peer took it.
+/// Returns a peer's response; `None` if this node should commit the command itself, or no peer
+/// accepted it.
 pub(crate) async fn forward(
     context: &Context,
     command: &Command,

@@ -1,11 +1,12 @@
-//! Samples the disk, and keeps a node with a sick one from leading.
+//! Samples the disk, and keeps the node from leading while its disk is sick.
 //!
-//! A node steps down and stays out of a journal's elections only while a majority of the voters have better disks. Without
-//! such a majority no other leader could commit either, so nothing moves.
+//! A node steps down and stays out of a journal's elections only while a majority of the voters
+//! have better disks. Without such a majority no other leader could commit either, so the
+//! leadership stays.
 //!
-//! Nothing here waits for the disk. A transfer of leadership is a message, after which the Raft group sends no more
-//! heartbeats; a group that is itself blocked on the WAL sends none anyway. The log may be a file on the sick disk, so
-//! another thread writes this module's lines.
+//! This module never waits for the disk. A leader transfer is only a message, after which the Raft
+//! group sends no more heartbeats; a group that is blocked on the WAL sends none anyway. The
+//! server's log file may be on the sick disk, so another thread writes this module's log messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +26,10 @@ use crate::member::Context;
 use crate::placement::MAX_LAG_TO_LEAD;
 
 const TICK: Duration = Duration::from_millis(100);
-/// No tick counts for longer, so that a pause of the whole process is not blamed on the disk.
+/// The most time that one tick adds to a wait, so that a pause of the whole process is not
+/// attributed to the disk.
 const LONGEST_TICK: Duration = Duration::from_millis(200);
-/// Between two requests to a Raft group to transfer its leadership.
+/// The interval between repeated leader transfer requests.
 const STEP_DOWN_RETRY: Duration = Duration::from_secs(1);
 /// A sick node stands for election after all if no live peer has led for this long.
 const ABSTENTION_LIMIT: Duration = Duration::from_secs(5);
@@ -35,15 +37,15 @@ const ALLOCATION_RETRY: Duration = Duration::from_secs(2);
 
 pub(crate) struct DiskMonitor {
     context: Arc<Context>,
-    /// With the time of the last sample.
+    /// The detector, and the time of its last sample.
     detector: Mutex<(Detector, Instant)>,
 }
 
 /// A journal in which this node should not lead.
 struct Abstention {
-    /// When it began, or a live peer was last seen to lead.
+    /// When the abstention began, or a live peer was last seen as the leader.
     led_at: Instant,
-    /// The last request to transfer the leadership, and the task that makes the first.
+    /// The time of the last transfer request, and the task that runs the first one.
     step_down: Option<(Instant, JoinHandle<()>)>,
 }
 
@@ -51,7 +53,7 @@ struct Abstention {
 fn successor<R: Ord>(status: &GroupStatus, rank: impl Fn(u64) -> Option<R>) -> Option<u64> {
     let voters = || status.members.iter().filter(|member| member.is_voter);
     let ranked = voters().filter_map(|member| {
-        let is_behind = member.lag.is_none_or(|lacks| lacks > MAX_LAG_TO_LEAD);
+        let is_behind = member.lag.is_none_or(|lag| lag > MAX_LAG_TO_LEAD);
         Some((is_behind, rank(member.node)?, member.node))
     });
     let ranked: Vec<_> = ranked.collect();
@@ -142,7 +144,8 @@ impl DiskMonitor {
         heartbeats.set_disk(detector.report());
     }
 
-    /// `None` unless the node is a live peer with a better disk. Peers of an older release report nothing and count as well.
+    /// The node's rank as a successor; `None` unless it is a live peer with a better disk. Peers on
+    /// an older release report no disk state and count as healthy.
     fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;
@@ -154,7 +157,8 @@ impl DiskMonitor {
         is_better.then_some((!should_lead, disk.is_on_probation, is_remote))
     }
 
-    /// Steps down from one journal and stays out of its elections, or takes part again.
+    /// Steps down from one journal and stays out of its elections while the disk is sick. Returns
+    /// `None` once the node takes part again.
     async fn abstain(&self, journal: JournalId, before: Option<Abstention>) -> Option<Abstention> {
         let Context { journals, membership, heartbeats, .. } = &*self.context;
         let status =
@@ -174,7 +178,9 @@ impl DiskMonitor {
         journals.set_may_campaign(journal, now - abstention.led_at >= ABSTENTION_LIMIT);
         match &mut abstention.step_down {
             _ if !is_leader => {}
-            // With the locks and the conflict history, so that a wrong verdict on the disk fails no transaction.
+            // A planned transfer hands over the locks and the conflict history, so that other
+            // nodes' transactions survive it. The lock service frees this node's own locks if the
+            // stall persists.
             None => {
                 metrics::counter!("quorate_disk_step_downs_total").increment(1);
                 let journals = Arc::clone(journals);
@@ -214,8 +220,8 @@ mod tests {
     /// Node 1 leads; nodes up to `voters` vote, and node 9 is a learner.
     fn next(voters: u64, better: &[u64], behind: u64) -> Option<u64> {
         let member = |node| {
-            let lacks = Some(if node == behind { MAX_LAG_TO_LEAD + 1 } else { 0 });
-            Member { node, is_voter: node != 9, lag: lacks }
+            let lag = Some(if node == behind { MAX_LAG_TO_LEAD + 1 } else { 0 });
+            Member { node, is_voter: node != 9, lag }
         };
         let members = (1..=voters).chain([9]).map(member).collect();
         let status =
@@ -224,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sick_leader_steps_down_only_for_a_majority_of_better_voters() {
+    fn sick_leader_needs_a_majority_of_better_voters() {
         assert_eq!(next(3, &[3, 2], 0), Some(3));
         assert_eq!(next(3, &[3, 2], 3), Some(2), "one that has caught up comes first");
         assert_eq!(next(3, &[], 0), None);

@@ -64,7 +64,7 @@ impl JoinRequest {
     }
 }
 
-/// What an admitted node learns about its cluster.
+/// The cluster's description, sent to an admitted node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinResponse {
     pub cluster_id: Uuid,

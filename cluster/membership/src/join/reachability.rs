@@ -8,13 +8,15 @@ use transport::network::CallBackError;
 
 use crate::ChangeError;
 
-/// A port forward may open a moment after the node behind it.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a refused connection is retried. A port forward may open a moment after the node behind
+/// it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// An address that leads to the wrong place is refused. While one gives no answer, the node asks again.
+/// Rejects the join if the address has no listener or belongs to another node. If it only times
+/// out, the joining node retries.
 pub(super) async fn check(network: &Network, own: u32, address: &str) -> Result<(), ChangeError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let Err(error) = network.call_back(address).await else { return Ok(()) };
         let reason = format!(

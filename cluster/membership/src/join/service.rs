@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_decodes_with_and_without_appended_fields() {
+    fn join_request_decodes_with_and_without_appended_fields() {
         let whole = request();
         let bytes = whole.encode();
         assert_eq!(JoinRequest::decode(&bytes), Ok(whole.clone()));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_from_nodes_that_have_them() {
+    fn snapshot_sources_store_the_requested_rows() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let record = |(node, state): (u32, NodeState)| {
             let region = if node > 4 { "w" } else { "e" };
@@ -242,7 +242,11 @@ mod tests {
         nodes[0].role = Role::Witness;
         let mut new = JoinRequest { role: Role::Full, ..request() };
         new.locality.region = "w".to_owned();
-        assert_eq!(snapshot_sources(1, &nodes, &new), [5, 6, 2], "not the witness that let it in");
+        assert_eq!(
+            snapshot_sources(1, &nodes, &new),
+            [5, 6, 2],
+            "the admitting witness has no rows"
+        );
         assert_eq!(snapshot_sources(2, &nodes, &new), [2, 5, 6]);
         new.role = Role::Witness;
         assert_eq!(
@@ -253,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_never_reused() {
+    fn node_id_is_never_reused() {
         let record = |(node, state)| NodeRecord { node, state, ..NodeRecord::default() };
         let states = [NodeState::Member, NodeState::Member, NodeState::Joining, NodeState::Gone];
         let nodes = (1..).zip(states).map(record).collect();
         let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
         let number = |wanted| assign_id(&snapshot, 1, wanted, &request()).map(|(_, node)| node);
-        assert_eq!(number(None), Ok(5), "not that of one who has left");
+        assert_eq!(number(None), Ok(5), "a decommissioned id is skipped");
         assert_eq!((number(Some(3)), number(Some(9))), (Ok(3), Ok(9)));
         for (taken, why) in [(1, "in use"), (2, "decommission 2"), (4, "has left")] {
             let Err(ChangeError::Refused(reason)) = number(Some(taken)) else {
@@ -270,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_id_is_given_only_at_the_address_of_a_member_with_that_certificate() {
+    fn successor_id_requires_the_members_address() {
         use NodeState::{Drained, Gone, Joining, Leaving, Member};
         let admit = |holders: &[(u32, NodeState)], certified: Option<u32>, address| {
             let record =
@@ -306,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retried_request_gets_the_same_id_until_the_node_is_a_member() {
+    fn retried_join_gets_the_same_id_until_complete() {
         for (state, expected) in [(NodeState::Joining, 2), (NodeState::Member, 3)] {
             let first = NodeRecord { node: 1, ..NodeRecord::default() };
             let nodes = vec![first, NodeRecord { state, ..request().record(2) }];
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_another_version_are_refused() {
+    fn reply_of_another_version_is_rejected() {
         let reply = Reply::Retry("later".to_owned());
         let bytes = encode(&reply);
         assert_eq!(Reply::decode(&bytes), Ok(reply));

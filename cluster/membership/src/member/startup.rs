@@ -57,7 +57,7 @@ const ROUND_TRIPS: usize = 4;
 pub(super) struct Startup {
     config: MemberConfig,
     storage: Arc<Storage>,
-    /// What storage has applied of each journal.
+    /// The position that storage has applied in each journal.
     positions: BTreeMap<JournalId, Position>,
     membership: Arc<Membership>,
     clock: Arc<dyn Clock>,
@@ -377,7 +377,7 @@ fn journal_config(
 async fn round_trip(network: &Network, node: u64) -> Option<Duration> {
     let route = Route { node, class: Class::Control, service: ServiceId::Address };
     let mut shortest = None;
-    // The first also connects.
+    // One extra request, because the first also opens the connection.
     for _ in 0..=ROUND_TRIPS {
         let begun = Instant::now();
         match network.request(route, Bytes::new(), PROBE_TIMEOUT).await {

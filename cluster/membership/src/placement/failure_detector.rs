@@ -1,12 +1,15 @@
 //! Decides from heartbeats which nodes have been silent for long enough to lose their votes.
 //!
-//! Each node has a count of silent time. It rises while the node misses heartbeats and falls three times as fast while it
-//! answers. The node is *failed* from when the count reaches the delay until it is back at zero. So a node that is down
-//! most of the time fails too, a slow one does not, and one that returns must stay up before it displaces another.
+//! Each node has a counter of silent time. It rises while the node misses heartbeats, and falls
+//! three times as fast while it responds. The node is *failed* from when the counter reaches the
+//! delay until it is back at zero. So a node that is down most of the time fails, a slow one does
+//! not, and one that returns must stay up before it displaces another voter.
 //!
-//! Time with a full or stalled disk counts like silence, because such a voter acknowledges nothing.
+//! Time with a full or stalled disk counts as silence, because such a voter acknowledges no
+//! entries.
 //!
-//! Only observed time counts: a process that starts, or wakes from a pause, holds nothing against its peers.
+//! Only observed time counts: the time during which this process was down or paused is not
+//! attributed to its peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +28,7 @@ pub enum Answer {
     Missing,
 }
 
-/// What a node's heartbeats over time say about it.
+/// A node's state according to its heartbeat history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
     Live,
@@ -131,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_fails_after_the_delay_and_recovers_after_a_third_of_it() {
+    fn node_fails_after_delay_and_recovers_after_a_third() {
         let mut detector = detector();
         assert_eq!(detector.liveness(2), Live, "without history");
         assert_eq!(after(&mut detector, 2, Missing), Live);
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_mostly_down_stays_failed_and_a_slow_one_never_fails() {
+    fn flapping_node_stays_failed_and_slow_node_never_fails() {
         let (mut flapping, mut slow) = (detector(), detector());
         assert_eq!(after(&mut flapping, 25, Missing), Late);
         for _ in 0..100 {
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_this_node_was_paused_or_cut_off_does_not_count() {
+    fn own_pause_or_partition_does_not_count() {
         let mut detector = detector();
         detector.observe(3_600 * SECOND, true, [(2, Missing)]);
         assert_eq!(detector.liveness(2), Live);
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_cannot_write_fails_but_is_never_dead() {
+    fn node_that_cannot_write_fails_but_is_not_dead() {
         let mut detector = detector();
         assert_eq!(after(&mut detector, 29, CannotWrite), Live);
         assert_eq!(after(&mut detector, 100, CannotWrite), Recovering);

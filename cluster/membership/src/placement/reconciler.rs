@@ -34,7 +34,7 @@ pub struct Reconciler {
     changes: Arc<MembershipChanges>,
     home_regions: Vec<String>,
     detector: FailureDetector,
-    /// Leaving nodes only.
+    /// Since when each leaving node has been unreachable.
     unreachable_since: BTreeMap<u32, Instant>,
     regrouping: Mutex<Regrouping>,
     tenures: Mutex<Tenures>,
@@ -177,7 +177,8 @@ impl Reconciler {
         Ok(target.map_or(step, Step::TransferLeader))
     }
 
-    /// A node that resyncs answers no heartbeats either, but accepts connections.
+    /// Requires failed connections too, because a node that is resyncing also misses heartbeats but
+    /// accepts connections.
     fn find_dead_ephemeral_node(&self) -> Option<u32> {
         let membership = &self.context.membership;
         let nodes = membership.nodes().into_iter();
@@ -200,7 +201,8 @@ impl Reconciler {
 
 fn last_answer(context: &Context, node: u32) -> Answer {
     match context.heartbeats.disk_health(node) {
-        // A leader hands over first; its successor then replaces it.
+        // This node never counts itself as failed. It transfers its leadership first, and the
+        // successor replaces it.
         _ if node == context.membership.node_id() => Answer::Healthy,
         Some(DiskHealth::Full | DiskHealth::Stalled) => Answer::CannotWrite,
         _ if context.heartbeats.last_response(node).is_some() => Answer::Healthy,

@@ -20,7 +20,7 @@ impl Placement<'_> {
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
         for leader in lower {
-            // A journal without a leader is waited for.
+            // Wait while a lower journal has no leader.
             let leader = leader?;
             if self.leader_rank(leader) == Some(own_rank) {
                 let member = self.status.members.iter().find(|member| member.node == leader)?;
@@ -31,7 +31,7 @@ impl Placement<'_> {
     }
 }
 
-/// Since when each journal has had its target, in which term.
+/// Each journal's current term and target, and the time since which both are unchanged.
 #[derive(Default)]
 pub struct Regrouping(BTreeMap<JournalId, ((u64, u64), Instant)>);
 
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_follows_the_lowest_whose_leader_suits_it() {
+    fn journal_follows_the_lowest_with_an_equally_ranked_leader() {
         assert_eq!(target(&[], None, 0), None);
         assert_eq!(target(&[Some(4), Some(2)], None, 0), Some(4));
         assert_eq!(target(&[Some(1), Some(2)], None, 0), None, "it is there already");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_term_or_target_restarts_the_delay() {
+    fn new_term_or_target_restarts_the_delay() {
         let (mut regrouping, start) = (Regrouping::default(), Instant::now());
         let mut at = |seconds, term, target| {
             regrouping.settled(JournalId(1), term, target, start + Duration::from_secs(seconds))

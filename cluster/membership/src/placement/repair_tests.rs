@@ -10,7 +10,7 @@ use super::failure_detector::Liveness::{self, Late, Live, Recovering, Silent};
 use super::{MAX_LAG_TO_VOTE, Placement, Step};
 use crate::record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
 
-/// A journal that node 1 leads. No connection has failed, as beside a frozen machine.
+/// A journal that node 1 leads. All connections stay open, as they do to a frozen machine.
 struct Journal {
     nodes: Vec<NodeRecord>,
     status: GroupStatus,
@@ -49,7 +49,8 @@ impl Journal {
         placement.next_step()
     }
 
-    /// The voters after these nodes have changed. At most one step may be needed.
+    /// Sets the liveness of `nodes` and returns the resulting voters. Asserts that one step
+    /// suffices.
     fn after(&mut self, nodes: &[u32], liveness: Liveness) -> Vec<u64> {
         self.liveness.extend(nodes.iter().map(|node| (*node, liveness)));
         if let Step::SetVoters(voters) = self.step() {
@@ -64,7 +65,7 @@ impl Journal {
 }
 
 #[test]
-fn silent_voters_are_replaced_one_by_one_while_nodes_are_left() {
+fn silent_voters_are_replaced_while_spares_remain() {
     let mut journal = Journal::new("abcac", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[3], Late), [1, 2, 3]);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 5], "from the same zone");
@@ -75,7 +76,7 @@ fn silent_voters_are_replaced_one_by_one_while_nodes_are_left() {
 }
 
 #[test]
-fn a_replacement_must_answer_have_caught_up_and_be_allowed_to_vote() {
+fn replacement_must_be_live_caught_up_and_eligible() {
     let mut journal = Journal::new("abcccccc", 3, &[1, 2, 3]);
     journal.nodes[3].role = Role::Reader;
     journal.nodes[4].role = Role::Gateway;
@@ -88,7 +89,7 @@ fn a_replacement_must_answer_have_caught_up_and_be_allowed_to_vote() {
 }
 
 #[test]
-fn a_node_that_returns_gets_its_vote_back_only_for_a_better_spread() {
+fn returning_node_regains_its_vote_only_for_better_spread() {
     let mut journal = Journal::new("abcc", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[3], Silent), [1, 2, 4]);
     assert_eq!(journal.after(&[3], Live), [1, 2, 4]);
@@ -98,7 +99,7 @@ fn a_node_that_returns_gets_its_vote_back_only_for_a_better_spread() {
 }
 
 #[test]
-fn six_voters_in_three_zones_stay_six_when_a_zone_goes_and_returns() {
+fn six_voters_are_kept_through_a_zone_outage() {
     let six = [1, 2, 3, 4, 5, 6];
     for (zones, without_c) in [
         ("abcabc", [1, 2, 3, 4, 5, 6]),
@@ -112,7 +113,7 @@ fn six_voters_in_three_zones_stay_six_when_a_zone_goes_and_returns() {
 }
 
 #[test]
-fn regions_count_before_zones_and_a_home_region_regains_its_voter() {
+fn regions_outrank_zones_and_home_region_regains_its_voter() {
     let mut journal = Journal::new("aaabab", 3, &[1, 2, 3]);
     for (record, region) in journal.nodes.iter_mut().zip(["e", "w", "n", "e", "s", "w"]) {
         record.locality.region = region.to_owned();
@@ -125,7 +126,7 @@ fn regions_count_before_zones_and_a_home_region_regains_its_voter() {
 }
 
 #[test]
-fn voters_change_only_from_and_to_a_majority_that_answers() {
+fn voter_change_needs_live_old_and_new_majorities() {
     let mut journal = Journal::new("abcbc", 3, &[1, 2, 3]);
     assert_eq!(journal.after(&[2, 3], Silent), [1, 2, 3]);
     // The best three of five voters would be 1, 2 and 3.
@@ -135,7 +136,7 @@ fn voters_change_only_from_and_to_a_majority_that_answers() {
 }
 
 #[test]
-fn a_change_is_finished_although_the_replacement_has_died() {
+fn joint_consensus_completes_after_the_replacement_dies() {
     let mut journal = Journal::new("abcca", 3, &[1, 2, 3, 4]);
     journal.status.is_joint = true;
     journal.liveness.extend([(3, Silent), (4, Late)]);
@@ -145,7 +146,7 @@ fn a_change_is_finished_although_the_replacement_has_died() {
 }
 
 #[test]
-fn a_leaving_voter_is_replaced_before_a_silent_one_and_a_drained_node_replaces_either() {
+fn leaving_voter_is_replaced_before_a_silent_one() {
     let mut journal = Journal::new("abcaa", 3, &[1, 2, 3]);
     journal.nodes[1].state = NodeState::Leaving;
     journal.nodes[3].state = NodeState::Drained;
@@ -156,7 +157,7 @@ fn a_leaving_voter_is_replaced_before_a_silent_one_and_a_drained_node_replaces_e
 }
 
 #[test]
-fn repair_settles_and_never_lowers_the_number_of_voters_or_of_those_that_answer() {
+fn repair_converges_and_never_reduces_voters() {
     for seed in 0..300 {
         let mut random = StdRng::seed_from_u64(seed);
         let count = random.random_range(3..10);

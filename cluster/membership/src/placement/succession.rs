@@ -1,4 +1,5 @@
-//! Who takes over from a node that stops, and why leadership does not return to that node while it exits.
+//! Chooses the successor of a stopping leader, and keeps the leadership from returning to that node
+//! while it exits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::record::{NodeRecord, NodeState};
 /// Long enough for a heartbeat round that began after the election.
 const MINIMUM_TENURE: Duration = Duration::from_secs(2);
 
-/// The best caught-up voter among `nodes`. Even a poor one is better than an election, which loses the row locks.
+/// The best caught-up voter among `nodes`. Any transfer is better than an election by timeout,
+/// which loses the row locks.
 pub fn successor_at_stop(
     own: u64,
     status: &GroupStatus,
@@ -23,7 +25,7 @@ pub fn successor_at_stop(
     let record = |node: u64| nodes.iter().find(|one| u64::from(one.node) == node);
     let region = record(own).map(|one| &one.locality.region);
     let candidates = status.members.iter().filter(|member| {
-        let is_caught_up = member.lag.is_some_and(|lacks| lacks <= MAX_LAG_TO_LEAD);
+        let is_caught_up = member.lag.is_some_and(|lag| lag <= MAX_LAG_TO_LEAD);
         member.node != own && member.is_voter && is_caught_up
     });
     let best = candidates.filter_map(|member| record(member.node)).min_by_key(|one| {
@@ -33,7 +35,7 @@ pub fn successor_at_stop(
     best.map(|one| one.node.into())
 }
 
-/// Since when this node has led each journal, in which term.
+/// The term in which this node leads each journal, and since when.
 #[derive(Default)]
 pub struct Tenures(BTreeMap<JournalId, (u64, Instant)>);
 
@@ -54,7 +56,7 @@ mod tests {
     use super::*;
     use crate::record::Role;
 
-    /// Node 1 stops, and node 2 is changed.
+    /// The successor when node 1 stops, after `change` is applied to node 2.
     fn successor(change: impl Fn(&mut NodeRecord), silent: &[u32]) -> Option<u64> {
         let mut nodes = [1, 2, 3].map(|node| NodeRecord { node, ..NodeRecord::default() });
         change(&mut nodes[1]);
@@ -65,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopping_node_prefers_a_successor_that_answers_and_will_keep_the_leadership() {
+    fn stopping_leader_prefers_a_live_successor_that_can_stay() {
         assert_eq!(successor(|_| {}, &[]), Some(2));
         assert_eq!(successor(|_| {}, &[2]), Some(3));
         assert_eq!(successor(|_| {}, &[2, 3]), Some(2));
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn each_term_but_the_first_is_new_for_a_while() {
+    fn later_terms_have_a_minimum_tenure() {
         let (mut tenures, start) = (Tenures::default(), Instant::now());
         let mut at = |seconds, term| {
             tenures.is_new(JournalId(0), term, start + Duration::from_secs(seconds))

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_leads_when_it_has_written_nearly_alone_for_a_while() {
+    fn region_leads_after_dominating_commits() {
         let (mut writers, mut counts) = (WriteLocality::default(), (0, 0));
         let mut after = |rounds: usize, east: u64, west: u64| {
             for _ in 0..rounds {
@@ -60,10 +60,10 @@ mod tests {
             writers.region().cloned().unwrap_or_default()
         };
         assert_eq!(after(50, 70, 30), "", "both write");
-        assert_eq!(after(50, 0, 1), "", "hardly anybody does");
+        assert_eq!(after(50, 0, 1), "", "too few commits");
         assert_eq!(after(3, 0, 100_000), "", "a burst");
         assert_eq!(after(ROUNDS_WON, 10, 90), "west");
-        assert_eq!(after(ROUNDS / 2, 90, 10), "", "it stays where it is meanwhile");
+        assert_eq!(after(ROUNDS / 2, 90, 10), "", "no region dominates yet");
         assert_eq!(after(ROUNDS / 2, 90, 10), "east");
     }
 }

@@ -1,4 +1,5 @@
-//! Decides how the survivors continue after the loss of a majority: a pure function of what they hold.
+//! Plans how the survivors continue after the loss of a majority, as a pure function of their logs
+//! and storage.
 //!
 //! Each journal continues from its most advanced log, which has every entry that any survivor has applied. The logs end at
 //! different times, and a commit at the end of one may have read a commit that is missing from another. So all journals are
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Role;
 
-/// What one survivor holds.
+/// One survivor's role, watermark and logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
     pub role: Role,
@@ -32,7 +33,7 @@ pub struct Survey {
 /// The rows of one survivor.
 pub struct Replica {
     pub rows: StorageShard,
-    /// What its storage has applied, by journal.
+    /// The position that its storage has applied, by journal.
     pub positions: Vec<Position>,
 }
 
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn each_journal_continues_from_its_most_advanced_log_and_all_end_at_one_time() {
+    fn plan_picks_most_advanced_logs_and_one_cut() {
         let mut surveys = BTreeMap::from([
             (2, survey(Role::Gateway, 10, &[(1, 90, 70), (2, 5, 30), (1, 7, 50)])),
             (4, survey(Role::Full, 20, &[(2, 80, 60), (2, 4, 25), (1, 7, 50)])),
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn configuration_entries_have_distinct_new_terms_and_the_voters_is_highest() {
+    fn takeover_terms_are_distinct_and_highest_for_the_voter() {
         let surveys = [(1, 3), (2, 9), (5, 4)]
             .map(|(node, index)| (node, survey(Role::Full, 0, &[(6, index, 0)])));
         let plan = Plan::new(&BTreeMap::from(surveys));
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_count_only_on_replicas_that_the_logs_can_bring_up_to_date() {
+    fn replicas_behind_the_trimmed_log_count_as_missing() {
         let mut only = survey(Role::Storage, 0, &[(1, 50, 0)]);
         only.logs[0].trimmed = Position(30);
         let surveys = BTreeMap::from([(1, only)]);

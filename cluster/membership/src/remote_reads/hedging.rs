@@ -6,8 +6,9 @@
 //! | a few keys | after 50 ms and a round trip, for at most a tenth of the reads |
 //! | all others | when the replica does not answer a probe either, or after 2 s |
 //!
-//! A probe is an empty read at the same timestamp. It tells a replica that is busy with a long scan, which another would
-//! only repeat, from one that is frozen or has not reached the timestamp.
+//! A probe is an empty read at the same timestamp. It distinguishes a replica that is frozen or has
+//! not reached the timestamp from one that is busy with a long scan, which would take as long
+//! elsewhere.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -22,26 +23,27 @@ use tokio::time::{Instant, sleep, timeout};
 const DELAY: Duration = Duration::from_millis(50);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// A replica that answers probes may still hang on its disk.
+/// A read is hedged after this long even if probes succeed, because the replica may be blocked on
+/// its disk.
 const BUSY_LIMIT: Duration = Duration::from_secs(2);
-/// So many reads pay for one that is sent again without a probe.
+/// The budget allows one hedge without a probe per this many reads.
 const READS_PER_HEDGE: u32 = 10;
 const HEDGES_IN_A_BURST: u32 = 20;
 
-/// Who else could answer a read.
+/// The other replicas that could serve a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alternative {
     Replica(u32),
-    /// Only several replicas together have its rows.
+    /// No single replica has all the rows, but several together do.
     Several,
-    Nobody,
+    Unavailable,
 }
 
 /// One read, and the replicas that it can be sent to.
 pub trait Read: Sync {
     type Answer: Send;
 
-    /// Whether repeating it costs about as much as a probe.
+    /// Whether repeating the read costs about as much as a probe.
     fn is_short(&self) -> bool;
 
     fn send(&self, node: u32) -> BoxFuture<'_, Result<Self::Answer, ReadError>>;
@@ -53,7 +55,7 @@ pub trait Read: Sync {
 
     fn alternative(&self, asked: &[u32]) -> Alternative;
 
-    /// The read no longer waits for this replica.
+    /// Reports that the read has stopped waiting for this replica.
     fn abandon(&self, node: u32);
 }
 
@@ -79,7 +81,8 @@ impl Budget {
     }
 }
 
-/// Resolves when the last replica that was asked is overdue, with the next one. `None` means several.
+/// Resolves when the last replica asked is overdue, with the replica to try next. `None` means that
+/// the read must be split among several.
 async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u32> {
     let (begun, node) = (Instant::now(), *asked.last().expect("one was asked"));
     sleep(DELAY).await;
@@ -92,7 +95,7 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
         {
             return Some(next);
         }
-        if alternative == Alternative::Nobody || begun.elapsed() >= BUSY_LIMIT {
+        if alternative == Alternative::Unavailable || begun.elapsed() >= BUSY_LIMIT {
             return std::future::pending().await;
         }
         if timeout(PROBE_TIMEOUT + round_trip, read.probe(node)).await != Ok(true) {
@@ -143,7 +146,7 @@ mod tests {
     /// When a request to a frozen replica times out.
     const FROZEN: u64 = 4_000;
 
-    /// Replicas 0, 1, … that take so many milliseconds for the read.
+    /// Replicas 0, 1, …, each with its read latency in milliseconds.
     #[derive(Default)]
     struct Fake {
         read_ms: Vec<u64>,
@@ -183,7 +186,7 @@ mod tests {
             match asked.len() {
                 next if next < self.read_ms.len() => Alternative::Replica(next as u32),
                 _ if self.is_divisible => Alternative::Several,
-                _ => Alternative::Nobody,
+                _ => Alternative::Unavailable,
             }
         }
 
@@ -200,7 +203,8 @@ mod tests {
         Fake { read_ms: read_ms.to_vec(), ..Fake::default() }
     }
 
-    /// Who answered, after how many tenths of a second, and how many were asked.
+    /// Returns the replica that responded, the latency in tenths of a second, and the number of
+    /// requests sent.
     async fn outcome(read: &Fake) -> (Option<u32>, u128, usize) {
         let begun = Instant::now();
         let answer = run(read, &Budget::default(), 0).await.ok();
@@ -208,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_frozen_replica_delays_no_read_for_long() {
+    async fn hedging_bounds_the_delay_of_a_frozen_replica() {
         assert_eq!(outcome(&short(&[FROZEN, 1])).await, (Some(1), 0, 2));
         assert_eq!(outcome(&scan(&[FROZEN, 1])).await, (Some(1), 2, 2));
         let two_frozen = scan(&[FROZEN, FROZEN, 1]);
@@ -220,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn distance_and_long_scans_are_not_taken_for_a_failure() {
+    async fn distant_replicas_and_long_scans_are_not_hedged_early() {
         let far = Fake { round_trip_ms: 200, ..short(&[10, 1]) };
         assert_eq!(outcome(&far).await, (Some(0), 2, 1));
         assert_eq!(outcome(&scan(&[1_500, 1])).await, (Some(0), 15, 1));
@@ -233,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn when_all_replicas_are_slow_about_a_tenth_of_the_reads_is_repeated() {
+    async fn budget_limits_hedges_to_a_tenth_of_reads() {
         let (read, budget) = (short(&[80, 80]), Budget::default());
         for _ in 0..1_000 {
             assert_eq!(run(&read, &budget, 0).await.ok(), Some(0));

@@ -35,10 +35,10 @@ impl Service for SnapshotService {
     }
 }
 
-/// A snapshot that its receiver does not have completely.
+/// A snapshot that is retained until its receiver has all of it.
 struct Unfinished {
     label: Label,
-    /// It gives no chunks itself.
+    /// Never read directly. Each stream reads from a labelled or resumed copy.
     snapshot: CopyOut,
     used_at: Instant,
 }

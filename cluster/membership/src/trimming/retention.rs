@@ -1,14 +1,15 @@
 //! How much of a journal is kept for members that lag behind.
 //!
-//! The log is kept until every member's storage has it, up to a size limit. Beyond the limit a member is left behind and
-//! later copies another node's storage ([`crate::resync`]). So entries are dropped only once a node that can give that copy
-//! has them durably: for a member without such a node the log is the only way to its rows, and it is kept at any size.
+//! The log is kept until every member's storage has it, up to a size limit. Beyond the limit, a
+//! lagging member must copy another node's storage ([`crate::resync`]). So entries that it needs
+//! are trimmed only once a possible source of that copy has them durably. Without such a source,
+//! the log is the member's only way to catch up, and is kept at any size.
 
 use protocol::journal::Position;
 
 use crate::record::NodeRecord;
 
-/// The least default limit.
+/// The minimum of the default limit.
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The size limit. The default grows with storage: until the log is larger, replaying it is cheaper than a copy.
@@ -23,7 +24,8 @@ pub struct Progress {
     pub durable: Position,
 }
 
-/// Where to trim a journal. `at_limit` is the position that would bring the log down to its size limit.
+/// The position to trim a journal to. Trimming to `at_limit` would bring the log down to its size
+/// limit.
 pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
     let in_snapshot = |member: &NodeRecord| {
         let can_seed = |source: &NodeRecord| source.can_seed(member.role, member.share);
@@ -63,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_left_behind_only_beyond_the_limit_and_if_its_rows_can_be_copied() {
+    fn trim_passes_a_member_only_beyond_the_limit_with_a_resync_source() {
         // This node first; the position at the limit; the result.
         for (members, at_limit, expected) in [
             ([("full", 90), ("full", 80), ("full", 10)], 0, 10),

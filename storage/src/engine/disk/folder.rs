@@ -1,11 +1,11 @@
-//! Prepares the engine's folder after a process that ended badly, before fjall opens it.
+//! Repairs the engine's folder after a crash, before fjall opens it.
 //!
 //! fjall creates its files in several steps, and cannot open a folder in which only some were made. Such a folder is emptied,
 //! but only if its contents prove that nothing was ever stored in it.
 //!
-//! After a failed fsync, Linux keeps the unwritten pages in its cache as clean ones. fjall would replay them from its journal
-//! and append to it, and after a reboot find a hole before writes that it had reported as durable. So the journal that was in
-//! use is written again.
+//! After a failed fsync, Linux marks the unwritten pages as clean. fjall would replay them from the
+//! page cache and append to its journal, and a reboot would then leave a hole before writes that
+//! were reported as durable. So the newest journal file is rewritten and synced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -49,7 +49,7 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
     lock.unlock().map(|()| is_unused)
 }
 
-/// Makes the names of a new engine's folders durable.
+/// Syncs the directory entries of a new engine's folders.
 pub(super) fn sync_created(folder: &Path) -> io::Result<()> {
     let folders = [folder.join(KEYSPACES), folder.to_owned(), folder.join("..")];
     folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())
@@ -83,7 +83,7 @@ fn is_unused(folder: &Path) -> io::Result<bool> {
     Ok(is_blank)
 }
 
-/// What an interruption leaves is still unused.
+/// Empties an unused folder. If this is interrupted, the folder still counts as unused.
 fn clear(folder: &Path) -> io::Result<()> {
     let ignore_missing = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -94,7 +94,7 @@ fn clear(folder: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_dir_all(folder.join(KEYSPACES)))
 }
 
-/// fjall begins a journal only after it has synced the one before.
+/// Only the newest journal can be unsynced, because fjall syncs each one before it starts the next.
 fn rewrite_newest_journal(folder: &Path) -> io::Result<()> {
     let number = |name: &String| name.strip_suffix(".jnl")?.parse::<u64>().ok();
     let Some(newest) = names(folder)?.iter().filter_map(number).max() else { return Ok(()) };
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn creation_that_was_interrupted_at_any_step_starts_over() {
+    fn interrupted_creation_starts_over() {
         let steps = [LOCK, "keyspaces/", FIRST_JOURNAL, VERSION, "keyspaces/0/", "keyspaces/0/v0"];
         for count in 0..=steps.len() {
             let folder = tempfile::tempdir().expect("a folder");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_folder_with_a_keyspace_or_a_journal_record_is_not_cleared() {
+    fn damaged_folder_with_data_is_not_cleared() {
         for moved in ["keyspaces/1", FIRST_JOURNAL, VERSION] {
             let (folder, aside) = (tempfile::tempdir(), tempfile::tempdir());
             let (folder, aside) = (folder.expect("a folder"), aside.expect("a folder"));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_journal_is_written_again_unchanged() {
+    fn newest_journal_is_rewritten_unchanged() {
         let folder = tempfile::tempdir().expect("a folder");
         store_row(folder.path());
         let path = folder.path().join(FIRST_JOURNAL);

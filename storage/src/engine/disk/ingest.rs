@@ -1,7 +1,8 @@
-//! Writes sorted pairs straight to an SSTable, past fjall's journal and memtable.
+//! Writes sorted pairs directly to an SSTable, bypassing fjall's journal and memtable.
 //!
-//! An ingestion flushes the memtables first and becomes visible and durable at once, so the engine still holds a prefix of its
-//! batches after a crash. Each one adds a run to level 0, which [`load_compaction`] takes from there.
+//! An ingestion flushes the memtables first and becomes visible and durable atomically, so a crash
+//! still leaves a prefix of the batches. Each ingestion adds a run to level 0, which
+//! [`load_compaction`] compacts.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! Compacts on a thread of its own while a load goes on.
+//! Compacts on a dedicated thread during a bulk load.
 //!
 //! Every ingested file overlaps all of level 1, so each compaction of level 0 rewrites that level. fjall's worker runs one
 //! compaction per flush, and under a load it always chooses level 0. This thread keeps level 1 small instead, in small files.
@@ -20,7 +20,8 @@ const COMPACTION_RUNS: usize = 12;
 const FILE_BYTES: u64 = 16 << 20;
 const LEVEL_1_FILES: u8 = 4;
 const LEVEL_RATIO: u8 = 10;
-/// Compactions for one request. One does nothing if fjall's worker has its files.
+/// The compaction attempts per request. An attempt does nothing if fjall's worker is compacting the
+/// same files.
 const STEPS: usize = 4;
 
 #[derive(Default)]
@@ -34,7 +35,7 @@ pub(super) struct LoadCompaction {
     shared: Arc<Shared>,
 }
 
-/// Whether a level other than the last is above its size.
+/// Whether level 0 has too many runs, or a level other than the last exceeds its target size.
 pub(super) fn is_due(tree: &Keyspace) -> bool {
     let version = tree.tree.current_version();
     let upper = version.iter_levels().take(version.level_count() - 1).skip(1);

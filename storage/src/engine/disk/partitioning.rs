@@ -1,4 +1,4 @@
-//! Gives a folder from before version 0.2 the present partitioning of indexes and filters.
+//! Upgrades a folder from before version 0.2 to the current partitioning of indexes and filters.
 //!
 //! fjall stores a keyspace's options when it creates it, and has no call to change them. So they are replaced in its list of
 //! keyspaces while it is closed, by one atomic ingestion. Each file describes its own layout: old files stay readable and are
@@ -10,7 +10,7 @@ use lsm_tree::{AbstractTree, Config, Guard, SeqNo, SequenceNumberCounter};
 
 use super::IS_PARTITIONED;
 
-/// How the keys of the two options end.
+/// The common suffix of the two options' keys.
 const OPTION_SUFFIX: &[u8] = b"_block_partitioning_policy";
 /// fjall's default, as it stores it: the number of levels, then a byte for each.
 const DEFAULT_POLICY: [u8; 5] = [4, 0, 0, 0, 1];
@@ -50,7 +50,7 @@ mod tests {
     use crate::engine::{KvEngine, Space};
 
     #[test]
-    fn a_folder_with_default_options_gets_the_present_ones_and_keeps_its_rows() {
+    fn partitioning_upgrade_keeps_rows() {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         {
             let database = Database::builder(folder.path()).open().expect("created");

@@ -1,4 +1,5 @@
-//! Gives disk space back sooner than leveled compaction would, which runs only while something is written.
+//! Reclaims disk space sooner than leveled compaction would, which runs only while there are
+//! writes.
 
 use std::sync::atomic::Ordering;
 
@@ -9,18 +10,19 @@ use crate::engine::{KvEngine, Space};
 
 /// A full compaction holds up flushes and shutdown, so larger trees are left to leveled compaction.
 const FULL_COMPACTION_BYTES_MAX: u64 = 4 << 30;
-/// It needs this much garbage, and at least one byte of it in so many of the tree.
+/// A full compaction needs this much garbage, and at least one byte of garbage per
+/// [`BYTES_PER_GARBAGE_BYTE`] of the tree.
 const GARBAGE_BYTES_MIN: u64 = 4 << 20;
 const BYTES_PER_GARBAGE_BYTE: u64 = 5;
-/// Belongs to no space.
+/// A key outside all spaces. Removing it makes an empty memtable sealable.
 const UNUSED_KEY: &[u8] = &[Space::Meta as u8 - 1];
 
 impl DiskEngine {
-    /// Has fjall flush, compact, and delete the files that no view needs. It does these only when a memtable is sealed, and
-    /// does not seal an empty one. The caller holds the write lock.
+    /// Makes fjall flush, compact, and delete the files that no view needs. fjall does so only when
+    /// a memtable is sealed, and does not seal an empty one. The caller holds the write lock.
     pub(super) fn request_compaction(&self) -> Result<(), fjall::Error> {
         self.needs_compaction.store(false, Ordering::Relaxed);
-        // A sealed memtable is a request that the worker has not reached yet.
+        // A sealed memtable means that a request is already pending.
         if self.tree.sealed_memtable_count() == 0 {
             self.tree.remove(UNUSED_KEY)?;
             self.seal_memtable()?;
@@ -28,7 +30,8 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Requests the compaction that ingestions have put off, if there was none since the last call.
+    /// Requests the compaction that ingestions deferred, once no ingestion has happened since the
+    /// last call.
     pub(super) fn compact_after_load(&self) -> Result<bool, fjall::Error> {
         let _writing = self.write_lock.lock();
         let is_loading = self.is_loading.swap(false, Ordering::Relaxed);
@@ -41,7 +44,8 @@ impl DiskEngine {
         Ok(is_loading || is_congested)
     }
 
-    /// Returns `false` if that is not worth it or not possible. Replaced and dropped files are deleted in any case.
+    /// Runs a full compaction. Returns `false` if there is too little garbage or free space, or the
+    /// tree is too large. Replaced and dropped files are deleted in any case.
     pub(super) fn compact_fully(&self, garbage: u64) -> Result<bool, fjall::Error> {
         let tree = &self.tree.tree;
         let flush = || {

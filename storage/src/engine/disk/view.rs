@@ -1,7 +1,8 @@
-//! Reads of the disk engine at one instant.
+//! Snapshot reads of the disk engine.
 //!
-//! A fjall snapshot keeps every memtable and file that is created while it lives, so a slow scan beside writers would take
-//! memory without bound. Streams and detached views hold only the memtables and files of their own instant.
+//! A fjall snapshot retains every memtable and file that is created during its life, so a slow scan
+//! with concurrent writers would use unbounded memory. Streams and detached views retain only the
+//! memtables and files that existed when they were opened.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -137,7 +138,8 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
-/// A stream reads ahead one pair for every so many that it has shown, so a short one reads nothing in vain.
+/// A stream reads ahead one pair for every so many that it has returned, so a short scan reads
+/// nothing extra.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
 const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
@@ -145,12 +147,12 @@ const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);
 struct DiskPairs {
     stored: StoredPairs,
     direction: Direction,
-    /// They share the blocks that they were read from.
+    /// Pairs read ahead. They reference the blocks that they were read from.
     ahead: Vec<KvPair>,
-    /// Of `ahead`.
+    /// The number of pairs in `ahead` that were returned.
     shown: usize,
     total: usize,
-    /// What follows `ahead`, if it is not another pair.
+    /// The end of the stream or the error that follows `ahead`, if any.
     end: Option<Result<(), EngineError>>,
     corruption: Arc<CorruptionLatch>,
 }

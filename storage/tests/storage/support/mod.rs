@@ -1,4 +1,4 @@
-//! What the tests share: a model, deliveries out of nothing, an engine that can crash.
+//! Test support: a model, synthetic deliveries, and an engine that can crash.
 #![allow(dead_code, reason = "every test file uses its part")]
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub fn short_retention(nanos: u64) -> StorageOptions {
     StorageOptions {
         retention_nanos: nanos,
         outcome_retention_nanos: 4 * nanos,
-        // So small that spans are copied, thrown away and give way to others all the time.
+        // A tiny cache, so that spans are constantly loaded, invalidated and evicted.
         row_cache: RowCacheOptions {
             bytes: 8 << 10,
             span_rows: 7,
@@ -64,7 +64,7 @@ pub fn transaction(tau: u64, writes: Vec<DecidedWrite>) -> DecidedTransaction {
     }
 }
 
-/// All in one entry of journal 0.
+/// A delivery whose transactions are all in one entry of journal 0.
 pub fn delivery(transactions: Vec<DecidedTransaction>, watermark: u64, position: u64) -> Delivery {
     let count = transactions.len();
     let entry = Arc::new(JournalEntry::Transactions(transactions));
@@ -78,7 +78,7 @@ pub fn delivery(transactions: Vec<DecidedTransaction>, watermark: u64, position:
     }
 }
 
-/// Every version there ever was.
+/// The reference model, which keeps every version.
 #[derive(Clone, Default)]
 pub struct Model {
     pub versions: BTreeMap<Bytes, Vec<(u64, Option<Bytes>)>>,
@@ -125,16 +125,17 @@ impl Model {
     }
 }
 
-/// Keys of which one often begins another.
+/// A random key. Keys are often prefixes of each other.
 pub fn random_key(random: &mut StdRng) -> Vec<u8> {
-    // Most belong to one index, whose rows the cache may keep; the others are no keys of any.
+    // Most keys belong to one index and are cacheable. The others are too short to have an index
+    // prefix.
     let prefix: &[u8] = if random.random_bool(0.8) { b"index1" } else { b"" };
     let length = random.random_range(1..5);
     let rest = (0..length).map(|_| [0, 1, b'a', 0xFF][random.random_range(0..4)]);
     prefix.iter().copied().chain(rest).collect()
 }
 
-/// Keys are different from one another, as in any transaction.
+/// Random writes to distinct keys, as in any transaction.
 pub fn random_writes(random: &mut StdRng) -> Vec<DecidedWrite> {
     let mut writes = BTreeMap::new();
     for _ in 0..random.random_range(1..5) {
@@ -172,7 +173,8 @@ pub fn scan(
     }
 }
 
-/// An engine that forgets, as a loss of power does: all batches up to the last `persist` survive, and some after it.
+/// Simulates a power loss: all batches up to the last `persist` survive, and a random number after
+/// it.
 pub struct CrashEngine {
     memory: MemoryEngine,
     log: Mutex<Log>,
@@ -189,7 +191,7 @@ impl CrashEngine {
         CrashEngine { memory: MemoryEngine::new(), log: Mutex::default() }
     }
 
-    /// What is there after a crash now.
+    /// The engine's contents after a crash at this point.
     pub fn crashed(&self, random: &mut StdRng) -> CrashEngine {
         let log = self.log.lock();
         let survivors = random.random_range(log.persisted..=log.batches.len());

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own, and what they reached together.
+//! Runs many seeds, each in its own process, and aggregates their results and coverage.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -17,7 +17,7 @@ use crate::verdict::Outcome;
 /// Catches a livelock. A run takes a few CPU seconds.
 const RUN_LIMIT: Duration = Duration::from_secs(300);
 
-/// What a campaign over all mixes must have reached; otherwise its silence says nothing.
+/// The events that a campaign over all mixes must reach. Without them, a pass proves little.
 pub const EXPECTED_MARKS: [&str; 24] = [
     "all lost power",
     "clock stepped",
@@ -67,22 +67,22 @@ fn expected_marks() -> impl Iterator<Item = &'static str> {
     EXPECTED_MARKS.into_iter().chain(MEMBERSHIP_MARKS).chain(Mark::ALL.map(Mark::name))
 }
 
-/// What is run.
+/// The parameters of a campaign.
 #[derive(Clone, Debug)]
-pub struct Order {
-    /// The program of this package.
+pub struct CampaignOptions {
+    /// The simulator's executable.
     pub program: PathBuf,
     pub first: u64,
     pub seeds: u64,
     pub plan: Option<String>,
-    /// A place in [`MUTANTS`].
+    /// An index into [`MUTANTS`].
     pub mutant: Option<usize>,
     pub threads: usize,
-    /// Stop after so many failures.
-    pub enough: usize,
+    /// The campaign stops after this many failed seeds.
+    pub max_failures: usize,
 }
 
-impl Order {
+impl CampaignOptions {
     /// The command that replays one seed of this campaign.
     pub fn replay_command(&self, seed: u64) -> String {
         replay_command(seed, self.plan.as_deref(), self.mutant)
@@ -95,7 +95,7 @@ pub fn replay_command(seed: u64, plan: Option<&str>, mutant: Option<usize>) -> S
     format!("cargo run -p simulation-cluster -- --seed {seed}{plan}{mutant} --trace")
 }
 
-/// The sum of many runs.
+/// The aggregated results of many runs.
 #[derive(Debug, Default)]
 pub struct Campaign {
     pub runs: u64,
@@ -120,13 +120,13 @@ impl Campaign {
         }
     }
 
-    /// Marks that no run has reached, and places that have not misbehaved.
+    /// The marks that no run reached, and the fault injection sites that never fired.
     pub fn missing(&self) -> Vec<&'static str> {
         let all = expected_marks().chain(Site::ALL.map(Site::name));
         all.filter(|mark| !self.marks.contains_key(*mark)).collect()
     }
 
-    /// How much of what should be reached was: marks, and fault injection sites.
+    /// A summary of the marks reached and the fault injection sites that fired.
     pub fn coverage(&self) -> String {
         let missing = self.missing();
         let (mut sites, mut marks) = (0, 0);
@@ -143,13 +143,13 @@ impl Campaign {
 }
 
 /// Runs one seed in a process of its own.
-pub fn run_apart(order: &Order, seed: u64) -> Outcome {
-    let mut command = Command::new(&order.program);
+pub fn run_in_child(options: &CampaignOptions, seed: u64) -> Outcome {
+    let mut command = Command::new(&options.program);
     command.arg("--seed").arg(seed.to_string()).arg("--report");
-    if let Some(plan) = &order.plan {
+    if let Some(plan) = &options.plan {
         command.arg("--plan").arg(plan);
     }
-    if let Some(mutant) = order.mutant {
+    if let Some(mutant) = options.mutant {
         command.arg("--mutant").arg(mutant.to_string());
     }
     let failed = |what: String| Outcome { seed, faults: vec![what], ..Outcome::default() };
@@ -157,7 +157,10 @@ pub fn run_apart(order: &Order, seed: u64) -> Outcome {
     let mut child = match started {
         Ok(child) => child,
         Err(error) => {
-            return failed(format!("Process: {} does not start: {error}", order.program.display()));
+            return failed(format!(
+                "Process: {} does not start: {error}",
+                options.program.display()
+            ));
         }
     };
     let Some(mut output) = child.stdout.take() else {
@@ -166,13 +169,13 @@ pub fn run_apart(order: &Order, seed: u64) -> Outcome {
     let (sender, read) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = String::new();
-        // What cannot be read is no report.
+        // After a read error the report is incomplete, which `parse` rejects.
         let _ = output.read_to_string(&mut text);
         let _ = sender.send(text);
     });
     let text = read.recv_timeout(RUN_LIMIT);
     if text.is_err() {
-        // A circle of events without time in between; it has ended already if this fails.
+        // The run is livelocked. An error means that it has already exited.
         let _ = child.kill();
     }
     let _ = child.wait();
@@ -184,23 +187,23 @@ pub fn run_apart(order: &Order, seed: u64) -> Outcome {
     }
 }
 
-/// Runs all; calls `told` after each.
-pub fn campaign(order: &Order, told: impl Fn(&Campaign) + Sync) -> Campaign {
-    let next = AtomicU64::new(order.first);
+/// Runs all seeds, and calls `on_progress` after each.
+pub fn campaign(options: &CampaignOptions, on_progress: impl Fn(&Campaign) + Sync) -> Campaign {
+    let next = AtomicU64::new(options.first);
     let sum = Mutex::new(Campaign::default());
     std::thread::scope(|scope| {
-        for _ in 0..order.threads.max(1) {
+        for _ in 0..options.threads.max(1) {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let is_done = seed >= order.first + order.seeds;
-                    if is_done || sum.lock().failed.len() >= order.enough {
+                    let is_done = seed >= options.first + options.seeds;
+                    if is_done || sum.lock().failed.len() >= options.max_failures {
                         return;
                     }
-                    let outcome = run_apart(order, seed);
+                    let outcome = run_in_child(options, seed);
                     let mut sum = sum.lock();
                     sum.add(outcome);
-                    told(&sum);
+                    on_progress(&sum);
                 }
             });
         }
@@ -210,7 +213,7 @@ pub fn campaign(order: &Order, told: impl Fn(&Campaign) + Sync) -> Campaign {
     sum
 }
 
-/// What a run says to the process that started it.
+/// Serializes a run's outcome for the parent process.
 pub fn report(outcome: &Outcome) -> String {
     let Outcome { seed, mix, digest, lines, simulated_nanos, committed, skews, .. } = outcome;
     let mut text = format!(
@@ -250,7 +253,7 @@ fn parse(text: &str) -> Option<Outcome> {
     None
 }
 
-/// Names of checkers, each with the number of runs in which it found something; the one that found most first.
+/// The number of runs that each checker failed, highest first.
 pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for outcome in failed {
@@ -267,15 +270,15 @@ pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
     counts
 }
 
-/// Breaks one part after the other; the table in Markdown, and whether all were noticed.
-pub fn mutants(order: &Order) -> (String, bool) {
+/// Runs a campaign for each mutant. Returns a Markdown table, and whether all were detected.
+pub fn mutants(options: &CampaignOptions) -> (String, bool) {
     let mut text = String::from(
         "| id | mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- | --- |\n",
     );
     let mut all = true;
     for (mutant, (plan, what, _)) in MUTANTS.iter().enumerate() {
-        let found = campaign(&Order { mutant: Some(mutant), ..order.clone() }, |_| {});
-        let first = found.failed.first().map(|outcome| outcome.seed - order.first + 1);
+        let found = campaign(&CampaignOptions { mutant: Some(mutant), ..options.clone() }, |_| {});
+        let first = found.failed.first().map(|outcome| outcome.seed - options.first + 1);
         all &= first.is_some();
         let first = first.map_or("never".to_owned(), |first| first.to_string());
         let by = by_checker(&found.failed);
@@ -295,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_read_as_it_was_written_and_half_of_one_is_none() {
+    fn report_round_trips_and_rejects_truncation() {
         let outcome = Outcome {
             seed: 7,
             mix: "storm".to_owned(),

@@ -1,4 +1,5 @@
-//! Clients: each runs one transaction after the other and writes down what it asked and what it was told.
+//! Simulated clients. Each runs transactions in sequence and records its requests and their
+//! results.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,47 +22,46 @@ use simulation_core::work::{self, Intents, Kind, Step};
 
 use crate::net::{Net, Port, Socket};
 use crate::plan::{Mutant, Plan};
-use crate::session::{Answer, Ask, receive, send};
+use crate::session::{Request, Response, receive, send};
 use crate::trace::Trace;
 
-/// Where clients are, among the numbers of nodes.
+/// The network address of the first client. Nodes have lower ones.
 pub const CLIENTS: u64 = 100;
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 const READ_LIMIT: Duration = Duration::from_secs(12);
 const COMMIT_LIMIT: Duration = Duration::from_secs(25);
 
-/// One transaction.
 struct Transaction {
     client: u32,
     kind: Kind,
     seen: BTreeMap<u64, Bytes>,
     intents: Intents,
-    told: Reported,
+    reported: Reported,
     status: Status,
     invoked: u32,
     completed: Option<u32>,
 }
 
-/// What all clients have written down.
+/// The history that all clients record.
 #[derive(Default)]
 pub struct Record {
     transactions: Vec<Transaction>,
-    pub moments: Vec<ClientEvent>,
+    pub client_events: Vec<ClientEvent>,
     pub observations: Vec<Observation>,
     pub events: u32,
     last_value: u64,
-    /// Clients that have seen that everything works again.
+    /// The number of clients that have completed their final checks.
     pub finished: usize,
 }
 
 impl Record {
-    pub fn ran(&self) -> Vec<TransactionRecord<'_>> {
+    pub fn transaction_records(&self) -> Vec<TransactionRecord<'_>> {
         let all = self.transactions.iter().map(|one| TransactionRecord {
             client: one.client,
             kind: &one.kind,
             seen: &one.seen,
             intents: &one.intents,
-            reported: one.told,
+            reported: one.reported,
             status: one.status,
             invoked: one.invoked,
             completed: one.completed,
@@ -75,7 +75,7 @@ impl Record {
     }
 }
 
-/// What clients share.
+/// The state that the clients share.
 #[derive(Clone)]
 pub struct Context {
     pub plan: Arc<Plan>,
@@ -88,10 +88,10 @@ pub struct Context {
     pub is_finishing: Arc<AtomicBool>,
 }
 
-/// How far a transaction came.
+/// A transaction's result, as the client sees it.
 enum End {
     Committed(u64),
-    /// Surely without effect.
+    /// The transaction certainly had no effect.
     Failed(&'static str),
     Unknown,
 }
@@ -104,7 +104,7 @@ struct Client {
     random: Random,
 }
 
-/// Runs a client until the storm is over and it has seen that everything works.
+/// Runs a client until the faults have stopped and its final checks have passed.
 pub async fn run(context: Context, index: usize) {
     let plan = context.plan.clone();
     let endpoints = context.endpoints.lock().clone();
@@ -128,12 +128,12 @@ pub async fn run(context: Context, index: usize) {
     client.context.record.lock().finished += 1;
 }
 
-fn late<T>(_: T) -> io::Error {
+fn timed_out<T>(_: T) -> io::Error {
     io::ErrorKind::TimedOut.into()
 }
 
 async fn within<T>(limit: Duration, future: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(limit, future).await.map_err(late)?
+    tokio::time::timeout(limit, future).await.map_err(timed_out)?
 }
 
 impl Client {
@@ -147,7 +147,7 @@ impl Client {
         Kind::random(&mut self.random, &mut record.last_value)
     }
 
-    /// Everything is quiet: the node must show everything and take a write.
+    /// The final check, after the faults: the node must serve all rows and commit a write.
     async fn finish(&mut self, node: u64) {
         self.node = node;
         self.socket = None;
@@ -166,15 +166,15 @@ impl Client {
         }
     }
 
-    /// `true`: it has committed.
+    /// Returns whether the transaction committed.
     async fn transact(&mut self, kind: Kind) -> bool {
         let number = self.invoke(kind.clone());
         let end = self.attempt(number).await;
         let is_again = matches!(end, End::Unknown) && self.context.plan.is(Mutant::RetryUnknown);
-        let (status, told) = match end {
+        let (status, reported) = match end {
             End::Committed(tau_commit) => (Status::Committed, Reported::Committed { tau_commit }),
             End::Failed(_) => (Status::Failed, Reported::Refused),
-            // Broken on purpose: what is unknown is taken for failed, and done again.
+            // Mutant: treats an unknown outcome as a failure, and retries.
             End::Unknown if is_again => (Status::Failed, Reported::Refused),
             End::Unknown => (Status::Unknown, Reported::Unknown),
         };
@@ -183,26 +183,26 @@ impl Client {
             End::Failed(why) => why,
             End::Unknown => "outcome unknown",
         });
-        self.complete(number, status, told);
+        self.complete(number, status, reported);
         if is_again {
             return Box::pin(self.transact(kind)).await;
         }
         status == Status::Committed
     }
 
-    fn complete(&mut self, number: usize, status: Status, told: Reported) {
+    fn complete(&mut self, number: usize, status: Status, reported: Reported) {
         let record = &mut *self.context.record.lock();
         let completed = record.event();
         let one = &mut record.transactions[number];
-        (one.status, one.told, one.completed) = (status, told, Some(completed));
-        // What was seen is in the past, as what was written is; but for reads of the past on purpose.
+        (one.status, one.reported, one.completed) = (status, reported, Some(completed));
+        // Later transactions must see what this one read or wrote, unless it was a historical read.
         let is_past = matches!(one.kind, Kind::ReadAll { age } if age > 0);
-        if let (Reported::Committed { tau_commit }, false) = (told, is_past) {
+        if let (Reported::Committed { tau_commit }, false) = (reported, is_past) {
             record
-                .moments
+                .client_events
                 .push(ClientEvent::Acknowledged { transaction: number as u64, tau_commit });
         }
-        self.context.trace.line(format_args!("client {} T{number} {told:?}", self.index));
+        self.context.trace.line(format_args!("client {} T{number} {reported:?}", self.index));
     }
 
     fn invoke(&mut self, kind: Kind) -> usize {
@@ -212,10 +212,10 @@ impl Client {
         self.context
             .trace
             .line(format_args!("client {} node {node} T{number} {kind:?}", self.index));
-        // Its snapshot is known later; until then it cannot be too low.
+        // The snapshot is filled in later. Until then, the maximum passes every freshness check.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
-            record.moments.push(ClientEvent::Began { transaction: number as u64, tau_start });
+            record.client_events.push(ClientEvent::Began { transaction: number as u64, tau_start });
         }
         let invoked = record.event();
         record.transactions.push(Transaction {
@@ -223,7 +223,7 @@ impl Client {
             kind,
             seen: BTreeMap::new(),
             intents: Intents::default(),
-            told: Reported::Unknown,
+            reported: Reported::Unknown,
             status: Status::Unknown,
             invoked,
             completed: None,
@@ -231,8 +231,8 @@ impl Client {
         number
     }
 
-    /// A question and its answer; a connection that fails is given up.
-    async fn ask(&mut self, ask: &Ask, limit: Duration) -> io::Result<Answer> {
+    /// Sends a request and waits for the response. The connection is dropped after an error.
+    async fn ask(&mut self, ask: &Request, limit: Duration) -> io::Result<Response> {
         let Some(mut socket) = self.socket.take() else {
             return Err(io::ErrorKind::NotConnected.into());
         };
@@ -256,23 +256,24 @@ impl Client {
         }
         let kind = self.context.record.lock().transactions[number].kind.clone();
         let ago = if let Kind::ReadAll { age } = kind { age * MILLI } else { 0 };
-        let (tau, last) = match self.ask(&Ask::Begin { ago }, READ_LIMIT).await {
-            Ok(Answer::Began { tau, last }) => (tau.0, last.0),
+        let (tau, last) = match self.ask(&Request::Begin { ago }, READ_LIMIT).await {
+            Ok(Response::Began { tau, last }) => (tau.0, last.0),
             Ok(_) => return End::Failed("no snapshot"),
             Err(_) => return End::Failed("lost while beginning"),
         };
         if ago == 0 {
             let began = |moment: &&mut ClientEvent| matches!(moment, ClientEvent::Began { transaction, .. } if *transaction == number as u64);
             let record = &mut *self.context.record.lock();
-            if let Some(moment) = record.moments.iter_mut().rev().find(began) {
+            if let Some(moment) = record.client_events.iter_mut().rev().find(began) {
                 *moment = ClientEvent::Began { transaction: number as u64, tau_start: tau };
             }
         }
         let mut seen = BTreeMap::new();
         for (first, last) in kind.reads() {
-            let ask = Ask::Scan { first: work::encode_key(first), last: work::encode_key(last) };
+            let ask =
+                Request::Scan { first: work::encode_key(first), last: work::encode_key(last) };
             let rows = match self.ask(&ask, READ_LIMIT).await {
-                Ok(Answer::Rows(rows)) => rows,
+                Ok(Response::Rows(rows)) => rows,
                 _ => return End::Failed("lost while reading"),
             };
             let rows: Vec<(u64, Bytes)> =
@@ -295,12 +296,12 @@ impl Client {
             (one.seen, one.intents) = (seen, intents);
         }
         if only_reads {
-            // Told of what it saw, as a writer is of its commit.
+            // A read-only transaction counts as an acknowledgement of the last commit that it saw.
             return End::Committed(last);
         }
-        match self.ask(&Ask::Commit(request), COMMIT_LIMIT).await {
-            Ok(Answer::Ended(Outcome::Committed { tau_commit })) => End::Committed(tau_commit.0),
-            Ok(Answer::Ended(Outcome::Refused(refusal))) => End::Failed(match refusal {
+        match self.ask(&Request::Commit(request), COMMIT_LIMIT).await {
+            Ok(Response::Ended(Outcome::Committed { tau_commit })) => End::Committed(tau_commit.0),
+            Ok(Response::Ended(Outcome::Refused(refusal))) => End::Failed(match refusal {
                 Refusal::Data { .. } => "refused: conflict",
                 Refusal::Fenced { .. } => "refused: fenced",
                 Refusal::TooOld { .. } => "refused: too old",
@@ -310,7 +311,7 @@ impl Client {
                 Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                 Refusal::Schema { .. } => "refused: definition",
             }),
-            Ok(Answer::Refused(_)) => End::Failed("refused: no transaction"),
+            Ok(Response::Refused(_)) => End::Failed("refused: no transaction"),
             _ => End::Unknown,
         }
     }

@@ -1,4 +1,4 @@
-//! A machine's clock: true time, and how far off it is.
+//! A machine's simulated clock: true time plus an offset and a drift.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -7,15 +7,15 @@ use protocol::{ClockReading, Timestamp};
 use runtime::Clock;
 use simulation_core::plan::SECOND;
 
-/// The beginning of time.
+/// The timestamp at which a run starts.
 pub const START: u64 = 1_000 * SECOND;
 
-/// Set from outside; survives restarts of the process.
+/// A clock's error. The world sets it, and it survives restarts of the process.
 #[derive(Debug)]
 pub struct Skew {
     /// Nanoseconds that the clock is ahead.
     pub offset: AtomicI64,
-    /// Millionths that it is too fast.
+    /// How fast the clock runs, in parts per million above true time.
     pub drift: AtomicI64,
     pub bound: u64,
 }
@@ -23,7 +23,7 @@ pub struct Skew {
 /// One process's clock.
 pub struct SimulatedClock {
     skew: Arc<Skew>,
-    /// True time, and the runtime's at the same moment.
+    /// The true time at which the process started. `base` is the runtime's time at that moment.
     begun: u64,
     base: tokio::time::Instant,
     last: AtomicU64,

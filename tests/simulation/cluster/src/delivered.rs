@@ -1,4 +1,5 @@
-//! What the journals delivered, on all nodes in all their lives: one list of entries for each journal, or a violation.
+//! Records the entries that journals deliver on every node, and checks that all nodes get the same
+//! sequence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +13,14 @@ use crate::trace::Trace;
 
 pub type Positions = BTreeMap<JournalId, Position>;
 
-/// Clones share it.
+/// A handle to the shared record.
 #[derive(Clone)]
 pub struct Delivered(Arc<Mutex<State>>);
 
 struct State {
     trace: Trace,
     entries: BTreeMap<(JournalId, Position), Arc<JournalEntry>>,
-    /// The last position that a process has had.
+    /// The last position delivered, by node, incarnation and journal.
     last: BTreeMap<(u64, u64, JournalId), Position>,
     /// Which node led a journal in a term.
     leaders: BTreeMap<(JournalId, u64), u64>,
@@ -31,11 +32,12 @@ impl Delivered {
         Delivered(Arc::new(Mutex::new(State { trace, entries, last, leaders })))
     }
 
-    /// A process was given entries. They follow each other, and at a position everybody is given the same.
+    /// Records delivered entries. Positions must be consecutive, and every node must get the same
+    /// entry at a position.
     pub fn take(
         &self,
         node: u64,
-        life: u64,
+        incarnation: u64,
         journal: JournalId,
         entries: &[(Position, Arc<JournalEntry>)],
     ) {
@@ -49,7 +51,7 @@ impl Delivered {
             state
                 .trace
                 .line(format_args!("node {node} delivers {journal}@{at}, {count} transactions"));
-            let last = state.last.insert((node, life, journal), *position);
+            let last = state.last.insert((node, incarnation, journal), *position);
             if last.is_some_and(|last| last.0 + 1 != at) {
                 let last = last.map_or(0, |last| last.0);
                 state.trace.fault(format!(
@@ -65,7 +67,7 @@ impl Delivered {
         }
     }
 
-    /// A node says that it leads a journal.
+    /// Records that a node leads a journal. A term must have only one leader.
     pub fn lead(&self, node: u64, journal: JournalId, term: u64) {
         let state = &mut *self.0.lock();
         let known = state.leaders.insert((journal, term), node);

@@ -1,4 +1,5 @@
-//! What survives of a machine: the log's files, and storage's engine with what it has made durable.
+//! A machine's simulated disk: a storage engine that tracks durability, and WAL files with a broken
+//! fsync.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,8 +13,8 @@ use runtime::files::{File, Files, SimulatedFiles};
 use storage::engine::memory::MemoryEngine;
 use storage::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 
-/// An engine in memory that remembers what a crash must leave: everything persisted, and of the batches since then the
-/// first ones, as many as luck has it.
+/// An in-memory engine that can crash. A crash keeps all persisted batches and a prefix of the
+/// later ones.
 #[derive(Clone, Default)]
 pub struct SimulatedEngine {
     memory: MemoryEngine,
@@ -42,12 +43,12 @@ impl Saved {
 }
 
 impl SimulatedEngine {
-    /// Batches that a loss of power may take.
+    /// The number of batches that a power loss may discard.
     pub fn unsaved(&self) -> usize {
         self.saved.lock().pending.len()
     }
 
-    /// The engine after a loss of power that left the first `keep` batches.
+    /// The engine after a power loss that keeps the first `keep` unpersisted batches.
     pub fn after_crash(&self, keep: usize) -> SimulatedEngine {
         let mut saved = self.saved.lock();
         saved.keep(keep);
@@ -61,7 +62,7 @@ impl SimulatedEngine {
         SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, pending: Vec::new() })) }
     }
 
-    /// Broken on purpose: the first pair of a space is gone.
+    /// Mutant: removes the first pair of a space.
     pub fn remove_first(&self, space: Space) {
         if let Some((key, _)) = self.pairs(space).first() {
             let mut batch = WriteBatch::new();
@@ -121,7 +122,7 @@ impl KvEngine for SimulatedEngine {
     }
 }
 
-/// Broken on purpose: files whose syncs do nothing and say that they have.
+/// Mutant: files whose `sync_data` succeeds without syncing.
 pub struct LyingFiles(pub SimulatedFiles);
 
 struct LyingFile(Arc<dyn File>);
@@ -195,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_leaves_what_is_persisted_and_a_prefix_of_the_rest() {
+    fn crash_keeps_persisted_batches_and_a_prefix_of_the_rest() {
         let engine = SimulatedEngine::default();
         let put = |value: u8| {
             let mut batch = WriteBatch::new();

@@ -1,12 +1,12 @@
-//! The operating system's random numbers, replaced by a seed's.
+//! Replaces the operating system's random numbers with seeded ones.
 //!
-//! Hash maps, jitter of elections and the order in which `select!` looks at its branches all begin with `getrandom`. The
-//! standard library and the crate `getrandom` call the C library's function of that name by its symbol, so a program that
-//! has a function of this name decides what they get. With one thread and one run for each process, a seed then decides
-//! everything.
+//! Hash map keys, election jitter and the branch order of `select!` all derive from `getrandom`.
+//! The standard library and the `getrandom` crate resolve that C function by its symbol, so a
+//! program that defines the symbol controls them. With one thread and one run per process, the seed
+//! then determines the whole run.
 //!
-//! Nothing secret is made in a simulation. The program and the tests of this package are linked with this function; no
-//! other program depends on this package.
+//! A simulation generates no secrets. Only this package's program and tests link this function; no
+//! other program depends on the package.
 #![allow(unsafe_code, reason = "the C library's function can only be replaced by a C function")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,16 +16,16 @@ use simulation_core::random::Random;
 static SEED: AtomicU64 = AtomicU64::new(0);
 static CALLS: AtomicU64 = AtomicU64::new(0);
 
-/// From now on random numbers are this seed's.
+/// Restarts the random numbers from `seed`.
 pub fn seed(seed: u64) {
     SEED.store(seed, Ordering::SeqCst);
     CALLS.store(0, Ordering::SeqCst);
 }
 
-/// Fills a buffer with random bytes; always all of it.
+/// Fills the whole buffer with random bytes.
 ///
 /// # Safety
-/// As of the C library's: `buffer` points to `length` bytes that may be written.
+/// As for the C function: `buffer` must point to `length` writable bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     let call = CALLS.fetch_add(1, Ordering::SeqCst);
@@ -42,7 +42,7 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) 
 mod tests {
     use std::hash::{BuildHasher, RandomState};
 
-    /// In a thread of its own: keys of hash maps are drawn once for each thread.
+    /// Uses a new thread, because hash map keys are drawn once per thread.
     fn hash_of_a_new_thread() -> u64 {
         let hash = || RandomState::new().hash_one(7);
         std::thread::spawn(hash).join().expect("does not panic")

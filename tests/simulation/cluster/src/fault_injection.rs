@@ -1,6 +1,7 @@
-//! Which places of the code misbehave, when, and what was reached: the seed's choice.
+//! Decides from the seed which fault injection sites fire and when, and records the marks reached.
 //!
-//! Each place is on in one run of four, and fires seldom where it is. After the storm none does.
+//! Each site is enabled in one run of four, and then fires at a low rate. None fires after the
+//! fault phase.
 
 use parking_lot::Mutex;
 use runtime::fault_injection::{self, FaultInjector, Mark, Site};
@@ -19,7 +20,7 @@ struct SeededInjector {
 impl FaultInjector for SeededInjector {
     fn fires(&self, site: Site) -> bool {
         let fires = self.on[site as usize]
-            && self.trace.is_storm()
+            && self.trace.is_fault_phase()
             && self.random.lock().per_mille(per_mille(site));
         if fires {
             self.trace.mark(site.name());
@@ -32,7 +33,7 @@ impl FaultInjector for SeededInjector {
     }
 }
 
-/// How often a place fires where it is on, in thousandths of its chances.
+/// How often an enabled site fires, per thousand calls.
 fn per_mille(site: Site) -> u64 {
     match site {
         Site::LogBatchOfOne | Site::DeliverySplit => 300,
@@ -43,7 +44,7 @@ fn per_mille(site: Site) -> u64 {
     }
 }
 
-/// For the rest of the process.
+/// Installs the injector for the rest of the process.
 pub fn install(plan: &Plan, trace: Trace) {
     if !fault_injection::ENABLED {
         panic!("fault injection needs debug assertions: build with `--profile simulation`");
@@ -52,6 +53,6 @@ pub fn install(plan: &Plan, trace: Trace) {
     let may = plan.mix != "calm";
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
     let injector = SeededInjector { random: Mutex::new(random), on, trace };
-    // A second world in one process is a test's, which has no use for it.
+    // Only tests create a second world in one process, and they need no injector.
     let _ = fault_injection::install(Box::new(injector));
 }

@@ -1,35 +1,35 @@
-//! What goes wrong, and when: the plan's rates, the world's random numbers.
+//! Injects machine, disk, network and clock faults at the plan's rates.
 
 use std::sync::atomic::Ordering;
 
 use simulation_core::plan::{MILLI, SECOND};
 
 use crate::client::CLIENTS;
-use crate::net::Way;
+use crate::net::Link;
 use crate::world::World;
 
-/// A chance for each fault is so long.
-const CHANCE: u64 = 10 * MILLI;
+/// The interval at which each fault may occur.
+const FAULT_INTERVAL: u64 = 10 * MILLI;
 
-/// Something that is done at a time.
+/// An action that is scheduled for a later time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     Start(usize),
     Resume(usize),
-    /// A disk is as fast as before.
-    Quicken(usize),
-    /// A way between two nodes is as before.
+    /// Restores a slow disk's normal latency.
+    RestoreDisk(usize),
+    /// Restores the link from one node to another.
     Heal(u64, u64),
-    /// A node is cut off for so long.
+    /// Isolates a node for the given time.
     Isolate(u64, u64),
-    /// A disk has room again.
-    MakeRoom(usize),
+    /// Frees the space on a full disk.
+    FreeSpace(usize),
 }
 
 impl World {
-    /// Every so often each fault has its chance.
-    pub(crate) fn trouble(&mut self) {
-        if !self.now.is_multiple_of(CHANCE) {
+    /// Draws each fault at its rate, once per [`FAULT_INTERVAL`].
+    pub(crate) fn inject_faults(&mut self) {
+        if !self.now.is_multiple_of(FAULT_INTERVAL) {
             return;
         }
         let rates = self.plan.rates.clone();
@@ -63,14 +63,14 @@ impl World {
         match action {
             Action::Start(index) => self.start(index),
             Action::Resume(index) => self.resume(index),
-            Action::Quicken(index) => {
+            Action::RestoreDisk(index) => {
                 self.machines[index].sync.store(self.plan.sync, Ordering::SeqCst);
             }
             Action::Isolate(alone, lasts) => self.isolate_for(alone, lasts),
-            Action::MakeRoom(index) => self.make_room(index),
+            Action::FreeSpace(index) => self.free_disk_space(index),
             Action::Heal(from, to) => {
                 self.trace.line(format_args!("{from}>{to} is healed"));
-                self.net.set_way(from, to, Way::default());
+                self.net.set_link(from, to, Link::default());
             }
         }
     }
@@ -79,8 +79,9 @@ impl World {
         self.random.index(self.machines.len())
     }
 
-    /// How long something lasts: mostly short, now and then seconds, seldom until others take a node for dead.
-    fn a_while(&mut self) -> u64 {
+    /// A random fault duration: mostly short, sometimes seconds, and rarely long enough for the
+    /// node to be considered dead.
+    fn fault_duration(&mut self) -> u64 {
         let most = self
             .random
             .pick(&[300, 300, 1_500, 1_500, 4_000, 10_000])
@@ -88,16 +89,16 @@ impl World {
         self.random.between(20, most) * MILLI
     }
 
-    fn down_for_a_while(&mut self, index: usize) {
-        let after = self.a_while();
-        self.post(after, Action::Start(index));
+    fn schedule_restart(&mut self, index: usize) {
+        let after = self.fault_duration();
+        self.schedule(after, Action::Start(index));
     }
 
     fn kill_one(&mut self) {
         let index = self.any();
         if self.is_up(index) {
             self.kill(index);
-            self.down_for_a_while(index);
+            self.schedule_restart(index);
         }
     }
 
@@ -105,7 +106,7 @@ impl World {
         let index = self.any();
         if self.is_up(index) {
             self.lose_power(index);
-            self.down_for_a_while(index);
+            self.schedule_restart(index);
         }
     }
 
@@ -114,7 +115,7 @@ impl World {
         if self.is_up(index) {
             let operations = self.random.below(12);
             let machine = &mut self.machines[index];
-            machine.injured = true;
+            machine.has_disk_fault = true;
             machine.files.lose_power_after(operations);
             self.trace.line(format_args!("node {}'s power goes soon", machine.node));
         }
@@ -124,7 +125,7 @@ impl World {
         for index in 0..self.machines.len() {
             if self.is_up(index) {
                 self.lose_power(index);
-                self.down_for_a_while(index);
+                self.schedule_restart(index);
             }
         }
     }
@@ -134,8 +135,8 @@ impl World {
         if self.is_up(index) && !self.machines[index].paused {
             self.machines[index].paused = true;
             self.trace.line(format_args!("node {} stands still", self.machines[index].node));
-            let after = self.a_while();
-            self.post(after, Action::Resume(index));
+            let after = self.fault_duration();
+            self.schedule(after, Action::Resume(index));
         }
     }
 
@@ -144,7 +145,7 @@ impl World {
         if self.is_up(index) {
             let skip = self.random.below(3);
             let machine = &mut self.machines[index];
-            machine.injured = true;
+            machine.has_disk_fault = true;
             machine.files.fail_syncs(skip, 1);
             self.trace.line(format_args!("node {}'s disk will fail", machine.node));
         }
@@ -156,8 +157,8 @@ impl World {
         let machine = &self.machines[index];
         machine.sync.store(longest, Ordering::SeqCst);
         self.trace.line(format_args!("node {}'s disk is slow", machine.node));
-        let after = self.a_while();
-        self.post(after, Action::Quicken(index));
+        let after = self.fault_duration();
+        self.schedule(after, Action::RestoreDisk(index));
     }
 
     fn two(&mut self) -> Option<(u64, u64)> {
@@ -166,26 +167,26 @@ impl World {
         (one != other).then_some((one, other))
     }
 
-    fn change(&mut self, from: u64, to: u64, way: Way, lasts: u64) {
-        self.trace.line(format_args!("{from}>{to} {way:?}"));
-        self.net.set_way(from, to, way);
-        self.post(lasts, Action::Heal(from, to));
+    fn change(&mut self, from: u64, to: u64, link: Link, lasts: u64) {
+        self.trace.line(format_args!("{from}>{to} {link:?}"));
+        self.net.set_link(from, to, link);
+        self.schedule(lasts, Action::Heal(from, to));
     }
 
     fn cut(&mut self, from: u64, to: u64, lasts: u64) {
-        let way = Way { is_cut: true, ..self.net.way(from, to) };
-        self.change(from, to, way, lasts);
+        let link = Link { is_cut: true, ..self.net.link(from, to) };
+        self.change(from, to, link, lasts);
     }
 
     fn cut_one_way(&mut self) {
         if let Some((from, to)) = self.two() {
-            let lasts = self.a_while();
+            let lasts = self.fault_duration();
             self.cut(from, to, lasts);
         }
     }
 
     fn isolate(&mut self) {
-        let lasts = self.a_while();
+        let lasts = self.fault_duration();
         let alone = 1 + self.random.below(self.plan.node_count);
         self.isolate_for(alone, lasts);
     }
@@ -197,43 +198,44 @@ impl World {
         }
     }
 
-    /// Some nodes are cut off one after the other and come back in another order.
+    /// Isolates some nodes one after another, and reconnects them in a different order.
     fn swizzle(&mut self) {
         for node in self.plan.nodes() {
             if self.random.per_mille(600) {
                 let (after, lasts) = (self.random.below(1_000), self.random.between(100, 2_500));
-                self.post(after * MILLI, Action::Isolate(node, lasts * MILLI));
+                self.schedule(after * MILLI, Action::Isolate(node, lasts * MILLI));
             }
         }
     }
 
-    /// Room for a little more, or for nothing. What waits for room in the program stops the log here.
+    /// Leaves little or no free space. The real WAL would wait for space, but the simulated one
+    /// stops.
     fn fill_disk(&mut self) {
         let index = self.any();
         let spare = self.random.pick(&[0, 4 << 10, 64 << 10]);
-        let after = self.a_while();
+        let after = self.fault_duration();
         let machine = &mut self.machines[index];
-        (machine.injured, machine.full) = (true, true);
+        (machine.has_disk_fault, machine.full) = (true, true);
         machine.files.set_capacity(Some(machine.files.allocated_bytes() + spare));
         self.trace.line(format_args!("node {}'s disk is full", machine.node));
-        self.post(after, Action::MakeRoom(index));
+        self.schedule(after, Action::FreeSpace(index));
     }
 
-    pub(crate) fn make_room(&mut self, index: usize) {
+    pub(crate) fn free_disk_space(&mut self, index: usize) {
         let machine = &mut self.machines[index];
         machine.full = false;
         machine.files.set_capacity(None);
     }
 
     fn cut_to_ring(&mut self) {
-        let lasts = self.a_while();
+        let lasts = self.fault_duration();
         let count = self.plan.node_count;
         let first = self.random.below(count);
         let place = |node: u64| (node + first) % count;
         for one in self.plan.nodes() {
             for other in self.plan.nodes().filter(|other| *other > one) {
                 let apart = place(one).abs_diff(place(other));
-                // Of three, all are neighbours: there the ring is open.
+                // In a ring of three, all nodes are neighbours, so one pair is cut anyway.
                 let are_neighbours = apart == 1 || (apart == count - 1 && count > 3);
                 if !are_neighbours {
                     self.cut(one, other, lasts);
@@ -245,10 +247,10 @@ impl World {
 
     fn slow_link(&mut self) {
         if let Some((from, to)) = self.two() {
-            let slower = self.random.pick(&[30, 200, 1_000]) * MILLI;
-            let lasts = self.a_while();
-            let way = Way { slower, ..self.net.way(from, to) };
-            self.change(from, to, way, lasts);
+            let extra_delay = self.random.pick(&[30, 200, 1_000]) * MILLI;
+            let lasts = self.fault_duration();
+            let link = Link { extra_delay, ..self.net.link(from, to) };
+            self.change(from, to, link, lasts);
         }
     }
 
@@ -271,7 +273,8 @@ impl World {
         let skew = &self.machines[index].skew;
         skew.offset.store(offset, Ordering::SeqCst);
         let seconds = (self.plan.storm / SECOND + 1) as i64;
-        // Millionths that stay within a tenth of the bound until the storm is over, and long after.
+        // The highest drift, in parts per million, that stays within a tenth of the bound until
+        // long after the fault phase.
         let most = (bound as i64 / 10 / (seconds + 100) / 1_000).max(0);
         let drift =
             if most == 0 { 0 } else { self.random.below(2 * most as u64 + 1) as i64 - most };

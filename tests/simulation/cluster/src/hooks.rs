@@ -23,7 +23,7 @@ impl Hooks for Setup {
             segment_bytes: self.plan.segment_bytes,
             cache_bytes: self.plan.cache_bytes,
             trim_stride: 4,
-            simulated_latency: Some(self.pace.clone()),
+            simulated_latency: Some(self.disk_latency.clone()),
             ..config
         }
     }
@@ -33,7 +33,7 @@ impl Hooks for Setup {
     }
 
     fn journal_sink(&self, crossbar: Arc<Crossbar>) -> Arc<dyn JournalSink> {
-        Arc::new(Watched { setup: self.clone(), crossbar })
+        Arc::new(RecordingSink { setup: self.clone(), crossbar })
     }
 
     fn closed_timestamps(
@@ -98,21 +98,21 @@ impl TimestampCloser for IgnoredJournals {
     }
 }
 
-/// Writes down what journals deliver before the crossbar gets it.
-struct Watched {
+/// Records the journals' deliveries and passes them to the crossbar.
+struct RecordingSink {
     setup: Setup,
     crossbar: Arc<Crossbar>,
 }
 
-impl JournalSink for Watched {
+impl JournalSink for RecordingSink {
     fn deliver(&self, journal: JournalId, mut entries: Vec<(Position, Arc<JournalEntry>)>) {
-        let Setup { node, life, delivered, .. } = &self.setup;
-        delivered.take(*node, *life, journal, &entries);
-        if self.setup.plan.is(Mutant::SkipAfterRestart) && *life > 1 && entries.len() > 1 {
-            // Broken on purpose: the second entry of a replay is taken as empty.
+        let Setup { node, incarnation, delivered, .. } = &self.setup;
+        delivered.take(*node, *incarnation, journal, &entries);
+        if self.setup.plan.is(Mutant::SkipAfterRestart) && *incarnation > 1 && entries.len() > 1 {
+            // Mutant: the second entry of a replay is replaced by an empty one.
             entries[1].1 = Arc::new(JournalEntry::Ceiling(Timestamp::ZERO));
         }
-        if self.setup.plan.is(Mutant::ApplyAgain) && *life > 1 {
+        if self.setup.plan.is(Mutant::ApplyAgain) && *incarnation > 1 {
             apply_again(&mut entries);
         }
         self.crossbar.deliver(journal, entries);
@@ -138,7 +138,7 @@ impl JournalSink for Watched {
     }
 }
 
-/// Broken on purpose: additions of the first entry, which was there before, count once more.
+/// Mutant: the deltas of the first entry are applied twice.
 fn apply_again(entries: &mut [(Position, Arc<JournalEntry>)]) {
     let Some((_, entry)) = entries.first_mut() else { return };
     if let JournalEntry::Transactions(all) = &**entry {

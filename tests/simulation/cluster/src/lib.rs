@@ -1,4 +1,4 @@
-//! Simulator B: whole nodes, as they ship below SQL, in one deterministic simulation.
+//! Simulator B: a deterministic simulation of whole nodes, running the production code below SQL.
 //!
 //! ```text
 //!  clients ══ simulated TCP ══▶ session ─▶ adjudicators, coordinators ─▶ openraft ─▶ write-ahead log ─▶ simulated disk
@@ -7,16 +7,17 @@
 //!                                  └── storage ◀── crossbar ◀── deliveries
 //! ```
 //!
-//! What runs is the code that ships, started by the `membership` crate as in the binary: join, placement, trimming and
-//! recovery; openraft with our log, its recovery and state machine; the transport with hello,
-//! frames, keep-alive and streams; adjudicators and their wire forms; coordinators; crossbar; storage. What is simulated:
-//! connections ([`net`]), disks ([`disk`], and `runtime`'s files, which lose, tear and reorder what was not synced),
-//! clocks ([`clock`]), processes and machines ([`world`]), and SQL, in whose place clients read ranges and commit writes
-//! ([`session`]).
+//! The `membership` crate starts the nodes as it does in the server. The production code includes
+//! join, placement, trimming and recovery; openraft with the WAL and state machine; the transport;
+//! the adjudicators and coordinators; the crossbar; and storage. The simulated parts are
+//! connections ([`net`]), disks ([`disk`], and `runtime`'s files, which lose, tear and reorder
+//! unsynced writes), clocks ([`clock`]), and processes and machines ([`world`]). In place of SQL,
+//! clients scan ranges and commit writes (`session`).
 //!
-//! A seed decides everything: [`entropy`] replaces the system's random numbers, each process is a runtime of one thread whose
-//! time stands still between ticks, and what happens is written to a [`trace`] whose digest is the same in every run of a
-//! seed. Why it is built so: `docs/internals/decisions/testing.md`.
+//! The seed determines the whole run. [`entropy`] replaces the system's random numbers, and each
+//! process is a single-threaded runtime whose time is paused between ticks. Events are written to a
+//! [`trace`], whose digest is the same in every run of a seed.
+//! `docs/internals/decisions/testing.md` gives the rationale.
 //!
 //! ```text
 //! cargo xtask sim --cluster --seeds 100      many, each in a process of its own

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use simulation_cluster::campaign::{self, Campaign, Order, campaign, run_apart};
+use simulation_cluster::campaign::{self, Campaign, CampaignOptions, campaign, run_in_child};
 use simulation_cluster::plan::MUTANTS;
 use simulation_cluster::{Outcome, Plan, run};
 
@@ -21,15 +21,16 @@ struct Arguments {
     /// Prints every event of the replayed seed.
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// For the process that started this one.
+    /// Prints a machine-readable report for the parent process.
     #[arg(long, requires = "seed", hide = true)]
     report: bool,
-    /// So many seeds.
+    /// The number of seeds to run.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// A mix of faults: a name from tests/simulation/plans, or a file. Without it the mixes take turns.
+    /// A mix of faults: a name from tests/simulation/plans, or a file. By default the seeds cycle
+    /// through the mixes.
     #[arg(long)]
     plan: Option<String>,
     #[arg(long, default_value_t = 2)]
@@ -37,10 +38,10 @@ struct Arguments {
     /// Runs each seed twice; the traces must be the same.
     #[arg(long)]
     twice: bool,
-    /// Breaks one part after the other and prints who notices.
+    /// Runs each mutant and prints a table of the checkers that detect it.
     #[arg(long)]
     mutants: bool,
-    /// Breaks one part, by its place in that table.
+    /// Runs one mutant, by its index in that table.
     #[arg(long)]
     mutant: Option<usize>,
 }
@@ -90,16 +91,16 @@ fn progress(done: &Campaign, seeds: u64) {
     }
 }
 
-fn twice(order: &Order) -> bool {
+fn twice(options: &CampaignOptions) -> bool {
     let mut different = 0;
-    for seed in order.first..order.first + order.seeds {
-        let (one, other) = (run_apart(order, seed), run_apart(order, seed));
+    for seed in options.first..options.first + options.seeds {
+        let (one, other) = (run_in_child(options, seed), run_in_child(options, seed));
         if (one.digest, one.lines) != (other.digest, other.lines) || one.lines == 0 {
             different += 1;
             println!("seed {seed}: {} and {} events", one.lines, other.lines);
         }
     }
-    println!("{} of {} double runs are the same", order.seeds - different, order.seeds);
+    println!("{} of {} double runs are the same", options.seeds - different, options.seeds);
     different == 0
 }
 
@@ -112,28 +113,28 @@ fn main() -> ExitCode {
         });
     }
     let Ok(program) = std::env::current_exe() else {
-        eprintln!("the program does not know where it is");
+        eprintln!("cannot find the path of this executable");
         return ExitCode::FAILURE;
     };
-    let order = Order {
+    let options = CampaignOptions {
         program,
         first: arguments.first,
         seeds: arguments.seeds,
         plan: arguments.plan.clone(),
         mutant: arguments.mutant,
         threads: arguments.threads,
-        enough: 10,
+        max_failures: 10,
     };
     if arguments.twice {
-        return code(twice(&order));
+        return code(twice(&options));
     }
     if arguments.mutants {
-        let (table, all) = campaign::mutants(&Order { enough: 5, ..order });
+        let (table, all) = campaign::mutants(&CampaignOptions { max_failures: 5, ..options });
         print!("{table}");
         return code(all);
     }
     let before = Instant::now();
-    let done = campaign(&order, |done| progress(done, arguments.seeds));
+    let done = campaign(&options, |done| progress(done, arguments.seeds));
     let seconds = before.elapsed().as_secs_f64();
     let simulated = done.simulated_nanos as f64 / 1e9;
     println!(

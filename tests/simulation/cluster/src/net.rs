@@ -1,9 +1,9 @@
-//! A network: connections that carry bytes in order, late, or not until a cut is healed, and that break.
+//! A simulated TCP network, whose connections deliver bytes in order, with delays, and can break.
 //!
-//! It behaves as TCP does towards programs. What is lost is sent again and comes late; what is sent through a cut waits;
-//! a connection breaks when a process ends, when its machine loses power (then the other side hears nothing, and learns it
-//! when the machine is back), or when the network resets it. Connections between two nodes do not wait for each other, so
-//! messages of different connections overtake each other.
+//! A lost segment is retransmitted and arrives late, and data sent over a cut link waits until the
+//! link is healed. A connection breaks when a process exits or the network resets it. After a power
+//! loss the peer notices only when the machine is back. Connections are independent, so messages on
+//! different ones can overtake each other.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -22,28 +22,28 @@ use transport::{Io, Sockets};
 
 use crate::trace::{Trace, mix};
 
-/// Bytes of one direction that are on their way or unread.
+/// The most bytes in flight or unread in one direction.
 const WINDOW: usize = 256 << 10;
 const SEGMENT: usize = 64 << 10;
 /// Connections that wait to be accepted.
 const BACKLOG: usize = 64;
 
-/// What a node listens for.
+/// A node's listening ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
     Nodes,
     Clients,
 }
 
-/// How things are between two nodes, in one direction.
+/// The state of the link from one node to another.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Way {
+pub struct Link {
     pub is_cut: bool,
-    /// On top of what is usual.
-    pub slower: u64,
+    /// The extra delay in nanoseconds.
+    pub extra_delay: u64,
 }
 
-/// Clones are the same network.
+/// A handle to the shared network.
 #[derive(Clone)]
 pub struct Net(Arc<Mutex<State>>);
 
@@ -51,11 +51,11 @@ struct State {
     now: u64,
     random: Random,
     trace: Trace,
-    /// Longest usual time under way.
+    /// The maximum normal delay.
     delay: u64,
-    /// Segments in a thousand that have to be sent again.
+    /// The segments lost per thousand.
     loss: u64,
-    ways: BTreeMap<(u64, u64), Way>,
+    links: BTreeMap<(u64, u64), Link>,
     pipes: BTreeMap<u64, Pipe>,
     last_pipe: u64,
     listeners: BTreeMap<(u64, Port), Listener>,
@@ -80,18 +80,18 @@ struct Dial {
 struct Pipe {
     from: u64,
     to: u64,
-    /// With the times at which they arrive; an empty one is the end.
-    under_way: VecDeque<(u64, Bytes)>,
+    /// The segments in flight, with their arrival times. An empty one is a FIN.
+    in_flight: VecDeque<(u64, Bytes)>,
     arrived: VecDeque<Bytes>,
     held: usize,
-    /// Sides that still have their socket.
+    /// The number of endpoints whose socket is still open.
     sides: usize,
     last_arrival: u64,
-    /// The writer has said that nothing follows, and it has arrived.
+    /// The writer's FIN has arrived.
     ended: bool,
-    /// Broken for both sides.
+    /// The connection was reset, for both endpoints.
     reset: bool,
-    /// One side has lost power: nothing arrives, and the other side does not know.
+    /// One endpoint has lost power. Nothing arrives, and the other is not notified.
     silent: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -102,12 +102,13 @@ fn broken() -> io::Error {
 }
 
 impl State {
-    fn way(&self, from: u64, to: u64) -> Way {
-        self.ways.get(&(from, to)).copied().unwrap_or_default()
+    fn link(&self, from: u64, to: u64) -> Link {
+        self.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
     fn time(&mut self, from: u64, to: u64) -> u64 {
-        let mut time = self.random.between(100 * MICRO, self.delay) + self.way(from, to).slower;
+        let mut time =
+            self.random.between(100 * MICRO, self.delay) + self.link(from, to).extra_delay;
         let mut again = 200 * MILLI;
         while self.random.per_mille(self.loss) {
             self.trace.mark("segment sent again");
@@ -122,7 +123,7 @@ impl State {
         let pipe = Pipe {
             from,
             to,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             arrived: VecDeque::new(),
             held: 0,
             sides: 2,
@@ -137,16 +138,16 @@ impl State {
         self.last_pipe
     }
 
-    /// Moves what is due; returns who is to be woken.
+    /// Delivers the segments that are due, and returns the readers to wake.
     fn deliver(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for (number, pipe) in &mut self.pipes {
-            let way = self.ways.get(&(pipe.from, pipe.to)).copied().unwrap_or_default();
-            if way.is_cut || pipe.silent {
+            let link = self.links.get(&(pipe.from, pipe.to)).copied().unwrap_or_default();
+            if link.is_cut || pipe.silent {
                 continue;
             }
-            while pipe.under_way.front().is_some_and(|(at, _)| *at <= self.now) {
-                let Some((_, bytes)) = pipe.under_way.pop_front() else { break };
+            while pipe.in_flight.front().is_some_and(|(at, _)| *at <= self.now) {
+                let Some((_, bytes)) = pipe.in_flight.pop_front() else { break };
                 self.trace.line(format_args!(
                     "net {}>{} #{number} {} bytes {:08x}",
                     pipe.from,
@@ -165,7 +166,8 @@ impl State {
         wakers
     }
 
-    /// Returns what could not be handed over; it must be dropped without the lock.
+    /// Completes a dial. Returns the result if the caller is gone; it must be dropped outside the
+    /// lock.
     fn connect(
         net: &Net,
         state: &mut State,
@@ -196,7 +198,7 @@ impl Net {
             trace,
             delay: delay.max(200 * MICRO),
             loss,
-            ways: BTreeMap::new(),
+            links: BTreeMap::new(),
             pipes: BTreeMap::new(),
             last_pipe: 0,
             listeners: BTreeMap::new(),
@@ -204,15 +206,15 @@ impl Net {
         })))
     }
 
-    /// Time goes on.
+    /// Advances the network to `now`.
     pub fn advance(&self, now: u64) {
         let mut wakers = Vec::new();
         let mut due = Vec::new();
         {
             let state = &mut *self.0.lock();
             state.now = now;
-            let ways = &state.ways;
-            let cut = |from, to| ways.get(&(from, to)).is_some_and(|way: &Way| way.is_cut);
+            let links = &state.links;
+            let cut = |from, to| links.get(&(from, to)).is_some_and(|link: &Link| link.is_cut);
             for dial in std::mem::take(&mut state.dials) {
                 let passes = !cut(dial.from, dial.to) && !cut(dial.to, dial.from);
                 if dial.at <= now && passes { due.push(dial) } else { state.dials.push(dial) }
@@ -227,18 +229,18 @@ impl Net {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    pub fn set_way(&self, from: u64, to: u64, way: Way) {
-        self.0.lock().ways.insert((from, to), way);
+    pub fn set_link(&self, from: u64, to: u64, link: Link) {
+        self.0.lock().links.insert((from, to), link);
     }
 
-    pub fn way(&self, from: u64, to: u64) -> Way {
-        self.0.lock().way(from, to)
+    pub fn link(&self, from: u64, to: u64) -> Link {
+        self.0.lock().link(from, to)
     }
 
-    /// Nothing is cut, slow or lost any more.
+    /// Heals all links and stops packet loss.
     pub fn calm(&self) {
         let state = &mut *self.0.lock();
-        state.ways.clear();
+        state.links.clear();
         state.loss = 0;
     }
 
@@ -259,23 +261,24 @@ impl Net {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// A machine loses power: its connections say nothing any more.
+    /// Silently drops all traffic of a machine that has lost power.
     pub fn silence(&self, node: u64) {
         for pipe in self.0.lock().pipes.values_mut() {
             if pipe.from == node || pipe.to == node {
                 pipe.silent = true;
-                pipe.under_way.clear();
+                pipe.in_flight.clear();
             }
         }
     }
 
-    /// A process is about to start: nobody listens there, and old connections are unknown.
+    /// Prepares for a process start: removes the node's listeners and resets the connections from
+    /// before a power loss.
     pub fn begin(&self, node: u64) {
         self.end(node);
         self.break_where(|pipe| (pipe.from == node || pipe.to == node) && pipe.silent);
     }
 
-    /// A process has ended: nobody listens there.
+    /// Removes the listeners of a process that has exited.
     pub fn end(&self, node: u64) {
         let gone: Vec<Listener> = {
             let state = &mut *self.0.lock();
@@ -295,7 +298,7 @@ impl Net {
         Box::pin(async move { connected.await.unwrap_or_else(|_| Err(broken())) })
     }
 
-    /// The next connection to a node.
+    /// Accepts the next connection to a node.
     pub fn accept(&self, node: u64, port: Port) -> BoxFuture<'static, io::Result<Socket>> {
         let net = self.clone();
         net.0.lock().listeners.entry((node, port)).or_default();
@@ -384,7 +387,7 @@ impl AsyncWrite for Socket {
         pipe.held += count;
         if !pipe.silent && count > 0 {
             pipe.last_arrival = pipe.last_arrival.max(now + time);
-            pipe.under_way.push_back((pipe.last_arrival, Bytes::copy_from_slice(&bytes[..count])));
+            pipe.in_flight.push_back((pipe.last_arrival, Bytes::copy_from_slice(&bytes[..count])));
         }
         Poll::Ready(Ok(count))
     }
@@ -398,7 +401,7 @@ impl AsyncWrite for Socket {
         let now = state.now;
         if let Some(pipe) = state.pipes.get_mut(&self.write) {
             let at = pipe.last_arrival.max(now + MILLI);
-            pipe.under_way.push_back((at, Bytes::new()));
+            pipe.in_flight.push_back((at, Bytes::new()));
         }
         Poll::Ready(Ok(()))
     }
@@ -413,11 +416,11 @@ impl Drop for Socket {
             if let Some(pipe) = state.pipes.get_mut(&self.write) {
                 let at = pipe.last_arrival.max(now + MILLI);
                 if !pipe.silent {
-                    pipe.under_way.push_back((at, Bytes::new()));
+                    pipe.in_flight.push_back((at, Bytes::new()));
                 }
                 pipe.writer = None;
             }
-            // Nobody reads any more: who writes learns it.
+            // With no reader left, the peer's next write fails.
             if let Some(pipe) = state.pipes.get_mut(&self.read) {
                 pipe.reader = None;
                 if !pipe.silent {

@@ -29,11 +29,11 @@ use crate::trace::Trace;
 pub const ZONES: u64 = 3;
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
-/// What a process is started with.
+/// The environment of one simulated process.
 #[derive(Clone)]
 pub struct Setup {
     pub node: u64,
-    pub life: u64,
+    pub incarnation: u64,
     pub plan: Arc<Plan>,
     pub net: Net,
     pub files: SimulatedFiles,
@@ -41,7 +41,7 @@ pub struct Setup {
     pub skew: Arc<Skew>,
     /// True time since the run began.
     pub begun: u64,
-    pub pace: DiskLatency,
+    pub disk_latency: DiskLatency,
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
     pub trace: Trace,
@@ -72,7 +72,7 @@ impl From<NodeError> for Exit {
     }
 }
 
-/// So small that rows are copied, thrown away and give way to others in every run.
+/// A tiny row cache, so that every run loads, invalidates and evicts spans.
 fn small_row_cache() -> RowCacheOptions {
     RowCacheOptions {
         bytes: 8 << 10,
@@ -122,7 +122,7 @@ fn describe(setup: &Setup) -> JoinRequest {
         secure: false,
         node: assigned.or(certified),
         node_addr: setup.node.to_string(),
-        // Other clusters contact only nodes that have one.
+        // Other clusters contact only nodes that have an SQL address.
         sql_addr: if setup.plan.has_standbys { setup.node.to_string() } else { String::new() },
         http_addr: String::new(),
         locality: Locality { region: String::new(), zone: (setup.node % ZONES).to_string() },

@@ -125,7 +125,8 @@ impl Operation {
                 Step::FillLeader,
                 Step::WatchSickLeader,
                 Step::Mark("membership: sick leader replaced"),
-                // The peers must hear that it is well, or the next leader finds no majority of better disks.
+                // The peers must learn that the disk has recovered, or the next sick leader finds
+                // no majority of better disks.
                 Step::Wait(2 * SECOND),
             ],
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
@@ -276,15 +277,16 @@ impl Progress {
                 world.machines[index].may_leave = true;
                 let node = world.machines[index].id();
                 self.submit(world, Command::Decommission { nodes: vec![node], force: false })
-                    && is_gone(world, node)
+                    && is_decommissioned(world, node)
                     && world.machines[index].provision == Provision::Off
             }
             Step::Recover(ref lost) => {
                 let lost: Vec<u32> = lost.iter().map(|index| world.machines[*index].id()).collect();
-                // A survivor that restarts forgets the command, so it is repeated until the nodes are gone.
+                // A survivor that restarts forgets the command, so it is repeated until the nodes
+                // are decommissioned.
                 self.is_accepted = false;
                 self.submit(world, Command::Recover { lost: lost.clone() });
-                lost.iter().all(|node| is_gone(world, *node))
+                lost.iter().all(|node| is_decommissioned(world, *node))
             }
             Step::Outage(index) => {
                 let before = self.positions.get_or_insert_with(|| {
@@ -331,7 +333,7 @@ pub(crate) fn statuses(node: &Node) -> Vec<GroupStatus> {
     (0..node.plan.shards).map(status).collect()
 }
 
-fn is_gone(world: &World, id: u32) -> bool {
+fn is_decommissioned(world: &World, id: u32) -> bool {
     world
         .nodes()
         .filter_map(|node| node.member.membership().get(id))

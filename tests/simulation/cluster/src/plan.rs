@@ -1,4 +1,4 @@
-//! What a seed stands for: the size of the cluster, rates of faults, bounds, drawn from a mix that is data
+//! Derives a run's cluster size, fault rates and limits from its seed and a mix of faults
 //! (`tests/simulation/plans/*.toml`).
 
 use adjudicator::{Config, Mutation};
@@ -11,7 +11,7 @@ use simulation_core::request::Omission;
 
 use crate::operator::Operation;
 
-/// The mixes that come with the program. A seed without a named mix takes the one whose turn it is.
+/// The built-in mixes. Without a named mix, consecutive seeds cycle through them.
 pub const MIXES: [(&str, &str); 13] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
@@ -28,15 +28,15 @@ pub const MIXES: [(&str, &str); 13] = [
     ("zones", include_str!("../../plans/zones.toml")),
 ];
 
-/// Has checks of its own, and so takes no turn among the others.
+/// Not in [`MIXES`], because it has its own checks.
 const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
-/// Has no other faults, and so takes no turn either.
+/// Not in [`MIXES`], because it injects no other faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 
-/// From the first to the second, both included; the seed decides.
+/// An inclusive range from which the seed draws a value.
 type Range = [u64; 2];
 
-/// A mix of faults. Rates are in thousandths of the chances, of which there is one every ten milliseconds.
+/// A mix of faults. A rate is the probability per ten milliseconds, in thousandths.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
@@ -47,7 +47,8 @@ pub struct Mix {
     /// Voters per journal; the seed picks one. By default as many as the initial nodes allow.
     pub voters: Vec<u32>,
     pub repair_after_ms: u64,
-    /// What the operator does during the faults. They stop early when a script is complete.
+    /// The operator's actions during the fault phase. With a script, the phase ends as soon as the
+    /// script is complete.
     pub script: Vec<Operation>,
     pub journal_retention_bytes: Option<u64>,
     /// The time step during the faults: 1, 2, 5 or 10. Longer steps make a run cheaper.
@@ -56,38 +57,38 @@ pub struct Mix {
     pub shards: Range,
     pub clients: Range,
     pub storm_seconds: Range,
-    /// Longest usual way of a segment.
+    /// The maximum normal network delay.
     pub delay_ms: Range,
-    /// Segments in a thousand that have to be sent again.
+    /// The segments lost per thousand.
     pub loss: Range,
-    /// Longest usual write to the log.
+    /// The maximum normal latency of a WAL write.
     pub sync_ms: Range,
     pub clock_bound_ms: Range,
-    /// Killed processes, whose machine goes on.
+    /// Process kills. The machine keeps its unsynced writes.
     pub kills: Range,
-    /// Machines without power; unsynced writes are lost, torn, reordered.
+    /// Power losses. Unsynced writes are lost, torn or reordered.
     pub power_losses: Range,
-    /// Power that goes a few writes later.
+    /// Power losses that occur a few writes later.
     pub torn_writes: Range,
     pub all_lose_power: Range,
     pub pauses: Range,
     pub failing_syncs: Range,
     pub slow_disks: Range,
-    /// One way between two nodes.
+    /// Cuts of one direction between two nodes.
     pub one_way_cuts: Range,
-    /// A node and all others.
+    /// Cuts between one node and all others.
     pub isolations: Range,
     /// Each node reaches its two neighbours only (of three: one pair is cut).
     pub rings: Range,
     /// Nodes are cut off one after the other and healed in another order.
     pub swizzles: Range,
-    /// A disk has no room for a while.
+    /// Disks that are full for a while.
     pub full_disks: Range,
     pub slow_links: Range,
     pub resets: Range,
     pub leader_moves: Range,
     pub clock_steps: Range,
-    /// In a thousand seeds, clocks beyond their bound.
+    /// The seeds per thousand in which clocks exceed their error bound.
     pub clocks_beyond: u64,
     /// Each node is a cluster of its own, and all but the first are standbys.
     pub standbys: bool,
@@ -134,22 +135,22 @@ impl Default for Mix {
     }
 }
 
-/// A part that is broken on purpose.
+/// A deliberate bug, which the checkers must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// A rule of the adjudicator is left out.
     Adjudicator(Mutation),
-    /// M17: a transaction begins as of whatever storage here has.
+    /// M17: a transaction uses the local watermark as its snapshot.
     LocalSnapshot,
-    /// M16: a replica that comes back loses an entry of the replay.
+    /// M16: a restarted replica loses an entry during replay.
     SkipAfterRestart,
-    /// M7: the disk says that it has synced and has not.
+    /// M7: fsync succeeds without persisting the data.
     DiskLies,
-    /// M8, M15, M19: a part of each request.
+    /// M8, M15, M19: each commit request omits something.
     Request(Omission),
-    /// M6: the last journal is taken to have promised what the others have.
+    /// M6: the crossbar does not wait for the last journal's closed timestamp.
     IgnoreOneJournal,
-    /// M18: no journal is waited for, so they are merged as they arrive.
+    /// M18: the crossbar waits for no journal, so entries are merged in arrival order.
     MergeByArrival,
     /// M12: the collector removes a version that reads still need.
     CollectTooMuch,
@@ -157,16 +158,18 @@ pub enum Mutant {
     RetryUnknown,
     /// M20: a scan loses a row where a page ends.
     SkipAtPage,
-    /// What a node had applied before it came back is applied again: additions count twice.
+    /// A restarted node applies deltas twice.
     ApplyAgain,
     Replication(replication::simulated::Mutation),
     Membership(membership::hooks::Mutation),
 }
 
-/// Those that campaigns try: name in the test plan, what is broken, how.
+/// The mutants that campaigns run: the id in the test plan, a description, and the mutation.
 ///
-/// Not among them, and left to simulator A and the model check: M5 with a lost go-ahead that counts as an abandoned transaction,
-/// which 300 seeds did not notice; a reader that is told before its snapshot is past, which 250 did not; and M10, an append of a deposed leader, which openraft does not let anybody make.
+/// Three are left to simulator A and the model checker. Two are not detected here within a few
+/// hundred seeds: M5 with a lost decision that counts as an abandoned transaction, and a read that
+/// returns before its snapshot is in the past. openraft prevents the third, M10, an append by a
+/// deposed leader.
 pub const MUTANTS: [(&str, &str, Mutant); 25] = [
     (
         "M1",
@@ -244,7 +247,7 @@ pub struct Rates {
     pub clock_steps: u64,
 }
 
-/// Everything about a run but its random choices.
+/// The fixed parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -263,7 +266,7 @@ pub struct Plan {
     pub longest_fault_ms: u64,
     pub shards: u32,
     pub clients: usize,
-    /// For so long there are faults.
+    /// The duration of the fault phase.
     pub storm: u64,
     pub delay: u64,
     pub loss: u64,
@@ -274,7 +277,7 @@ pub struct Plan {
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
-    /// For so long storage keeps versions that were superseded; reads of the past go back half a second.
+    /// Storage's retention of superseded versions. Historical reads go back half a second.
     pub retention: u64,
     pub config: Config,
 }
@@ -287,7 +290,7 @@ fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
 }
 
 impl Plan {
-    /// Draws from a mix by name or from a file; without one, from the mix whose turn it is.
+    /// Draws a plan from a named mix or a file. Without either, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(matches!(mutant, Some(Mutant::Replication(_))).then_some(STANDBYS.0));
         let (name, text) = match mix {
@@ -402,7 +405,7 @@ impl Plan {
         })
     }
 
-    /// What requests lack.
+    /// The part that the mutant omits from commit requests, if any.
     pub fn omission(&self) -> Option<Omission> {
         match self.mutant {
             Some(Mutant::Request(omission)) => Some(omission),
@@ -419,7 +422,7 @@ impl Plan {
         self.script.iter().any(|one| matches!(one, Operation::LoseVoter | Operation::ZoneOutage))
     }
 
-    /// Their numbers.
+    /// The machines' numbers.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = u64> + use<> {
         1..=self.node_count
     }
@@ -430,7 +433,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mix_can_be_drawn_from_and_its_numbers_are_within_bounds() {
+    fn every_mix_yields_valid_plans() {
         for (name, _) in MIXES {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");
@@ -438,6 +441,6 @@ mod tests {
             }
         }
         assert!(Plan::new(1, Some("no such file"), None).is_err());
-        assert!(toml::from_str::<Mix>("kill = [1, 2]").is_err(), "a word that is not known");
+        assert!(toml::from_str::<Mix>("kill = [1, 2]").is_err(), "an unknown field is rejected");
     }
 }

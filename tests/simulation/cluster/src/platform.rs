@@ -81,7 +81,7 @@ impl Platform for Setup {
         Ok(())
     }
 
-    /// A full disk is left for the WAL to meet.
+    /// Always true, so that the WAL itself runs into a full disk.
     fn has_space(&self, _bytes: u64, _now_ms: u64) -> bool {
         true
     }
@@ -96,7 +96,7 @@ impl Platform for Setup {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         // The delay lets a crash fall between two steps.
-        let delay = (self.pace.0)();
+        let delay = (self.disk_latency.0)();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             work();

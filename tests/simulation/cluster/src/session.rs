@@ -1,7 +1,8 @@
-//! Clients' sessions on a node: a snapshot, reads, and a commit, over a connection of the simulated network.
+//! Serves a simulated client's transactions: snapshot, scans and commit.
 //!
-//! The rules are those of the query processor: a transaction waits at its beginning until storage here has passed the
-//! clock's latest and the last commit in its snapshot is certainly past, and a commit is told once it is visible here.
+//! It follows the query processor's rules. A transaction begins once local storage has reached the
+//! clock's upper bound and the snapshot's last commit is certainly in the past. A commit is
+//! acknowledged once it is visible locally.
 
 use std::io;
 use std::sync::Arc;
@@ -21,36 +22,36 @@ use crate::net::{Net, Port, Socket};
 use crate::node::Node;
 use crate::plan::Mutant;
 use crate::remote_scan;
-use crate::world::OPENED;
+use crate::world::INITIAL_COMMIT;
 
-/// As the query processor has it.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
-/// Rows that are asked of storage at once.
+/// The same as in the query processor.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The rows fetched from storage at once.
 const PAGE_ROWS: usize = 8;
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
 
-/// From client to node.
+/// A client's request.
 #[derive(Serialize, Deserialize, Debug)]
-pub enum Ask {
-    /// A snapshot of now, or of so many nanoseconds ago.
+pub enum Request {
+    /// Begins a transaction whose snapshot is `ago` nanoseconds old.
     Begin { ago: u64 },
     /// All rows between two keys, both included, as of the snapshot.
     Scan { first: Bytes, last: Bytes },
-    /// As of the snapshot, whatever the request says.
+    /// Commits. The session's snapshot replaces the request's `tau_start`.
     Commit(CommitRequest),
 }
 
-/// From node to client.
+/// A node's response.
 #[derive(Serialize, Deserialize, Debug)]
-pub enum Answer {
-    /// With the last commit of the snapshot, or something later.
+pub enum Response {
+    /// `last` is at or after the snapshot's last commit.
     Began {
         tau: Timestamp,
         last: Timestamp,
     },
     Rows(Vec<(Bytes, Bytes)>),
     Ended(Outcome),
-    /// Nothing was done.
+    /// The request failed and had no effect.
     Refused(String),
 }
 
@@ -92,32 +93,38 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
     }
 }
 
-/// What an open transaction holds.
+/// The pinned snapshot of an open transaction.
 struct Snapshot {
     tau: Timestamp,
-    _hold: SnapshotPin,
+    _pin: SnapshotPin,
 }
 
-async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Ask) -> Answer {
+async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> Response {
     let answered = match ask {
-        Ask::Begin { ago } => begin(node, snapshot, ago).await,
-        Ask::Scan { first, last } => scan(node, snapshot, &first, &last).await,
-        Ask::Commit(request) => match snapshot.take() {
+        Request::Begin { ago } => begin(node, snapshot, ago).await,
+        Request::Scan { first, last } => scan(node, snapshot, &first, &last).await,
+        Request::Commit(request) => match snapshot.take() {
             Some(snapshot) => {
                 Ok(commit(node, CommitRequest { tau_start: snapshot.tau, ..request }).await)
             }
             None => Err("there is no transaction".to_owned()),
         },
     };
-    answered.unwrap_or_else(Answer::Refused)
+    answered.unwrap_or_else(Response::Refused)
 }
 
-async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Answer, String> {
+async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Response, String> {
     let storage = node.member.storage();
     node.member.pusher().renew_if_expiring(storage.watermark());
-    // No adjudicator knows of the rows that a run begins with, and a clock beyond its bound may be before them.
-    let least =
-        node.member.clock().now().latest.max(node.member.pusher().reader_begins()).max(OPENED);
+    // The initial rows bypass the adjudicators, and a clock outside its bound may be earlier than
+    // their timestamp.
+    let least = node
+        .member
+        .clock()
+        .now()
+        .latest
+        .max(node.member.pusher().reader_begins())
+        .max(INITIAL_COMMIT);
     // A lone node skips commit wait, so its snapshots must include everything that it has applied.
     let is_alone = !node.member.membership().is_multi_node();
     let least = if is_alone { least.max(storage.watermark()) } else { least };
@@ -125,7 +132,7 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Ans
         node.trace.mark("snapshot without waiting");
     }
     if storage.watermark() < least && !node.plan.is(Mutant::LocalSnapshot) {
-        match tokio::time::timeout(SNAPSHOT_PATIENCE, storage.wait_for(least)).await {
+        match tokio::time::timeout(SNAPSHOT_TIMEOUT, storage.wait_for(least)).await {
             Ok(reached) => reached.map_err(|error| error.to_string())?,
             Err(_) => return Err("no fresh snapshot in time".to_owned()),
         }
@@ -135,13 +142,13 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Ans
         0 => fresh,
         ago => Timestamp(fresh.minus_nanos(ago).0.max(START)),
     };
-    *open = Some(Snapshot { tau, _hold: storage.pin_snapshot(tau) });
+    *open = Some(Snapshot { tau, _pin: storage.pin_snapshot(tau) });
     let last = tau.min(storage.changed_at());
     let earliest = node.member.clock().now().earliest;
     if earliest <= last {
         tokio::time::sleep(Duration::from_nanos(last.next().nanos_since(earliest))).await;
     }
-    Ok(Answer::Began { tau, last })
+    Ok(Response::Began { tau, last })
 }
 
 async fn scan(
@@ -149,7 +156,7 @@ async fn scan(
     open: &Option<Snapshot>,
     first: &Bytes,
     last: &Bytes,
-) -> Result<Answer, String> {
+) -> Result<Response, String> {
     let tau = open.as_ref().ok_or("there is no transaction")?.tau;
     // The next key after the last.
     let mut end = last.to_vec();
@@ -172,26 +179,26 @@ fn read_rows(
     node: &Node,
     storage: &dyn ReadStorage,
     request: ScanRequest,
-) -> Result<Answer, String> {
+) -> Result<Response, String> {
     let mut cursor = storage.scan(request).map_err(|error| error.to_string())?;
     let mut rows = Vec::new();
     while cursor.next_batch(&mut rows, PAGE_ROWS).map_err(|error| error.to_string())? {
         if node.plan.is(Mutant::SkipAtPage) && rows.len() >= PAGE_ROWS {
-            // Broken on purpose: where a page ends, a row is lost.
+            // Mutant: the last row of each page is lost.
             rows.pop();
         }
     }
-    Ok(Answer::Rows(rows.into_iter().map(|row| (row.key, row.value)).collect()))
+    Ok(Response::Rows(rows.into_iter().map(|row| (row.key, row.value)).collect()))
 }
 
-async fn commit(node: &Node, request: CommitRequest) -> Answer {
+async fn commit(node: &Node, request: CommitRequest) -> Response {
     let number = request.id.0.as_u128();
     let outcome = node.member.commits().commit(request).await;
     node.trace.line(format_args!("node {} T{number} is decided: {outcome:?}", node.number));
     if let Outcome::Committed { tau_commit } = outcome
         && let Err(error) = node.member.storage().wait_for(tau_commit).await
     {
-        return Answer::Ended(Outcome::Unknown { reason: error.to_string() });
+        return Response::Ended(Outcome::Unknown { reason: error.to_string() });
     }
-    Answer::Ended(outcome)
+    Response::Ended(outcome)
 }

@@ -6,7 +6,7 @@ use crate::operator::statuses;
 use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
-/// Longer than regrouping waits after the limit.
+/// Longer than the step-down limit plus the regrouping delay.
 const SICKNESS: u64 = 9 * SECOND;
 
 /// Returns `false` if the first journal has no leader.
@@ -17,7 +17,7 @@ pub fn begin(world: &World) -> bool {
     true
 }
 
-/// Returns whether the sickness, which began `elapsed` ago, is over.
+/// Checks the leaders, `elapsed` after the disk became full. Returns whether the fault is over.
 pub fn watch(world: &World, elapsed: u64) -> bool {
     for machine in world.machines.iter().filter(|one| one.directory.lock().is_below_reserve) {
         let sick = u64::from(machine.id());

@@ -1,4 +1,5 @@
-//! What happens, as lines of text; their digest says whether two runs were the same, and marks say what was reached.
+//! A run's event log. Its digest identifies the run, and its marks count the events that measure
+//! coverage.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Written by everything in a run; clones share it.
+/// A handle to the run's shared trace.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<State>>);
 
@@ -15,7 +16,7 @@ struct State {
     lines: u64,
     print: bool,
     now: u64,
-    is_storm: bool,
+    is_fault_phase: bool,
     marks: BTreeMap<&'static str, u64>,
     faults: Vec<String>,
 }
@@ -27,14 +28,14 @@ impl Trace {
             lines: 0,
             print,
             now: 0,
-            is_storm: false,
+            is_fault_phase: false,
             marks: BTreeMap::new(),
             faults: Vec::new(),
         };
         Trace(Arc::new(Mutex::new(state)))
     }
 
-    /// Lines are stamped with this from now on; nanoseconds since the run began.
+    /// Sets the timestamp of later lines, in nanoseconds since the run began.
     pub fn set_now(&self, now: u64) {
         self.0.lock().now = now;
     }
@@ -49,32 +50,32 @@ impl Trace {
         }
     }
 
-    /// Something that a campaign should reach has happened.
+    /// Counts an event that campaigns are expected to reach.
     pub fn mark(&self, name: &'static str) {
         *self.0.lock().marks.entry(name).or_default() += 1;
     }
 
     /// Like [`Trace::mark`], but counts only while faults are being injected.
     pub fn mark_under_faults(&self, name: &'static str) {
-        if self.is_storm() {
+        if self.is_fault_phase() {
             self.mark(name);
         }
     }
 
     /// Whether faults are being injected.
-    pub fn is_storm(&self) -> bool {
-        self.0.lock().is_storm
+    pub fn is_fault_phase(&self) -> bool {
+        self.0.lock().is_fault_phase
     }
 
-    pub fn set_storm(&self, is_storm: bool) {
-        self.0.lock().is_storm = is_storm;
+    pub fn set_fault_phase(&self, is_fault_phase: bool) {
+        self.0.lock().is_fault_phase = is_fault_phase;
     }
 
-    /// Something that must not happen has.
+    /// Records a property violation.
     pub fn fault(&self, what: String) {
         self.line(format_args!("FAULT {what}"));
         let state = &mut *self.0.lock();
-        // One broken part may be seen everywhere at once.
+        // One bug may cause many violations at once.
         if state.faults.len() < 50 {
             state.faults.push(what);
         }

@@ -1,4 +1,4 @@
-//! The end of a run: everything that was recorded goes to the checkers.
+//! Runs a plan and passes the recorded history to the checkers.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use simulation_core::work;
 use storage::Storage;
 
 use crate::plan::Plan;
-use crate::world::{OPENED, World};
+use crate::world::{INITIAL_COMMIT, World};
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub seed: u64,
     pub mix: String,
-    /// Each begins with the name of the checker.
+    /// The violations found, each prefixed with its checker's name.
     pub faults: Vec<String>,
     pub marks: BTreeMap<String, u64>,
     pub digest: u64,
@@ -27,8 +27,8 @@ pub struct Outcome {
     pub skews: u64,
 }
 
-/// Runs a plan to its end and judges it. One run for each process: what libraries keep in statics would make a second one
-/// another.
+/// Runs a plan and checks the result. Call it once per process: static state in libraries would
+/// make a second run nondeterministic.
 pub fn run(plan: Plan, print: bool) -> Outcome {
     crate::entropy::seed(plan.seed);
     let (seed, mix, strong) = (plan.seed, plan.mix.clone(), !plan.clocks_beyond);
@@ -44,11 +44,11 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     {
         let record = world.record.lock();
         let evidence = Evidence {
-            start: OPENED,
-            transactions: record.ran(),
+            start: INITIAL_COMMIT,
+            transactions: record.transaction_records(),
             entries: entries.iter().collect(),
             observations: &record.observations,
-            client_events: &record.moments,
+            client_events: &record.client_events,
             events: record.events,
             strong,
         };
@@ -77,7 +77,7 @@ fn outcome(world: &World, seed: u64, mix: String, counters: &Counters) -> Outcom
     }
 }
 
-/// Everything that a replica holds as of a timestamp.
+/// A replica's rows as of `tau`.
 fn contents(storage: &Storage, tau: Timestamp) -> Result<Vec<(u64, u64)>, String> {
     let request = ScanRequest {
         start: work::encode_key(0),

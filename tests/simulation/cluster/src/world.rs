@@ -1,9 +1,9 @@
-//! The world: processes on machines, the network between them, clients, and what goes wrong.
+//! The simulated world: machines and their processes, the network, the clients and the faults.
 //!
-//! Each process is a tokio runtime of its own with one thread, no sockets, and a clock that stands still unless it is
-//! told to go on: so a process ends by dropping its runtime, with everything it was about to do. Time goes on in ticks of
-//! a few milliseconds at most. In each the network delivers, then each process in turn does everything that is due up to the end of
-//! the tick. Nothing runs at the same time as anything else.
+//! Each process is a single-threaded tokio runtime with no sockets and a paused clock. Dropping the
+//! runtime kills the process, with all its pending tasks. Time advances in ticks of a few
+//! milliseconds. In each tick the network delivers, then each process in turn runs everything that
+//! is due by the end of the tick. Nothing runs concurrently.
 
 mod standbys;
 
@@ -50,12 +50,12 @@ const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
 /// An idle cluster must trim its logs within this.
 const TRIM_TIMEOUT: u64 = 10 * SECOND;
-/// How often it is looked who leads.
-const LOOK: u64 = 10 * MILLI;
-/// After the storm everything must work again within this.
+/// The interval at which the leaders are checked.
+const LEADER_CHECK: u64 = 10 * MILLI;
+/// The cluster must recover within this time after the last fault.
 const RECOVERY: u64 = 60 * SECOND;
 
-/// A process that runs.
+/// A running process.
 struct Running {
     runtime: Runtime,
     base: tokio::time::Instant,
@@ -84,13 +84,14 @@ pub(crate) struct Machine {
     /// The highest position to which it has trimmed each journal.
     pub trimmed: Arc<Mutex<Positions>>,
     pub skew: Arc<Skew>,
-    /// Longest write of the log now.
+    /// The current maximum latency of a WAL write.
     pub sync: Arc<AtomicU64>,
-    life: u64,
+    incarnation: u64,
     running: Option<Running>,
-    /// A disk fault has been put in, so the process may end by itself; it may show only in the process after the next.
-    pub injured: bool,
-    /// The disk has no room.
+    /// A disk fault was injected, so the process may exit. The fault may take effect only after a
+    /// restart.
+    pub has_disk_fault: bool,
+    /// The disk is full.
     pub full: bool,
     pub paused: bool,
 }
@@ -115,7 +116,7 @@ impl Machine {
     }
 }
 
-/// A run.
+/// The state of one run.
 pub struct World {
     pub(crate) plan: Arc<Plan>,
     pub(crate) random: Random,
@@ -123,7 +124,7 @@ pub struct World {
     pub(crate) net: Net,
     pub(crate) machines: Vec<Machine>,
     pub(crate) trace: Trace,
-    /// What is to be done at which time.
+    /// The scheduled actions, by time.
     pub(crate) due: BTreeMap<u64, Vec<Action>>,
     pub(crate) delivered: Delivered,
     /// No journal may have fewer voters.
@@ -132,8 +133,8 @@ pub struct World {
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
     endpoints: Arc<Mutex<Vec<u64>>>,
-    /// What the replicas are compared by in the end.
-    held: Vec<SnapshotPin>,
+    /// Pins the snapshot at which the replicas are finally compared.
+    pins: Vec<SnapshotPin>,
     panics: Arc<Mutex<Vec<String>>>,
 }
 
@@ -153,13 +154,13 @@ impl Running {
         Running { runtime, base, begun, node, failed }
     }
 
-    /// Does everything that is due up to `now`.
+    /// Runs all tasks that are due up to `now`.
     fn run_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async { tokio::time::sleep_until(until).await });
     }
 
-    /// Time has passed while the process stood still.
+    /// Advances the clock over a pause of the process.
     fn jump_to(&self, now: u64) {
         let until = self.base + Duration::from_nanos(now - self.begun);
         self.runtime.block_on(async {
@@ -169,8 +170,8 @@ impl Running {
     }
 }
 
-/// What is there before anybody writes.
-fn opening() -> Delivery {
+/// The initial rows.
+fn initial_rows() -> Delivery {
     let rows = work::opening_rows().into_iter();
     let writes = rows
         .map(|(key, value)| DecidedWrite { key: work::encode_key(key), value: Some(value) })
@@ -189,15 +190,15 @@ fn opening() -> Delivery {
     Delivery { transactions: vec![one], watermark: at, positions: Vec::new() }
 }
 
-/// The opening's timestamp.
-pub const OPENED: Timestamp = Timestamp(START - SECOND);
+/// The commit timestamp of the initial rows.
+pub const INITIAL_COMMIT: Timestamp = Timestamp(START - SECOND);
 
-/// The first node initializes the cluster. All others get the opening rows by joining.
+/// The first node initializes the cluster. All others get the initial rows by joining.
 fn first_directory(plan: &Plan) -> DataDirectory {
     let engine = SimulatedEngine::default();
     let storage = Storage::open(Arc::new(engine.clone()), StorageOptions::default());
     let storage = storage.expect("a new engine opens");
-    storage.apply(&opening()).expect("a new engine takes it");
+    storage.apply(&initial_rows()).expect("a new engine takes it");
     storage.persist().expect("a new engine persists");
     let config = ClusterConfig { adjudicators: Some(plan.shards), ..ClusterConfig::default() };
     let cluster_id = Uuid::from_bytes(*b"simulated quorum");
@@ -225,9 +226,9 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
         trimmed: Arc::default(),
         skew: Arc::new(skew),
         sync: Arc::new(AtomicU64::new(plan.sync)),
-        life: 0,
+        incarnation: 0,
         running: None,
-        injured: false,
+        has_disk_fault: false,
         full: false,
         paused: false,
     }
@@ -237,11 +238,11 @@ impl World {
     pub fn new(plan: Plan, print: bool) -> World {
         let trace = Trace::new(print);
         let panics: Arc<Mutex<Vec<String>>> = Arc::default();
-        let heard = panics.clone();
-        // A panic in a task would go unseen otherwise.
+        let recorded = panics.clone();
+        // Otherwise tokio would swallow a panic in a task.
         std::panic::set_hook(Box::new(move |panic| {
             eprintln!("{panic}");
-            heard.lock().push(panic.to_string());
+            recorded.lock().push(panic.to_string());
         }));
         let mut random = Random::new(plan.seed ^ 0x776F_726C_6400);
         let net = Net::new(plan.seed, plan.delay, plan.loss, trace.clone());
@@ -263,7 +264,7 @@ impl World {
             clients,
             record,
             endpoints: Arc::default(),
-            held: Vec::new(),
+            pins: Vec::new(),
             panics,
             plan,
         }
@@ -280,7 +281,7 @@ impl World {
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
         let is_finishing = self.start_clients();
         self.tick = plan.tick;
-        self.trace.set_storm(true);
+        self.trace.set_fault_phase(true);
         let mut operator = Operator::scripted(&plan, &mut self.random);
         if plan.script.is_empty() {
             self.tick_while(plan.storm, |_| true);
@@ -343,8 +344,8 @@ impl World {
 
     /// Requires every node to trim its log up to `committed` and to catch up with the others.
     fn check_replicas(&mut self, committed: &Positions) {
-        // Promises go on coming for a while to those who have read.
-        self.bring_together();
+        // Nodes that have read keep receiving closed timestamps for a while.
+        self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
             TRIM_TIMEOUT,
@@ -360,16 +361,17 @@ impl World {
                     })
             },
         );
-        // Again, and compared at once. A disk that was slow may still be busy for longer than versions are kept.
-        let present = self.bring_together();
-        self.held =
+        // Catch up again and pin the snapshot at once, because a slow disk may stay busy for longer
+        // than the retention period.
+        let present = self.catch_up_replicas();
+        self.pins =
             self.storages().iter().map(|(_, storage)| storage.pin_snapshot(present)).collect();
         self.require(RECOVERY, "Liveness: a replica does not catch up", |world| {
             world.storages().iter().all(|(_, storage)| storage.watermark() >= present)
         });
     }
 
-    /// Goes on for so long, while a condition holds and nothing is wrong.
+    /// Runs for up to `nanos`, while the condition holds and no violation is found.
     fn tick_while(&mut self, nanos: u64, holds: impl Fn(&World) -> bool) {
         let end = self.now + nanos;
         while self.now < end && self.trace.faults().is_empty() && holds(self) {
@@ -377,20 +379,21 @@ impl World {
         }
     }
 
-    /// Has all replicas reach the present and what the furthest has, so that they can be compared; when that is.
-    fn bring_together(&self) -> Timestamp {
+    /// Makes all replicas wait for a common timestamp, and returns it: the present or the highest
+    /// watermark.
+    fn catch_up_replicas(&self) -> Timestamp {
         let running = self.machines.iter().filter_map(|machine| {
             let running = machine.running.as_ref()?;
             Some((&running.runtime, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
-        // Everybody has to ask, also who is furthest: the others may come much further.
+        // The most advanced replica must wait too, or the others may move far ahead of it.
         let now = Timestamp(START + self.now);
         let furthest =
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);
         for (runtime, storage) in running {
             runtime.spawn(async move {
-                // Whether it got there is looked at by whoever asked.
+                // The caller checks the watermarks.
                 let _ = storage.wait_for(furthest).await;
             });
         }
@@ -435,8 +438,8 @@ impl World {
     fn tick(&mut self) {
         self.now += self.tick - self.now % self.tick;
         self.trace.set_now(self.now);
-        if self.trace.is_storm() {
-            self.trouble();
+        if self.trace.is_fault_phase() {
+            self.inject_faults();
         }
         while let Some(first) = self.due.first_entry().filter(|first| *first.key() <= self.now) {
             for action in first.remove() {
@@ -451,8 +454,8 @@ impl World {
         for panic in self.panics.lock().drain(..) {
             self.trace.fault(format!("Panic: {panic}"));
         }
-        if self.now.is_multiple_of(LOOK) && !self.plan.has_standbys {
-            self.look();
+        if self.now.is_multiple_of(LEADER_CHECK) && !self.plan.has_standbys {
+            self.check_leaders();
         }
     }
 
@@ -475,7 +478,7 @@ impl World {
             Exit::Error(NodeError::Restart(reason)) => {
                 self.trace.fault(format!("Trimming: node {node} was left behind: {reason}"))
             }
-            Exit::Error(error) if !machine.injured => {
+            Exit::Error(error) if !machine.has_disk_fault => {
                 self.trace.fault(format!("Process: node {node} ended without a fault: {error}"))
             }
             Exit::Error(_) | Exit::JoinInterrupted => {}
@@ -483,11 +486,11 @@ impl World {
         self.trace.mark("process ended by itself");
         self.lose_power(index);
         let after = self.random.between(200, 3_000) * MILLI;
-        self.post(after, Action::Start(index));
+        self.schedule(after, Action::Start(index));
     }
 
-    /// Writes down who leads, as the nodes themselves say.
-    fn look(&self) {
+    /// Records and checks each journal's leader, as the nodes report it.
+    fn check_leaders(&self) {
         for machine in self.machines.iter().filter(|machine| !machine.paused) {
             let node = machine.running.as_ref().and_then(|running| running.node.get());
             let Some(node) = node else { continue };
@@ -504,7 +507,7 @@ impl World {
         }
     }
 
-    pub(crate) fn post(&mut self, after: u64, action: Action) {
+    pub(crate) fn schedule(&mut self, after: u64, action: Action) {
         self.due.entry(self.now + after).or_default().push(action);
     }
 
@@ -518,28 +521,28 @@ impl World {
             return;
         }
         let machine = &mut self.machines[index];
-        machine.life += 1;
+        machine.incarnation += 1;
         machine.paused = false;
-        let (node, life) = (machine.node, machine.life);
-        self.trace.line(format_args!("node {node} starts, life {life}"));
+        let (node, incarnation) = (machine.node, machine.incarnation);
+        self.trace.line(format_args!("node {node} starts, life {incarnation}"));
         self.net.begin(node);
         let sync = machine.sync.clone();
         let seed = self.random.word();
         let random = Mutex::new(Random::new(seed));
-        let pace = DiskLatency(Arc::new(move || {
+        let disk_latency = DiskLatency(Arc::new(move || {
             let longest = sync.load(Ordering::SeqCst);
             Duration::from_nanos(random.lock().between(100 * MICRO, longest.max(200 * MICRO)))
         }));
         let setup = Setup {
             node,
-            life,
+            incarnation,
             plan: self.plan.clone(),
             net: self.net.clone(),
             files: machine.files.clone(),
             directory: machine.directory.clone(),
             skew: machine.skew.clone(),
             begun: self.now,
-            pace,
+            disk_latency,
             delivered: match self.plan.has_standbys {
                 true => Delivered::new(self.trace.clone()),
                 false => self.delivered.clone(),
@@ -556,7 +559,7 @@ impl World {
         self.machines[index].running = Some(running);
     }
 
-    /// The process ends at once; its machine goes on, and with it what was written and not synced.
+    /// Kills the process. The machine keeps running, so unsynced writes survive.
     pub(crate) fn kill(&mut self, index: usize) {
         let node = self.machines[index].node;
         self.trace.line(format_args!("node {node} is killed"));
@@ -575,8 +578,8 @@ impl World {
         let machine = &mut self.machines[index];
         machine.running = None;
         machine.paused = false;
-        // What was put in is gone with the power, but for a disk that is full.
-        machine.injured = machine.full;
+        // A power loss clears injected disk faults, except a full disk.
+        machine.has_disk_fault = machine.full;
         machine.files.crash(seed);
         for engine in machine.directory.lock().engines.values_mut() {
             *engine = engine.after_crash(self.random.index(engine.unsaved() + 1));
@@ -620,18 +623,18 @@ impl World {
         }
     }
 
-    /// No faults from now on; everything that is down starts.
+    /// Ends the fault phase and restarts every process that is down.
     fn calm(&mut self) {
         self.trace.line(format_args!("the storm is over"));
-        self.trace.set_storm(false);
+        self.trace.set_fault_phase(false);
         self.due.clear();
         self.net.calm();
         for index in 0..self.machines.len() {
-            self.make_room(index);
+            self.free_disk_space(index);
             let machine = &self.machines[index];
             machine.sync.store(self.plan.sync, Ordering::SeqCst);
-            if machine.injured {
-                // What was put in may not have shown yet.
+            if machine.has_disk_fault {
+                // An injected disk fault may still be pending, and a power loss clears it.
                 self.lose_power(index);
             }
             self.resume(index);

@@ -1,8 +1,9 @@
-//! Hostile bytes for every decoder that reads what others wrote: files, other nodes, clients.
+//! A mutation fuzzer for the decoders of untrusted bytes: from files, other nodes and clients.
 //!
-//! A target is a function of random numbers: it makes an input, mostly a valid one with a few bytes changed, hands it to
-//! a decoder, and asserts what must hold of whatever was accepted. [`campaign`] runs it for a while, each time from the
-//! next seed; a panic or an input that takes too long fails the test and prints the seed that repeats it.
+//! A target takes a random number generator. It builds an input, usually a valid one with a few
+//! bytes changed, decodes it, and asserts the invariants of any accepted value. [`campaign`] runs a
+//! target with consecutive seeds. A panic or a slow input fails the test and prints the seed that
+//! reproduces it.
 //!
 //! ```text
 //! cargo test -p fuzz                                  a fixed number of inputs for each target
@@ -10,11 +11,11 @@
 //! FUZZ_SEED=17 cargo test -p fuzz rows                one input again
 //! ```
 //!
-//! The short run begins with the same seeds each time, so that a change is judged by what it changed; a run with
-//! `FUZZ_SECONDS` begins anywhere.
+//! The short run always uses the same seeds, so its result depends only on the code. A run with
+//! `FUZZ_SECONDS` starts at a random seed.
 //!
-//! Mutations know no coverage: what they reach is what the valid inputs they begin with reach. So each target begins with
-//! inputs of every shape that its format has.
+//! Mutations are not coverage-guided, so they reach little beyond their valid inputs. Each target
+//! therefore starts from inputs of every shape in its format.
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// No input of the sizes used here may take longer on a busy machine.
+/// The time limit for one input, with a margin for a busy machine.
 const INPUT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Runs a target on `inputs` inputs, for `FUZZ_SECONDS`, or once with the seed of `FUZZ_SEED`.
@@ -48,7 +49,7 @@ pub fn campaign(name: &str, inputs: u64, mut target: impl FnMut(&mut StdRng)) {
     println!("{name}: {} inputs from seed {} on", seed - (first << 20), first << 20);
 }
 
-/// Says which input it was when the target panics.
+/// Prints the current seed if the target panics.
 struct Running<'a> {
     name: &'a str,
     seed: u64,
@@ -62,15 +63,17 @@ impl Drop for Running<'_> {
     }
 }
 
-/// Changes a few bytes: flips, overwrites, cuts, doubles, inserts.
+/// Applies a few random bit flips, overwrites, truncations, deletions, duplications and insertions.
 pub fn mutate(bytes: &mut Vec<u8>, random: &mut StdRng) {
-    const TELLING: [u8; 10] = [0, 1, 2, 3, 0x7f, 0x80, 0xfe, 0xff, b'"', b'\\'];
+    const BOUNDARY_BYTES: [u8; 10] = [0, 1, 2, 3, 0x7f, 0x80, 0xfe, 0xff, b'"', b'\\'];
     for _ in 0..random.random_range(0..6) {
         let at = random.random_range(0..=bytes.len());
         let end = (at + random.random_range(0..9)).min(bytes.len());
         match random.random_range(0..7) {
             0 if at < bytes.len() => bytes[at] ^= 1 << random.random_range(0..8),
-            1 if at < bytes.len() => bytes[at] = TELLING[random.random_range(0..TELLING.len())],
+            1 if at < bytes.len() => {
+                bytes[at] = BOUNDARY_BYTES[random.random_range(0..BOUNDARY_BYTES.len())]
+            }
             2 => bytes.truncate(at),
             3 => drop(bytes.drain(at..end)),
             4 => {
@@ -78,7 +81,7 @@ pub fn mutate(bytes: &mut Vec<u8>, random: &mut StdRng) {
                 bytes.splice(at..at, piece);
             }
             5 => bytes.insert(at, random.random()),
-            // A number in the middle becomes a telling one: lengths and counts live there.
+            // Overwrite four bytes with a boundary value, to hit length and count fields.
             _ if at + 4 <= bytes.len() => {
                 let numbers = [0, 1, -1, i32::MAX, i32::MIN, 1 << 20, 0x0100_0000];
                 let number = numbers[random.random_range(0..numbers.len())];
@@ -94,7 +97,7 @@ pub fn mutate(bytes: &mut Vec<u8>, random: &mut StdRng) {
     }
 }
 
-/// One of them, with a few bytes changed; as text again, whatever that does to characters.
+/// A random sample with a few bytes changed. Invalid UTF-8 is replaced.
 pub fn mutated_text(samples: &[&str], random: &mut StdRng) -> String {
     let mut bytes = samples[random.random_range(0..samples.len())].as_bytes().to_vec();
     if random.random_bool(0.2) {
@@ -106,7 +109,7 @@ pub fn mutated_text(samples: &[&str], random: &mut StdRng) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Any bytes.
+/// Up to `most` random bytes.
 pub fn noise(most: usize, random: &mut StdRng) -> Vec<u8> {
     let mut bytes = vec![0; random.random_range(0..=most)];
     random.fill(&mut bytes[..]);
@@ -119,14 +122,14 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "found")]
-    fn what_a_target_finds_fails_the_test() {
-        campaign("what_a_target_finds", 100_000, |random| {
+    fn target_panic_fails_the_campaign() {
+        campaign("target_panic", 100_000, |random| {
             assert!(random.random_range(0..100) != 7, "found");
         });
     }
 
     #[test]
-    fn a_seed_means_the_same_input() {
+    fn inputs_are_deterministic() {
         let input = || mutated_text(&["select 1", "[1, 2]"], &mut StdRng::seed_from_u64(5));
         assert_eq!(input(), input());
     }

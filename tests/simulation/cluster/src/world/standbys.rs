@@ -30,7 +30,7 @@ const SETTLED_FOR: u64 = SECOND;
 #[derive(Default)]
 struct Site {
     /// The incarnation of the machine's process for which `service` was started.
-    life: u64,
+    incarnation: u64,
     service: Arc<OnceLock<Arc<Replication>>>,
     copy: Option<Saved>,
 }
@@ -75,7 +75,7 @@ impl Run<'_> {
     }
 
     fn storm(&mut self) {
-        self.world.trace.set_storm(true);
+        self.world.trace.set_fault_phase(true);
         let end = self.world.now + self.world.plan.storm;
         // Idle times matter most: they move journal positions without a commit.
         let write_chance = self.world.random.pick(&[100, 300, 700]);
@@ -197,10 +197,10 @@ impl Run<'_> {
     /// Starts replication in a process that has opened its roles.
     fn attach(&mut self, at: usize) {
         let (machine, site) = (&self.world.machines[at], &mut self.sites[at]);
-        if site.life == machine.life || machine.opened().is_none() {
+        if site.incarnation == machine.incarnation || machine.opened().is_none() {
             return;
         }
-        (site.life, site.service) = (machine.life, Arc::default());
+        (site.incarnation, site.service) = (machine.incarnation, Arc::default());
         let identity = machine.directory.lock().identity.clone().expect("it has opened");
         let (net, service) = (self.world.net.clone(), site.service.clone());
         machine.spawn(|node| cluster::replicate(node, identity, net, service));
@@ -208,7 +208,9 @@ impl Run<'_> {
 
     fn service(&self, at: usize) -> Option<&Arc<Replication>> {
         let (machine, site) = (&self.world.machines[at], &self.sites[at]);
-        site.service.get().filter(|_| machine.opened().is_some() && site.life == machine.life)
+        site.service
+            .get()
+            .filter(|_| machine.opened().is_some() && site.incarnation == machine.incarnation)
     }
 
     fn status(&self, at: usize) -> Option<Status> {

@@ -1,4 +1,5 @@
-//! Bytes from disk and from other nodes: rows, keys, spilled values, frames, hellos, the journal's log.
+//! Bytes from disk and from other nodes: rows, keys, spilled values, frames, handshakes and the
+//! WAL.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
@@ -44,7 +45,7 @@ const TEXTS: &[&str] = &[
     "a & !b",
 ];
 
-/// A few values of types that read some sample.
+/// A few random values, of types that accept one of the sample texts.
 fn values(random: &mut StdRng) -> (Vec<Datum>, Vec<Oid>) {
     let formats = Formats::default();
     let context = InputContext { formats: &formats, now: 0 };
@@ -70,7 +71,8 @@ fn rows() {
             return;
         }
         mutate(&mut bytes, random);
-        // Columns may have been added and dropped since: any types against any bytes.
+        // Columns may have been added or dropped since the row was written, so decode it with other
+        // types too.
         let mut types = types;
         if random.random_bool(0.3) {
             types.push(oid::NUMERIC);
@@ -146,7 +148,7 @@ fn frames() {
         mutate(&mut bytes, random);
         let mut from = BytesMut::from(&bytes[..]);
         while let Ok(Some(frame)) = Frame::decode(&mut from, MOST) {
-            // What was accepted is a frame that can be sent.
+            // An accepted frame must encode again, to a bounded size.
             let mut again = BytesMut::new();
             frame.encode(&mut again);
             assert!(again.len() <= bytes.len() * 3 + 64, "{frame:?}");
@@ -173,14 +175,13 @@ fn payload(index: u64) -> Bytes {
     Bytes::from(format!("entry {index} ").repeat(1 + index as usize * 7 % 40))
 }
 
-/// A damaged log is refused, or what it gives back is what was written: never something else, and of what was provably
-/// durable nothing is missing without a word.
+/// A damaged WAL either fails to open or returns a prefix of the entries that were written.
 #[test]
 fn logs() {
     campaign("logs", 200, |random| {
         let files = SimulatedFiles::new();
         let log = open(&files).expect("a new log");
-        // Groups take their own indexes: each appends in order.
+        // Each Raft group has its own indexes, and appends in order.
         for group in 0..3_u32 {
             for index in 0..ENTRIES / 3 {
                 let (sender, receiver) = mpsc::channel();
@@ -193,7 +194,7 @@ fn logs() {
                 log.append(
                     group,
                     vec![entry],
-                    Box::new(move |result| sender.send(result).expect("listened to")),
+                    Box::new(move |result| sender.send(result).expect("the receiver is alive")),
                 );
                 receiver.recv().expect("the completion is called").expect("written");
             }

@@ -10,7 +10,7 @@ use types::io::InputContext;
 use types::json::Json;
 use types::{Datum, Oid};
 
-/// Some text that some type reads.
+/// Sample inputs, each valid for some type.
 const TEXTS: &[&str] = &[
     "1",
     "-32768",
@@ -99,7 +99,7 @@ fn any_type(random: &mut StdRng) -> Oid {
     TYPE_INFO[random.random_range(0..TYPE_INFO.len())].oid
 }
 
-/// What is accepted is written so that it is read as the same again.
+/// The text output of an accepted value round-trips.
 #[test]
 fn text_forms() {
     campaign("text_forms", 150_000, |random| {
@@ -115,14 +115,14 @@ fn text_forms() {
     });
 }
 
-/// What is accepted in binary is sent as bytes that are accepted as the same again.
+/// The binary output of an accepted value round-trips.
 #[test]
 fn binary_forms() {
     campaign("binary_forms", 100_000, |random| {
         let type_oid = any_type(random);
         let mut bytes = BytesMut::new();
         if let Some(datum) = read(type_oid, TEXTS[random.random_range(0..TEXTS.len())]) {
-            // Types without a binary form refuse.
+            // This fails for types without a binary format.
             let _ = types::io::send(type_oid, &datum, &Formats::default(), &mut bytes);
         }
         let mut bytes = if bytes.is_empty() { noise(80, random) } else { bytes.to_vec() };
@@ -201,7 +201,7 @@ fn statements() {
 }
 
 #[test]
-fn statements_that_are_valid_are_taken() {
+fn samples_are_valid_inputs() {
     for text in STATEMENTS {
         assert!(syntax::parse(text).is_ok(), "{text}");
     }

@@ -87,7 +87,7 @@ impl World {
         directory.engines = copy_engines(&saved.engines);
         drop(directory);
         let after = self.random.between(20, 1_000) * MILLI;
-        self.post(after, Action::Start(index));
+        self.schedule(after, Action::Start(index));
     }
 
     /// Leaves the stopped machine with the directory of a new cluster, and returns its id.

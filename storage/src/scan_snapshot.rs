@@ -1,4 +1,4 @@
-//! One instant of the engine, opened by the first reader that needs it.
+//! The snapshot of a scan, with an engine view that is opened on first use.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,15 +11,16 @@ use crate::layout::split_latest;
 use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::row_cache::RowCache;
 
-/// What scans at `tau` read of the engine, if they need it at all: much of it may be in the row cache.
-pub struct Instant {
+/// The state that the scans at `tau` share. A scan that the row cache serves completely opens no
+/// engine view.
+pub struct ScanSnapshot {
     engine: Arc<dyn KvEngine>,
     cache: Arc<RowCache>,
     horizon: Horizon,
     tau: Timestamp,
     /// `None` if no range tombstone concerns the scan.
     deletions: Option<Arc<DeletionSet>>,
-    /// Where the cache stood before anything was read.
+    /// The row cache's sequence number before the first read.
     first_sequence: u64,
     view: OnceLock<Opened>,
 }
@@ -27,20 +28,28 @@ pub struct Instant {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// The horizon, if it was beyond `tau` when the view had been opened.
+    /// The horizon, if it was already above `tau` after the view was opened.
     refused: Option<Timestamp>,
 }
 
-impl Instant {
+impl ScanSnapshot {
     pub fn new(
         engine: Arc<dyn KvEngine>,
         cache: Arc<RowCache>,
         horizon: Horizon,
         tau: Timestamp,
         deletions: Option<Arc<DeletionSet>>,
-    ) -> Instant {
+    ) -> ScanSnapshot {
         let first_sequence = cache.sequence();
-        Instant { engine, cache, horizon, tau, deletions, first_sequence, view: OnceLock::new() }
+        ScanSnapshot {
+            engine,
+            cache,
+            horizon,
+            tau,
+            deletions,
+            first_sequence,
+            view: OnceLock::new(),
+        }
     }
 
     pub fn deletions(&self) -> Option<&DeletionSet> {
@@ -65,8 +74,9 @@ impl Instant {
         &self.cache
     }
 
-    /// Whether something that a read at `tau` needs may have been removed. The horizon moves before anything is: who is above
-    /// it after having looked has seen everything.
+    /// Whether garbage collection may have removed a version that a read at `tau` needs. The
+    /// horizon advances before any removal, so a read that is still at or above it afterwards has
+    /// missed nothing.
     pub fn is_below_horizon(&self) -> bool {
         self.tau < self.horizon.get()
     }
@@ -80,7 +90,7 @@ impl Instant {
         })
     }
 
-    /// The view. Whoever reads rows as of `tau` in it takes [`Instant::view`].
+    /// The view, without the horizon check. To read rows as of `tau`, use [`ScanSnapshot::view`].
     pub fn opened(&self) -> &dyn KvView {
         self.open().view.as_ref()
     }
@@ -90,12 +100,12 @@ impl Instant {
         self.view.get().into_iter().for_each(|opened| opened.view.detach());
     }
 
-    /// Where the cache stood before the view was opened.
+    /// The row cache's sequence number just before the view was opened.
     pub fn sequence(&self) -> u64 {
         self.open().sequence
     }
 
-    /// The view; it has everything that a read at `tau` needs, for as long as it lives.
+    /// The view, if it contains every version that a read at `tau` needs.
     pub fn view(&self) -> Result<&dyn KvView, ReadError> {
         let opened = self.open();
         match opened.refused {

@@ -1,9 +1,9 @@
-//! Metrics of storage.
+//! Storage metrics.
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
-/// Handles, looked up once.
-pub struct Measure {
+/// The metric handles, which are looked up once.
+pub struct StorageMetrics {
     pub applied_transactions: Counter,
     pub written_bytes: Counter,
     pub read_bytes: Counter,
@@ -13,11 +13,11 @@ pub struct Measure {
     pub size_bytes: Gauge,
     pub watermark_seconds: Gauge,
     pub horizon_seconds: Gauge,
-    pub holds: Gauge,
+    pub pins: Gauge,
 }
 
-impl Measure {
-    pub fn new() -> Measure {
+impl StorageMetrics {
+    pub fn new() -> StorageMetrics {
         describe_counter!("quorate_storage_applied_transactions_total", "Transactions applied");
         describe_counter!("quorate_storage_written_bytes_total", "Bytes written to the engine");
         describe_counter!(
@@ -38,7 +38,7 @@ impl Measure {
         );
         describe_gauge!("quorate_storage_horizon_seconds", "Oldest readable timestamp");
         describe_gauge!("quorate_storage_holds", "Snapshot pins that delay garbage collection");
-        Measure {
+        StorageMetrics {
             applied_transactions: counter!("quorate_storage_applied_transactions_total"),
             written_bytes: counter!("quorate_storage_written_bytes_total"),
             read_bytes: counter!("quorate_storage_read_bytes_total"),
@@ -48,7 +48,7 @@ impl Measure {
             size_bytes: gauge!("quorate_storage_size_bytes"),
             watermark_seconds: gauge!("quorate_storage_watermark_seconds"),
             horizon_seconds: gauge!("quorate_storage_horizon_seconds"),
-            holds: gauge!("quorate_storage_holds"),
+            pins: gauge!("quorate_storage_holds"),
         }
     }
 }
