@@ -42,7 +42,7 @@ const KEYS_MAX: Threshold = Threshold::new(1_024, 1..=8);
 
 /// A read request to a remote replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum ReplicaRequest {
     Keys(Vec<Bytes>),
     /// The first rows of a range that are in the storage shard. System rows count as part of the
     /// first slot.
@@ -60,18 +60,18 @@ pub enum Wanted {
     },
 }
 
-impl Wanted {
+impl ReplicaRequest {
     /// The slots that a replica must have to answer.
     pub fn shares(&self) -> Vec<StorageShard> {
         match self {
-            Wanted::Keys(keys) => keys.iter().map(|key| StorageShard::of(key)).collect(),
-            Wanted::Range { share, .. } => vec![*share],
-            Wanted::Filtered { range, .. } => vec![range.share],
+            ReplicaRequest::Keys(keys) => keys.iter().map(|key| StorageShard::of(key)).collect(),
+            ReplicaRequest::Range { share, .. } => vec![*share],
+            ReplicaRequest::Filtered { range, .. } => vec![range.share],
         }
     }
 }
 
-/// The fields of [`Wanted::Range`].
+/// The fields of [`ReplicaRequest::Range`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Range {
     start: Bytes,
@@ -83,7 +83,7 @@ pub struct Range {
 
 /// A replica's response.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Found {
+pub enum ReplicaResponse {
     /// The values of the leading keys that fit into one page; at least one.
     Values(Vec<Option<Bytes>>),
     Page(Page),
@@ -94,32 +94,40 @@ pub trait Replicas: Send + Sync {
     /// Each replica's node and storage shard, in order of preference.
     fn holders(&self) -> Vec<(u32, StorageShard)>;
 
-    /// Whether all replicas understand [`Wanted::Filtered`].
+    /// Whether all replicas understand [`ReplicaRequest::Filtered`].
     fn can_filter(&self) -> bool;
 
     /// Sends the requests in parallel, and blocks for a bounded time until each has a result. The
     /// results are in request order.
-    fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>>;
+    fn ask(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>>;
 }
 
 impl Storage {
     /// Serves another node's request. The watermark must have reached `tau`.
-    pub fn find(&self, tau: Timestamp, wanted: Wanted) -> Result<Found, ReadError> {
+    pub fn find(
+        &self,
+        tau: Timestamp,
+        wanted: ReplicaRequest,
+    ) -> Result<ReplicaResponse, ReadError> {
         let own = self.options().share;
         match wanted {
-            Wanted::Keys(keys) if keys.iter().all(|key| own.has(key)) => {
+            ReplicaRequest::Keys(keys) if keys.iter().all(|key| own.has(key)) => {
                 let (mut values, mut bytes) = (Vec::new(), 0);
                 while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES.get()) {
                     let value = self.get(key, tau)?;
                     bytes += value.as_ref().map_or(0, Bytes::len);
                     values.push(value);
                 }
-                Ok(Found::Values(values))
+                Ok(ReplicaResponse::Values(values))
             }
-            Wanted::Range { start, end, direction, share, rows } if own.includes(share) => {
+            ReplicaRequest::Range { start, end, direction, share, rows } if own.includes(share) => {
                 self.page(tau, Range { start, end, direction, share, rows }, Vec::new())
             }
-            Wanted::Filtered { range, tests } if own.includes(range.share) => {
+            ReplicaRequest::Filtered { range, tests } if own.includes(range.share) => {
                 self.page(tau, range, tests)
             }
             _ => Err(ReadError::Unreachable(format!("the replica holds only storage shard {own}"))),
@@ -131,11 +139,11 @@ impl Storage {
         tau: Timestamp,
         range: Range,
         tests: Vec<ColumnTest>,
-    ) -> Result<Found, ReadError> {
+    ) -> Result<ReplicaResponse, ReadError> {
         let Range { start, end, direction, share, rows } = range;
         let filter: Option<Arc<dyn RowFilter>> = Some(Arc::new(ReplicaFilter::new(share, tests)?));
         let request = ScanRequest { start, end, tau, direction, filter, limit: None };
-        Page::read(self, request, rows as usize).map(Found::Page)
+        Page::read(self, request, rows as usize).map(ReplicaResponse::Page)
     }
 }
 
@@ -162,7 +170,7 @@ impl Candidates {
         share.divide(&self.holders).ok_or_else(|| self.failure.take().unwrap_or_else(no_replica))
     }
 
-    fn record_failure(&mut self, node: u32, response: Result<Found, ReadError>) {
+    fn record_failure(&mut self, node: u32, response: Result<ReplicaResponse, ReadError>) {
         let is_late = matches!(&response, Err(ReadError::Unreachable(reason)) if reason == LATE);
         if is_late && !self.late.contains(&node) {
             // Keep the slow replica as a last resort, in case the others are down.
@@ -211,13 +219,16 @@ impl ReadStorage for Scattered {
                 }
             }
             let request = |(node, places): (&u32, &Vec<usize>)| {
-                (*node, Wanted::Keys(places.iter().map(|place| keys[*place].clone()).collect()))
+                (
+                    *node,
+                    ReplicaRequest::Keys(places.iter().map(|place| keys[*place].clone()).collect()),
+                )
             };
             let responses = self.replicas.ask(tau, asked.iter().map(request).collect());
             for ((node, places), response) in asked.into_iter().zip(responses) {
                 let mut places = places.into_iter();
                 match response {
-                    Ok(Found::Values(found)) if !found.is_empty() => {
+                    Ok(ReplicaResponse::Values(found)) if !found.is_empty() => {
                         for (value, place) in found.into_iter().zip(&mut places) {
                             values[place] = value;
                         }
@@ -298,15 +309,15 @@ impl MergedScan {
                 let (start, end, direction) =
                     (rest.start.clone(), rest.end.clone(), rest.direction);
                 if tests.is_empty() {
-                    return (node, Wanted::Range { start, end, direction, share, rows });
+                    return (node, ReplicaRequest::Range { start, end, direction, share, rows });
                 }
                 let range = Range { start, end, direction, share, rows };
-                (node, Wanted::Filtered { range, tests: tests.clone() })
+                (node, ReplicaRequest::Filtered { range, tests: tests.clone() })
             };
             let responses = self.replicas.ask(rest.tau, parts.iter().map(request).collect());
             for ((node, share), response) in parts.into_iter().zip(responses) {
                 match response {
-                    Ok(Found::Page(page)) => self.buffered.push((share, page.unpack()?)),
+                    Ok(ReplicaResponse::Page(page)) => self.buffered.push((share, page.unpack()?)),
                     other => {
                         candidates.record_failure(node, other);
                         self.unfetched.push(share);

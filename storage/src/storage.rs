@@ -189,12 +189,12 @@ impl Storage {
     }
 
     /// The oldest snapshot that this node has pinned for its own reads.
-    pub fn oldest_hold(&self) -> Option<Timestamp> {
+    pub fn oldest_local_pin(&self) -> Option<Timestamp> {
         self.horizon.oldest_local_pin()
     }
 
     /// As [`ReadStorage::pin_snapshot`], for the oldest snapshot of another node.
-    pub fn hold_for_peer(&self, tau: Timestamp) -> SnapshotPin {
+    pub fn pin_for_peer(&self, tau: Timestamp) -> SnapshotPin {
         self.horizon.pin(PinOwner::Peer, tau)
     }
 

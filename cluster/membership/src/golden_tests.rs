@@ -11,7 +11,7 @@ use protocol::journal::JournalEntry;
 use protocol::paging::RemoteReadError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use storage::scattered::{Found, Wanted};
+use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use crate::{
     ClusterSettings, NodeState, Role, clocks, cluster_version, heartbeat, join, recovery,
@@ -81,8 +81,8 @@ fn message_encodings_match_golden_bytes() {
             "node-version" => bytes::<cluster_version::NodeVersion>,
             "confirmed" => bytes::<stale_data_check::Acknowledged>,
             "recovery" => bytes::<recovery::Phase>,
-            "wanted" => bytes::<Wanted>,
-            "found" => bytes::<Result<Found, RemoteReadError>>,
+            "wanted" => bytes::<ReplicaRequest>,
+            "found" => bytes::<Result<ReplicaResponse, RemoteReadError>>,
             _ => panic!("no such kind: {kind}"),
         };
         let now =

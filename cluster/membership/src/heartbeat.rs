@@ -183,7 +183,7 @@ impl Heartbeats {
             time,
             clock_error,
             commits: self.commits.load(Ordering::Relaxed),
-            oldest_snapshot: self.storage.oldest_hold(),
+            oldest_snapshot: self.storage.oldest_local_pin(),
         }
     }
 
@@ -251,7 +251,7 @@ impl Heartbeats {
     fn pin_snapshots(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let mut pins = self.pins.lock();
         for (node, response) in responses {
-            let pin = response.heartbeat.oldest_snapshot.map(|tau| self.storage.hold_for_peer(tau));
+            let pin = response.heartbeat.oldest_snapshot.map(|tau| self.storage.pin_for_peer(tau));
             pins.insert(*node, (Instant::now(), pin));
         }
         pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());

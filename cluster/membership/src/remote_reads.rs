@@ -19,7 +19,7 @@ use protocol::storage::{ReadError, ReadStorage};
 use protocol::storage_shard::StorageShard;
 use protocol::{ClusterVersion, ServiceId, Timestamp};
 use storage::Storage;
-use storage::scattered::{Found, Replicas, Wanted};
+use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service};
@@ -93,15 +93,20 @@ impl RemoteReplicas {
         &self,
         node: u32,
         tau: Timestamp,
-        wanted: Wanted,
-    ) -> Result<Found, ReadError> {
+        wanted: ReplicaRequest,
+    ) -> Result<ReplicaResponse, ReadError> {
         hedging::run(&RemoteRead { replicas: self, tau, wanted }, &self.budget, node).await
     }
 
-    async fn send(&self, node: u32, tau: Timestamp, wanted: &Wanted) -> Result<Found, ReadError> {
+    async fn send(
+        &self,
+        node: u32,
+        tau: Timestamp,
+        wanted: &ReplicaRequest,
+    ) -> Result<ReplicaResponse, ReadError> {
         let route =
             Route { node: node.into(), class: Class::Reads, service: ServiceId::RemoteRead };
-        let answer: Result<Result<Found, RemoteReadError>, _> =
+        let answer: Result<Result<ReplicaResponse, RemoteReadError>, _> =
             self.membership.call(route, &(tau, wanted), REQUEST_TIMEOUT).await;
         if answer.is_err() {
             metrics::counter!("quorate_replica_failures_total").increment(1);
@@ -170,22 +175,22 @@ fn alternative(holders: &[Holder], shares: &[StorageShard], asked: &[u32]) -> Al
 struct RemoteRead<'a> {
     replicas: &'a RemoteReplicas,
     tau: Timestamp,
-    wanted: Wanted,
+    wanted: ReplicaRequest,
 }
 
 impl hedging::Read for RemoteRead<'_> {
-    type Answer = Found;
+    type Answer = ReplicaResponse;
 
     fn is_short(&self) -> bool {
-        matches!(&self.wanted, Wanted::Keys(keys) if keys.len() <= SHORT_READ_KEYS)
+        matches!(&self.wanted, ReplicaRequest::Keys(keys) if keys.len() <= SHORT_READ_KEYS)
     }
 
-    fn send(&self, node: u32) -> BoxFuture<'_, Result<Found, ReadError>> {
+    fn send(&self, node: u32) -> BoxFuture<'_, Result<ReplicaResponse, ReadError>> {
         Box::pin(self.replicas.send(node, self.tau, &self.wanted))
     }
 
     fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
-        let empty = Wanted::Keys(Vec::new());
+        let empty = ReplicaRequest::Keys(Vec::new());
         Box::pin(async move { self.replicas.send(node, self.tau, &empty).await.is_ok() })
     }
 
@@ -215,7 +220,11 @@ impl Replicas for RemoteReplicas {
         self.membership.version().allows(ClusterVersion::V2)
     }
 
-    fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
+    fn ask(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
         let asked = requests.into_iter().map(|(node, wanted)| self.read(node, tau, wanted));
         tokio::task::block_in_place(|| self.runtime.block_on(join_all(asked)))
     }
@@ -233,8 +242,8 @@ impl Service for ReadService {
         self.pusher.reader_begins();
         let (storage, platform) = (self.storage.clone(), self.platform.clone());
         Box::pin(async move {
-            let (tau, wanted): (Timestamp, Wanted) = wire::decode(&body)?;
-            let is_probe = matches!(&wanted, Wanted::Keys(keys) if keys.is_empty());
+            let (tau, wanted): (Timestamp, ReplicaRequest) = wire::decode(&body)?;
+            let is_probe = matches!(&wanted, ReplicaRequest::Keys(keys) if keys.is_empty());
             metrics::counter!("quorate_replica_reads_total").increment(u64::from(!is_probe));
             storage.wait_for(tau).await.map_err(|error| error.to_string())?;
             let find =

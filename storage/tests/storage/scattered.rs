@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use storage::copy::copy_in;
-use storage::scattered::{Found, LATE, Replicas, Scattered, Wanted};
+use storage::scattered::{LATE, ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use storage::{MemoryEngine, Storage, StorageOptions};
 
 /// Each slot is in two of these storage shards.
@@ -44,8 +44,12 @@ impl Replicas for Unreliable {
         true
     }
 
-    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
-        let answer = |(node, wanted): (u32, Wanted)| match node == self.state.lock().1 {
+    fn ask(
+        &self,
+        tau: Timestamp,
+        questions: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        let answer = |(node, wanted): (u32, ReplicaRequest)| match node == self.state.lock().1 {
             true => Err(ReadError::Unreachable("dead".to_owned())),
             false => self.replicas[node as usize].find(tau, wanted),
         };
@@ -155,7 +159,7 @@ fn sharded_reads_equal_local_reads_despite_failures() {
 fn unavailable_storage_shard_fails_the_read() {
     let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
-    let foreign = Wanted::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
+    let foreign = ReplicaRequest::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
     assert!(scattered.here.find(Timestamp(1), foreign).is_err());
 }
 
@@ -172,8 +176,12 @@ impl Replicas for LateOrDead {
         true
     }
 
-    fn ask(&self, tau: Timestamp, questions: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
-        let answer = |(node, wanted): (u32, Wanted)| match (node, &mut *self.1.lock()) {
+    fn ask(
+        &self,
+        tau: Timestamp,
+        questions: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
+        let answer = |(node, wanted): (u32, ReplicaRequest)| match (node, &mut *self.1.lock()) {
             (0, 0) => self.0.find(tau, wanted),
             (0, times) => {
                 *times -= 1;

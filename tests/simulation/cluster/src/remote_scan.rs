@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::storage_shard::StorageShard;
-use storage::scattered::{Found, Replicas, Scattered, Wanted};
+use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 
 use crate::node::Node;
 
@@ -23,7 +23,7 @@ type Responses = Vec<Result<Bytes, String>>;
 struct Replay {
     holders: Vec<(u32, StorageShard)>,
     recorded: Mutex<VecDeque<Responses>>,
-    first_missing: Mutex<Option<(Timestamp, Vec<(u32, Wanted)>)>>,
+    first_missing: Mutex<Option<(Timestamp, Vec<(u32, ReplicaRequest)>)>>,
 }
 
 impl Replicas for Replay {
@@ -35,13 +35,18 @@ impl Replicas for Replay {
         true
     }
 
-    fn ask(&self, tau: Timestamp, requests: Vec<(u32, Wanted)>) -> Vec<Result<Found, ReadError>> {
+    fn ask(
+        &self,
+        tau: Timestamp,
+        requests: Vec<(u32, ReplicaRequest)>,
+    ) -> Vec<Result<ReplicaResponse, ReadError>> {
         let responses = self.recorded.lock().pop_front().unwrap_or_else(|| {
             let failures = vec![Err("not sent yet".to_owned()); requests.len()];
             self.first_missing.lock().get_or_insert((tau, requests));
             failures
         });
-        let decoded = responses.into_iter().map(|response| wire::decode::<Found>(&response?));
+        let decoded =
+            responses.into_iter().map(|response| wire::decode::<ReplicaResponse>(&response?));
         decoded.map(|found| found.map_err(ReadError::Unreachable)).collect()
     }
 }
@@ -62,7 +67,12 @@ pub async fn run<T>(node: &Node, scan: impl Fn(&dyn ReadStorage) -> T) -> T {
     }
 }
 
-async fn read(node: &Node, replica: u32, tau: Timestamp, wanted: Wanted) -> Result<Bytes, String> {
+async fn read(
+    node: &Node,
+    replica: u32,
+    tau: Timestamp,
+    wanted: ReplicaRequest,
+) -> Result<Bytes, String> {
     let found =
         node.replicas.read(replica, tau, wanted).await.map_err(|error| error.to_string())?;
     if node.member.membership().get(replica).is_some_and(|record| record.share != StorageShard::ALL)
