@@ -51,7 +51,7 @@ impl ReadStorage for RemoteStorage {
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        Ok(Box::new(PagedCursor::new(self.another(), request)))
+        Ok(Box::new(PagedCursor::new(self.duplicate(), request)))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
