@@ -64,7 +64,7 @@ pub struct StatementEnvironment {
     /// The session's change epoch when this environment was created.
     change_epoch: u64,
     /// Set for the query of a cursor, which outlives its statement.
-    view: OnceLock<Arc<ReadView>>,
+    view: OnceLock<ReadView>,
     /// Set by EXPLAIN ANALYZE: counts the scans of foreign keys and exclusion constraints, which
     /// belong to no plan node.
     constraint_reads: OnceLock<Arc<executor::Reads>>,
@@ -219,7 +219,7 @@ impl StatementEnvironment {
 
     /// Hides the writes of later statements, for a query that stays open.
     pub fn freeze(&self) {
-        self.view.get_or_init(|| self.transaction.open_view());
+        self.view.get_or_init(|| ReadView::open(&self.transaction));
     }
 
     /// Hides the writes that `outer` hides, if that is the query of a cursor.
@@ -230,7 +230,7 @@ impl StatementEnvironment {
     }
 
     fn view(&self) -> Option<&ReadView> {
-        self.view.get().map(Arc::as_ref)
+        self.view.get()
     }
 
     fn visible(&self) -> View<'_> {

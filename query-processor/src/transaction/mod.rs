@@ -32,7 +32,7 @@ pub(crate) mod staging;
 pub(crate) mod table_locks;
 mod write_set;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -59,6 +59,7 @@ use crate::transaction::fresh::{Fresh, is_fresh};
 use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
+use crate::transaction::prefetch::AbsentKeys;
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::read_view::{ReadView, View};
@@ -107,8 +108,8 @@ struct Inner {
     bulk_commits: usize,
     largest_write: usize,
     reads: ReadSet,
-    /// Prefetched keys that storage does not have at these timestamps.
-    absent: HashMap<Bytes, Timestamp>,
+    /// The result of the last [`Transaction::prefetch`].
+    absent: AbsentKeys,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
     /// The snapshot should move past the commits of the lock holders that were waited for.
@@ -257,7 +258,7 @@ impl Transaction {
                 bulk_commits: 0,
                 largest_write: 0,
                 reads: ReadSet::new(long),
-                absent: HashMap::new(),
+                absent: AbsentKeys::default(),
                 locks: Vec::new(),
                 refreshes: false,
                 hot_keys: None,
@@ -351,7 +352,7 @@ impl Transaction {
     }
 
     pub fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.get_in(self.current_view(), key)
+        self.get_in(View::current(self), key)
     }
 
     /// As [`Transaction::get`], without the writes that are newer than `view`.
@@ -364,7 +365,7 @@ impl Transaction {
         let mut inner = self.inner.lock();
         match self.begin_read(&mut inner, view, key, latest)? {
             Source::Written(value) => Ok(value),
-            Source::Storage(tau) if inner.absent.get(key) == Some(&tau) => Ok(None),
+            Source::Storage(tau) if inner.absent.contains(key, tau) => Ok(None),
             Source::Storage(tau) => {
                 drop(inner);
                 self.storage.get(key, tau).map_err(errors::from_read)
@@ -429,8 +430,24 @@ impl Transaction {
         Ok(values)
     }
 
+    /// Looks up `keys` and replaces the previous batch. The lookup is not recorded in the read set.
+    pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
+        if keys.len() < 2 {
+            return Ok(());
+        }
+        let timestamps: Vec<_> = {
+            let inner = self.inner.lock();
+            keys.iter()
+                .map(|key| self.read_at(&inner, key, Step::MAX, self.tau_start()).0)
+                .collect()
+        };
+        let absent = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        self.inner.lock().absent = absent;
+        Ok(())
+    }
+
     pub fn get_latest(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
-        self.read(self.current_view(), key, true)
+        self.read(View::current(self), key, true)
     }
 
     /// Whether the running statement has written `key`; called before it updates or deletes a row.
@@ -445,7 +462,7 @@ impl Transaction {
 
     /// Reads a range; `latest` includes the running statement's writes.
     pub fn scan(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
-        self.scan_in(self.current_view(), request, latest)
+        self.scan_in(View::current(self), request, latest)
     }
 
     /// As [`Transaction::scan`], without the writes that are newer than `view`.

@@ -58,7 +58,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn prefetch(&self, keys: Vec<Bytes>) -> SqlResult<()> {
-        self.transaction.prefetch(keys)
+        self.transaction.prefetch(&keys)
     }
 
     fn written_by_nested_statement(&self, key: &[u8]) -> bool {
