@@ -1,4 +1,4 @@
-//! The code map of `ARCHITECTURE.md` names every crate, and only paths that exist.
+//! The code map of `ARCHITECTURE.md` names every crate, and only paths and items that exist.
 
 use serde_json::Value;
 
@@ -23,6 +23,14 @@ pub fn check(
             findings.push(Finding::new(PAGE, line, RULE, format!("`{folder}` does not exist")));
         }
     }
+    for (line, text) in page.lines() {
+        for (name, path) in linked_items(text) {
+            let source = files.iter().find(|file| file.path == path);
+            if !source.is_some_and(|source| defines(&source.text, name)) {
+                findings.push(Finding::new(PAGE, line, RULE, format!("{path} lacks `{name}`")));
+            }
+        }
+    }
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let folder = relative(metadata, &package["manifest_path"]).trim_end_matches("Cargo.toml");
         if !page.text.contains(&format!("`{folder}`")) {
@@ -32,22 +40,37 @@ pub fn check(
     findings
 }
 
+/// The name and the path of each link from a name in backquotes to a Rust file.
+fn linked_items(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    let links = line.split("[`").skip(1).filter_map(|link| {
+        let (name, rest) = link.split_once("`](")?;
+        Some((name, rest.split_once(')')?.0))
+    });
+    links.filter(|(_, path)| path.ends_with(".rs"))
+}
+
+fn defines(source: &str, name: &str) -> bool {
+    let words: Vec<&str> = source.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    words.windows(2).any(|pair| ["fn", "struct"].contains(&pair[0]) && pair[1] == name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn unlisted_crates_and_missing_folders_are_found() {
+    fn unlisted_crates_and_missing_folders_and_items_are_found() {
         let metadata = serde_json::json!({
             "workspace_root": "/w",
             "packages": [{ "manifest_path": "/w/libs/a/Cargo.toml" }],
         });
         let messages = |text: &str| -> Vec<String> {
-            let findings =
-                check(&metadata, &[SourceFile::new(PAGE, text)], &|path| path == "libs/a/");
+            let files = [SourceFile::new(PAGE, text), SourceFile::new("a.rs", "fn commit() {}")];
+            let findings = check(&metadata, &files, &|path| path == "libs/a/");
             findings.into_iter().map(|finding| finding.message).collect()
         };
         assert!(messages("| `libs/a/` | uses `b/` |").is_empty());
         assert_eq!(messages("| `b/` | x |"), ["`b/` does not exist", "`libs/a/` is not listed"]);
+        assert_eq!(messages("`libs/a/` [`commit`](a.rs) [`comm`](a.rs)"), ["a.rs lacks `comm`"]);
     }
 }

@@ -10,8 +10,8 @@ const RULE: &str = "structure";
 const MAX_FUNCTION_LINES: usize = 100;
 /// A type whose methods need more files has too much state: split the type.
 const MAX_FILES_PER_TYPE: usize = 8;
-/// Recursive-descent types whose whole state is a position or an output buffer.
-const GRAMMAR_TYPES: &[(&str, &str)] = &[("sql/syntax", "Parser"), ("sql/syntax", "Printer")];
+/// The recursive-descent parser has a method for each grammar rule, but only a position as state.
+const PARSER: (&str, &str) = ("sql/syntax", "Parser");
 
 pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     let sources = || files.iter().filter(|file| file.has_ending("rs"));
@@ -25,7 +25,7 @@ pub fn check(files: &[SourceFile]) -> Vec<Finding> {
     }
     for (key @ (_, name), paths) in implementing {
         if let Some(path) = paths.iter().nth(MAX_FILES_PER_TYPE)
-            && !GRAMMAR_TYPES.contains(&key)
+            && key != PARSER
         {
             let message = format!(
                 "`{name}` has methods in {} files; the maximum is {MAX_FILES_PER_TYPE}",
