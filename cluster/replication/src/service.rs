@@ -10,6 +10,7 @@ mod copies;
 mod demotions;
 pub(crate) mod exchange;
 mod export;
+mod gauges;
 mod link;
 pub(crate) mod removal;
 mod reports;
@@ -39,12 +40,14 @@ use uuid::Uuid;
 
 pub use self::copies::COPY_ADVICE;
 pub use self::export::{Describer, LostCommits};
+use self::gauges::Gauges;
 use self::link::Link;
 pub use self::link::describe;
 use self::reports::LocalPeers;
 pub use self::sequences::SequenceSkipper;
 pub use self::status::{StandbyStatus, Status};
 use crate::batch::Changes;
+use crate::command::{Command, Report};
 use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::peers::Peers;
@@ -123,8 +126,7 @@ pub struct Replication {
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
     sequence_skipper: OnceLock<SequenceSkipper>,
-    /// The standbys for which gauges have been created.
-    shown_standbys: Mutex<BTreeSet<String>>,
+    gauges: Gauges,
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -157,7 +159,7 @@ impl Replication {
             describer: OnceLock::new(),
             canceller: OnceLock::new(),
             sequence_skipper: OnceLock::new(),
-            shown_standbys: Mutex::default(),
+            gauges: Gauges::default(),
         });
         service.refresh()?;
         rpc.register(
@@ -201,6 +203,47 @@ impl Replication {
     /// Lets a fenced cluster export its lost transactions.
     pub fn set_describer(&self, describer: Describer) {
         self.describer.get_or_init(|| describer);
+    }
+
+    /// Lets other clusters cancel statements of this one.
+    pub fn set_canceller(&self, canceller: cancel::Canceller) {
+        self.canceller.get_or_init(|| canceller);
+    }
+
+    /// Enables `--skip-sequences`, which needs the catalog.
+    pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
+        self.sequence_skipper.get_or_init(|| skipper);
+    }
+
+    /// Runs a command. The caller must keep polling the future even if its client disconnects.
+    pub async fn execute(&self, command: &Command, progress: commands::OnProgress<'_>) -> Report {
+        commands::execute(self, command, progress).await
+    }
+
+    /// Sends a cancel request to all other clusters.
+    pub async fn cancel_in_other_clusters(self: Arc<Self>, process_id: i32, key: Vec<u8>) {
+        cancel::forward(&self, process_id, key).await;
+    }
+
+    /// Replaces a copy's inherited record with that of a primary without standbys.
+    pub async fn detach(&self) -> Result<()> {
+        copies::detach(&self.store, self.cluster_id()).await?;
+        self.refresh()
+    }
+
+    /// A task that calls `react` on a blocking thread after each later demotion. If the node sees
+    /// the cluster as the primary of two different epochs in a row, it has missed a demotion, and
+    /// calls `react` too.
+    pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
+    where
+        F: Fn() + Send + Sync + 'static,
+    {
+        demotions::watch_for_demotions(self.record.subscribe(), react)
+    }
+
+    /// Sets the gauges; called before they are scraped.
+    pub fn record_metrics(&self) {
+        self.gauges.set(&self.status());
     }
 
     /// Whether the cluster is or was part of a global database with standbys.
@@ -250,6 +293,22 @@ impl Replication {
 
     fn record(&self) -> Option<Arc<Record>> {
         self.record.borrow().clone()
+    }
+
+    fn is_removed(&self) -> bool {
+        self.record().is_some_and(|record| record.is_removed())
+    }
+
+    fn has_inherited_record(&self) -> bool {
+        self.has_inherited_record.load(Ordering::Relaxed)
+    }
+
+    /// The stored record, without the other clusters if it is inherited; see [`copies`].
+    fn own_view(&self, stored: Record) -> Record {
+        let cluster = self.cluster_id();
+        let is_inherited = stored.state.cluster() != cluster;
+        self.has_inherited_record.store(is_inherited, Ordering::Relaxed);
+        if is_inherited { copies::without_other_clusters(&stored, cluster) } else { stored }
     }
 
     fn uptime(&self) -> Duration {

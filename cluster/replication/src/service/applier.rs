@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::Timestamp;
 use tokio::time::Instant;
 
-use super::{Progress, Replication, TICK, link};
+use super::{Progress, Replication, TICK, export, link};
 use crate::batch::{Batch, Changes};
 use crate::error::{Error, Result};
 use crate::outcomes;
@@ -70,7 +70,7 @@ impl Replication {
     ) -> Result<()> {
         let (from, until) = match record.state.next_step() {
             Step::Lead => return Ok(()),
-            Step::Export { epoch, since } => return self.export(epoch, since).await,
+            Step::Export { epoch, since } => return export::run(self, epoch, since).await,
             Step::Seed => return self.seed(record, round).await,
             Step::Stream { from, until } => (from, until),
         };

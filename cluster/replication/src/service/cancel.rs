@@ -22,38 +22,32 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// Delivers a process id and a cancel key to the right node of this cluster.
 pub type Canceller = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-impl Replication {
-    /// Lets other clusters cancel statements of this one.
-    pub fn set_canceller(&self, canceller: Canceller) {
-        self.canceller.get_or_init(|| canceller);
-    }
+/// The protocol has no answer to a cancel request, so failures are not reported.
+pub(super) async fn forward(service: &Replication, process_id: i32, key: Vec<u8>) {
+    let Some(record) = service.record() else { return };
+    let mut clusters: Vec<Uuid> = record.others().collect();
+    clusters
+        .retain(|cluster| service.memory.lock().peers.age(*cluster, service.uptime()) < SILENCE);
+    let send = |cluster: Uuid| {
+        let request =
+            Request::Cancel { header: service.header(cluster), process_id, key: key.clone() };
+        let (link, addresses) = (service.link(cluster), service.addresses(cluster));
+        let transport = &service.config.transport;
+        async move { link.call::<()>(transport, &addresses, &request).await }
+    };
+    let sent = join_all(clusters.into_iter().map(send));
+    drop(tokio::time::timeout(TIMEOUT, sent).await);
+}
 
-    /// Sends a cancel request to all other clusters. The protocol has no answer to it, so failures are not reported.
-    pub async fn cancel_in_other_clusters(self: Arc<Self>, process_id: i32, key: Vec<u8>) {
-        let Some(record) = self.record() else { return };
-        let mut clusters: Vec<Uuid> = record.others().collect();
-        clusters.retain(|cluster| self.memory.lock().peers.age(*cluster, self.uptime()) < SILENCE);
-        let send = |cluster: Uuid| {
-            let request =
-                Request::Cancel { header: self.header(cluster), process_id, key: key.clone() };
-            let (link, addresses) = (self.link(cluster), self.addresses(cluster));
-            let transport = &self.config.transport;
-            async move { link.call::<()>(transport, &addresses, &request).await }
-        };
-        let sent = join_all(clusters.into_iter().map(send));
-        drop(tokio::time::timeout(TIMEOUT, sent).await);
+pub(super) async fn answer(
+    service: &Replication,
+    header: &Header,
+    process_id: i32,
+    key: Vec<u8>,
+) -> Result<()> {
+    service.check_header(header)?;
+    if let Some(canceller) = service.canceller.get() {
+        canceller(process_id, key).await;
     }
-
-    pub(super) async fn answer_cancel(
-        &self,
-        header: &Header,
-        process_id: i32,
-        key: Vec<u8>,
-    ) -> Result<()> {
-        self.check_header(header)?;
-        if let Some(canceller) = self.canceller.get() {
-            canceller(process_id, key).await;
-        }
-        Ok(())
-    }
+    Ok(())
 }

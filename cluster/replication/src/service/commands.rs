@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use topology::ClusterRole;
 use uuid::Uuid;
 
-use super::{Replication, nanos};
+use super::{Replication, nanos, removal, sequences};
 use crate::batch::Changes;
 use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 use crate::error::{Error, Result};
@@ -31,7 +31,7 @@ const STALL: Duration = Duration::from_secs(2);
 /// With a lower RPO limit, the interval between heartbeats alone would pause commits.
 const MIN_RPO_LIMIT: Duration = Duration::from_secs(1);
 
-type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
+pub(super) type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
 
 /// One run of a command.
 struct Run<'a> {
@@ -41,20 +41,20 @@ struct Run<'a> {
     deadline: Instant,
 }
 
-impl Replication {
-    /// Runs a command. The caller must keep polling the future even if its client disconnects.
-    pub async fn execute(&self, command: &Command, progress: OnProgress<'_>) -> Report {
-        let run =
-            Run { service: self, command, progress, deadline: Instant::now() + command.timeout() };
-        let mut report = run.dispatch().await.unwrap_or_else(|error| match error {
-            Error::Unavailable(_) => run.report(Outcome::TimedOut, error),
-            _ => run.report(Outcome::Refused, error),
-        });
-        let status = self.status();
-        (report.epoch, report.primary) = (status.epoch, status.primary);
-        report.lag_seconds = report.lag_seconds.or(status.lag_seconds);
-        report
-    }
+pub(super) async fn execute(
+    service: &Replication,
+    command: &Command,
+    progress: OnProgress<'_>,
+) -> Report {
+    let run = Run { service, command, progress, deadline: Instant::now() + command.timeout() };
+    let mut report = run.dispatch().await.unwrap_or_else(|error| match error {
+        Error::Unavailable(_) => run.report(Outcome::TimedOut, error),
+        _ => run.report(Outcome::Refused, error),
+    });
+    let status = service.status();
+    (report.epoch, report.primary) = (status.epoch, status.primary);
+    report.lag_seconds = report.lag_seconds.or(status.lag_seconds);
+    report
 }
 
 fn not_a_standby(role: ClusterRole) -> Error {
@@ -280,7 +280,8 @@ impl Run<'_> {
                 };
                 Ok(record.state.fail_over(start).map(|state| record.with_state(state)))
             };
-            let skips = |tau| service.sequence_skips(tau, self.command.skip_sequences.unwrap_or(0));
+            let count = self.command.skip_sequences.unwrap_or(0);
+            let skips = |tau| sequences::skips(service.sequence_skipper.get(), tau, count);
             let after = self.retry(|| service.update_with(skips, promote)).await?;
             let timeline = after.state.history().last().filter(|_| after.state.is_writable());
             let timeline = timeline.ok_or_else(|| not_a_standby(after.state.role()))?;
@@ -352,7 +353,7 @@ impl Run<'_> {
         let outcome = self.change_directory(remove).await?;
         let mut note = "";
         if outcome == Outcome::Done {
-            let announced = self.service.announce_removal(cluster, &addresses);
+            let announced = removal::announce(self.service, cluster, &addresses);
             if !matches!(tokio::time::timeout(CONTACT_LIMIT, announced).await, Ok(Ok(()))) {
                 note = "; it learns of that when it next reaches this cluster";
             }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::Replication;
+use tokio::sync::watch;
+
 use crate::store::Record;
 
 /// The epoch in which the cluster accepts writes. One without a record has never had a standby, and is in the first.
@@ -11,27 +12,26 @@ fn writable_epoch(record: Option<&Record>) -> Option<u64> {
         .map_or(Some(1), |record| record.state.is_writable().then(|| record.state.timeline().epoch))
 }
 
-impl Replication {
-    /// A task that calls `react` on a blocking thread after each later demotion. If the node sees
-    /// the cluster as the primary of two different epochs in a row, it has missed a demotion, and
-    /// calls `react` too.
-    pub fn on_demotion<F>(&self, react: F) -> impl Future<Output = ()> + use<F>
-    where
-        F: Fn() + Send + Sync + 'static,
-    {
-        let (mut records, react) = (self.record.subscribe(), Arc::new(react));
-        let mut before = writable_epoch(records.borrow_and_update().as_deref());
-        async move {
-            while records.changed().await.is_ok() {
-                let now = writable_epoch(records.borrow_and_update().as_deref());
-                if before.is_some() && now != before {
-                    let react = Arc::clone(&react);
-                    if let Err(error) = runtime::spawn_blocking(move || react()).await {
-                        tracing::error!(%error, "could not end the sessions of the former primary");
-                    }
+/// Reads the present record at once, so that the task misses no demotion before its first poll.
+pub(super) fn watch_for_demotions<F>(
+    mut records: watch::Receiver<Option<Arc<Record>>>,
+    react: F,
+) -> impl Future<Output = ()> + use<F>
+where
+    F: Fn() + Send + Sync + 'static,
+{
+    let react = Arc::new(react);
+    let mut before = writable_epoch(records.borrow_and_update().as_deref());
+    async move {
+        while records.changed().await.is_ok() {
+            let now = writable_epoch(records.borrow_and_update().as_deref());
+            if before.is_some() && now != before {
+                let react = Arc::clone(&react);
+                if let Err(error) = runtime::spawn_blocking(move || react()).await {
+                    tracing::error!(%error, "could not end the sessions of the former primary");
                 }
-                before = now;
             }
+            before = now;
         }
     }
 }

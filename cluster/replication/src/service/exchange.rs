@@ -15,7 +15,7 @@ use transport::{Caller, Service, Stream};
 use uuid::Uuid;
 
 use super::link::Link;
-use super::{Replication, TICK};
+use super::{Replication, TICK, cancel, removal};
 use crate::batch::Changes;
 use crate::directory::{Directory, Revision};
 use crate::error::{Error, Result};
@@ -46,10 +46,10 @@ impl Service for PeerService {
                 Err(error) => wire::to_json(&Err::<(), Error>(error)),
                 Ok(Request::Describe) => wire::to_json(&service.description().await),
                 Ok(Request::Removal { header }) => {
-                    wire::to_json(&service.answer_removal(&header).await)
+                    wire::to_json(&removal::answer(&service, &header).await)
                 }
                 Ok(Request::Cancel { header, process_id, key }) => {
-                    wire::to_json(&service.answer_cancel(&header, process_id, key).await)
+                    wire::to_json(&cancel::answer(&service, &header, process_id, key).await)
                 }
                 Ok(Request::Exchange { header, summary, revision, wants_others }) => {
                     wire::to_json(&service.answer(&header, *summary, revision, wants_others).await)
@@ -297,7 +297,7 @@ impl Replication {
         let reply: Result<Exchanged> =
             link.call(&self.config.transport, &addresses, &request).await;
         if matches!(reply, Err(Error::Removed)) {
-            self.store_removal(cluster).await?;
+            removal::store(self, cluster).await?;
         }
         let Exchanged { summary, others, directory } = reply?;
         self.memory.lock().peers.note_relayed(others, self.uptime());

@@ -45,38 +45,36 @@ struct Written {
     has_writes: bool,
 }
 
-impl Replication {
-    pub(super) async fn export(&self, epoch: u64, since: StreamPosition) -> Result<()> {
-        let describer = self
-            .describer
-            .get()
-            .cloned()
-            .ok_or_else(|| Error::unavailable("the node is starting"))?;
-        let watermark = self.store.present().await?.watermark;
-        let file = self.config.export_folder.join(format!("epoch-{epoch}.jsonl"));
-        let (source, from, path) = (self.store.source.clone(), since.clone(), file.clone());
-        let written = match self.check_continues(&since).await {
-            Ok(()) => {
-                blocking(move || write_files(&source, from, watermark, &describer, &path)).await
-            }
-            Err(Error::Diverged) => {
-                Err(Error::refused("this cluster's data directory was rolled back"))
-            }
-            Err(Error::Trimmed) => Err(Error::Trimmed),
-            Err(error) => return Err(error),
-        };
-        let Written { transactions, has_writes } = written.map_err(|error| {
-            Error::Refused(format!(
-                "could not export the lost transactions: {error}; to rejoin without them, run quorate cluster rejoin \
-                 --allow-data-loss"
-            ))
-        })?;
-        tracing::warn!(transactions, file = %file.display(), "exported the transactions that the failover lost");
-        let export = Export { node: self.config.identity.node_id, file, transactions };
-        self.transition(|state, _| state.exported(&since, export.clone(), has_writes))
-            .await
-            .map(drop)
-    }
+/// Exports the commits after `since`, and records that in the state.
+pub(super) async fn run(service: &Replication, epoch: u64, since: StreamPosition) -> Result<()> {
+    let describer = service
+        .describer
+        .get()
+        .cloned()
+        .ok_or_else(|| Error::unavailable("the node is starting"))?;
+    let watermark = service.store.present().await?.watermark;
+    let file = service.config.export_folder.join(format!("epoch-{epoch}.jsonl"));
+    let (source, from, path) = (service.store.source.clone(), since.clone(), file.clone());
+    let written = match service.check_continues(&since).await {
+        Ok(()) => blocking(move || write_files(&source, from, watermark, &describer, &path)).await,
+        Err(Error::Diverged) => {
+            Err(Error::refused("this cluster's data directory was rolled back"))
+        }
+        Err(Error::Trimmed) => Err(Error::Trimmed),
+        Err(error) => return Err(error),
+    };
+    let Written { transactions, has_writes } = written.map_err(|error| {
+        Error::Refused(format!(
+            "could not export the lost transactions: {error}; to rejoin without them, run quorate cluster rejoin \
+             --allow-data-loss"
+        ))
+    })?;
+    tracing::warn!(transactions, file = %file.display(), "exported the transactions that the failover lost");
+    let export = Export { node: service.config.identity.node_id, file, transactions };
+    service
+        .transition(|state, _| state.exported(&since, export.clone(), has_writes))
+        .await
+        .map(drop)
 }
 
 fn for_each_lost(

@@ -48,50 +48,50 @@ pub fn after_removal(
         .then(|| record.with_directory(directory.without(state.cluster(), timeline)))
 }
 
-impl Replication {
-    pub(super) fn is_removed(&self) -> bool {
-        self.record().is_some_and(|record| record.is_removed())
+/// Handles a report from `informant` that this cluster was removed.
+pub(super) async fn store(service: &Replication, informant: Uuid) -> Result<()> {
+    let global_id = Uuid::new_v4();
+    let informants = {
+        let mut memory = service.memory.lock();
+        memory.removal_informants.insert(informant);
+        memory.removal_informants.clone()
+    };
+    let decide = |record: &Record| after_removal(record, informant, &informants, global_id);
+    if service.record().is_some_and(|record| decide(&record).is_some()) {
+        let record = service.update(Changes::NONE, |record, _| Ok(decide(record))).await?;
+        if record.directory.global_id == global_id {
+            tracing::error!(
+                %global_id,
+                "this cluster was removed before its failover; it is now an independent database"
+            );
+        }
     }
+    Ok(())
+}
 
-    pub(super) async fn store_removal(&self, informant: Uuid) -> Result<()> {
-        let global_id = Uuid::new_v4();
-        let informants = {
-            let mut memory = self.memory.lock();
-            memory.removal_informants.insert(informant);
-            memory.removal_informants.clone()
-        };
-        let decide = |record: &Record| after_removal(record, informant, &informants, global_id);
-        if self.record().is_some_and(|record| decide(&record).is_some()) {
-            let record = self.update(Changes::NONE, |record, _| Ok(decide(record))).await?;
-            if record.directory.global_id == global_id {
-                tracing::error!(
-                    %global_id,
-                    "this cluster was removed before its failover; it is now an independent database"
-                );
-            }
-        }
-        Ok(())
+/// Answers the primary's [`announce`].
+pub(super) async fn answer(service: &Replication, header: &Header) -> Result<()> {
+    service.check_header(header)?;
+    if header.to.is_none() {
+        return Err(Error::refused("a removal must name its cluster"));
     }
+    match service.record().is_some_and(|record| record.state.next_step() != Step::Lead) {
+        true => store(service, header.from).await,
+        false => Err(Error::refused("this cluster is not a standby")),
+    }
+}
 
-    pub(super) async fn answer_removal(&self, header: &Header) -> Result<()> {
-        self.check_header(header)?;
-        if header.to.is_none() {
-            return Err(Error::refused("a removal must name its cluster"));
-        }
-        match self.record().is_some_and(|record| record.state.next_step() != Step::Lead) {
-            true => self.store_removal(header.from).await,
-            false => Err(Error::refused("this cluster is not a standby")),
-        }
+/// Tells a standby that this primary has removed it.
+pub(super) async fn announce(
+    service: &Replication,
+    cluster: Uuid,
+    addresses: &[String],
+) -> Result<()> {
+    if service.active_version() < ClusterVersion::V3 {
+        return Err(Error::refused("this needs cluster version 3"));
     }
-
-    /// Tells a standby that this primary has removed it.
-    pub(super) async fn announce_removal(&self, cluster: Uuid, addresses: &[String]) -> Result<()> {
-        if self.active_version() < ClusterVersion::V3 {
-            return Err(Error::refused("this needs cluster version 3"));
-        }
-        let request = Request::Removal { header: self.header(cluster) };
-        self.link(cluster).call(&self.config.transport, addresses, &request).await
-    }
+    let request = Request::Removal { header: service.header(cluster) };
+    service.link(cluster).call(&service.config.transport, addresses, &request).await
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use protocol::Timestamp;
 use protocol::transaction::Write;
 
-use super::Replication;
 use crate::batch::{Change, Changes};
 use crate::error::{Error, Result};
 
@@ -11,22 +10,19 @@ use crate::error::{Error, Result};
 pub type SequenceSkipper =
     Box<dyn Fn(Timestamp, u32) -> std::result::Result<Vec<Write>, String> + Send + Sync>;
 
-impl Replication {
-    /// Enables `--skip-sequences`, which needs the catalog.
-    pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
-        self.sequence_skipper.get_or_init(|| skipper);
+/// The changes that advance every sequence by `count` values. A starting node has no `skipper`.
+pub(super) fn skips(
+    skipper: Option<&SequenceSkipper>,
+    tau: Timestamp,
+    count: u32,
+) -> Result<Changes> {
+    let mut changes = Changes::default();
+    if count == 0 {
+        return Ok(changes);
     }
-
-    pub(super) fn sequence_skips(&self, tau: Timestamp, count: u32) -> Result<Changes> {
-        let mut changes = Changes::default();
-        if count == 0 {
-            return Ok(changes);
-        }
-        let skipper = self.sequence_skipper.get();
-        let skipper = skipper.ok_or_else(|| Error::unavailable("the node is starting"))?;
-        for Write { key, value, .. } in skipper(tau, count).map_err(Error::Unavailable)? {
-            changes.push(key, value.map_or(Change::Delete, Change::Put))?;
-        }
-        Ok(changes)
+    let skipper = skipper.ok_or_else(|| Error::unavailable("the node is starting"))?;
+    for Write { key, value, .. } in skipper(tau, count).map_err(Error::Unavailable)? {
+        changes.push(key, value.map_or(Change::Delete, Change::Put))?;
     }
+    Ok(changes)
 }
