@@ -82,7 +82,8 @@ impl Peers {
     /// they read nothing. Empty positions keep everything.
     pub fn needed(&self, record: &Record) -> Option<Positions> {
         let state = &record.state;
-        if state.role() == ClusterRole::Fenced {
+        // Both roles end with a read of the journals at the fork, even if no peer needs them.
+        if matches!(state.role(), ClusterRole::Switching | ClusterRole::Fenced) {
             return Some(Positions::new());
         }
         let own = || state.history().iter().filter(|one| one.id.primary == state.cluster());
@@ -163,5 +164,44 @@ impl Peers {
             )
         });
         (latest, std::iter::once(first).chain(others).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::directory::Directory;
+    use crate::state::State;
+    use crate::timeline::Checkpoint;
+
+    /// The standby took over and handed over again before the old primary heard of either.
+    #[test]
+    fn switching_primary_retains_journals_when_its_target_is_in_a_later_timeline() {
+        let (own, target) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let primary = State::first_primary(own, Default::default());
+        let timeline = primary.timeline();
+        let request = Announcement {
+            cluster: target,
+            role: ClusterRole::Standby,
+            attempts: 1,
+            is_requesting: true,
+            ..primary.announce(timeline)
+        };
+        let state = primary.receive(&request, None).expect("it stops writes");
+        let later = TimelineId { epoch: 3, is_forced: false, primary: Uuid::from_u128(3) };
+        let checkpoint = Some(Checkpoint::of_snapshot(later, Default::default()));
+        let summary = Summary {
+            announcement: Announcement { timeline: later, checkpoint, ..request },
+            nodes: Vec::new(),
+            complete: None,
+            lag_seconds: None,
+            active_version: ClusterVersion::LATEST,
+            supported_version: ClusterVersion::LATEST,
+        };
+        let directory = Directory::new(own).observe(&summary, timeline);
+        let directory = directory.expect("there is room").expect("the target is new");
+        let mut peers = Peers::default();
+        peers.note(summary, Duration::ZERO);
+        assert_eq!(peers.needed(&Record { state, directory }), Some(Positions::new()));
     }
 }
