@@ -64,7 +64,10 @@ fn format_1_tree_lowers_to_its_released_sql() {
     let released = statements(&catalog, Owner::None, sql(stored)).expect("it parses");
     assert_eq!(without_locations(&lowered.expect("it lowers")), without_locations(&released));
     let encoded = tree.encode(&catalog, Owner::None, Usage::Query).expect("it lowers");
-    assert_eq!(split(&encoded).map(|parts| parts.0), split(stored).map(|parts| parts.0));
+    // The parser of release 0.2.0 reads this SQL, so its exact spelling is part of the format.
+    let expected = include_str!("format-1-deparsed.txt").trim_end();
+    let (released_tree, ..) = split(stored).expect("it is bound");
+    assert_eq!(encoded, format!("/*bound:1:{}:{released_tree}*/{expected}", expected.len()));
     let deparsed = statements(&catalog, Owner::None, sql(&encoded)).expect("it parses");
     assert_eq!(without_locations(&deparsed), without_locations(&released));
 }

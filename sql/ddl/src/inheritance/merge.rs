@@ -170,7 +170,9 @@ pub(crate) fn merge_parent(
             return Err(mismatch(format!("inherited column \"{name}\" has a generation conflict")));
         }
         known.not_null |= column.not_null;
-        if known.default.is_some() && column.default.is_some() && known.default != column.default {
+        if let (Some(left), Some(right)) = (&known.default, &column.default)
+            && !stored::is_same_expression(ddl.scope(), parent, left, right)
+        {
             conflicts.push(name.clone());
         }
         let default = known.default.take().or(column.default.clone());

@@ -143,3 +143,17 @@ fn outdated_tree_follows_renames_or_falls_back_to_sql() {
     assert_view_lowers_to(&session, &reads_table, "SELECT u.f FROM public.u");
     assert_view_lowers_to(&session, &builds_row, bound::sql(&builds_row));
 }
+
+/// The stored text of equal defaults differs between releases, and with how a cast was written.
+#[test]
+fn inherited_defaults_are_compared_by_meaning() {
+    let mut session = session_with(
+        "CREATE TABLE implied (a float8 DEFAULT sqrt(2))\n\
+         CREATE TABLE written (a float8 DEFAULT sqrt(2::float8))\n\
+         CREATE TABLE different (a float8 DEFAULT sqrt(3))\n\
+         CREATE TABLE child () INHERITS (implied, written)",
+    );
+    assert!(session.catalog().relation_by_name(catalog::PUBLIC, "child").is_some());
+    let answer = session.run("CREATE TABLE refused () INHERITS (implied, different)");
+    assert!(answer.contains("inherits conflicting default values"), "{answer}");
+}

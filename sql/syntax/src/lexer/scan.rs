@@ -279,7 +279,10 @@ impl<'a> Scanner<'a> {
             return Ok(match i32::from_str_radix(&digits, radix) {
                 Ok(value) => self.token(TokenKind::Integer, Cow::Owned(value.to_string()), start),
                 Err(_) => {
-                    self.token(TokenKind::Float, Cow::Owned(to_decimal(&digits, radix)), start)
+                    let text = to_decimal(&digits, radix).ok_or_else(|| {
+                        self.error("22003", "value overflows numeric format".to_owned(), start)
+                    })?;
+                    self.token(TokenKind::Float, Cow::Owned(text), start)
                 }
             });
         }
@@ -323,26 +326,39 @@ impl<'a> Scanner<'a> {
 /// PostgreSQL's NAMEDATALEN bounds operators too.
 const MAX_OPERATOR_BYTES: usize = 63;
 
-/// Converts digits in `radix` to decimal, without a limit on the magnitude.
-fn to_decimal(digits: &str, radix: u32) -> String {
+/// The largest `numeric`, which has 131,072 digits before the point, fits in this many bits.
+const MAX_NUMERIC_BITS: usize = 435_412;
+
+/// Converts digits in `radix`, a power of two, to decimal. Returns `None` if there are too many
+/// for a `numeric`, which also bounds the time of the quadratic loop.
+fn to_decimal(digits: &str, radix: u32) -> Option<String> {
     const BASE: u64 = 1_000_000_000;
-    // The loop below is quadratic, so digits beyond this length are ignored.
-    const LONGEST: usize = 4096;
+    let (digits, digit_bits) = (digits.trim_start_matches('0'), radix.ilog2() as usize);
+    if digits.len() > MAX_NUMERIC_BITS.div_ceil(digit_bits) {
+        return None;
+    }
     let mut limbs: Vec<u64> = vec![0];
-    for digit in digits.chars().take(LONGEST) {
-        let mut carry = u64::from(digit.to_digit(radix).unwrap_or(0));
+    // A limb has 30 bits, so it can take 32 more at a time without overflow.
+    for chunk in digits.as_bytes().chunks(32 / digit_bits) {
+        limits::check();
+        let mut carry = 0_u64;
+        for digit in chunk {
+            carry = (carry << digit_bits) + u64::from(char::from(*digit).to_digit(radix)?);
+        }
+        let shift = chunk.len() * digit_bits;
         for limb in &mut limbs {
-            let value = *limb * u64::from(radix) + carry;
+            let value = (*limb << shift) + carry;
             *limb = value % BASE;
             carry = value / BASE;
         }
-        if carry > 0 {
-            limbs.push(carry);
+        while carry > 0 {
+            limbs.push(carry % BASE);
+            carry /= BASE;
         }
     }
     let mut text = limbs.last().map_or_else(String::new, u64::to_string);
     for limb in limbs.iter().rev().skip(1) {
         text.push_str(&format!("{limb:09}"));
     }
-    text
+    Some(text)
 }

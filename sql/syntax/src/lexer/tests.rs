@@ -72,6 +72,29 @@ fn literals_and_identifiers_are_decoded() {
 }
 
 #[test]
+fn long_non_decimal_integers_are_exact() {
+    // Each is 2^18000 - 1.
+    for (prefix, digit, count) in [("0x", "f", 4_500), ("0o", "7", 6_000), ("0b", "1", 18_000)] {
+        let text = values(&format!("{prefix}{}", digit.repeat(count))).remove(0);
+        assert_eq!(text.len(), 5_419, "{prefix}");
+        assert!(text.starts_with("346674542952") && text.ends_with("116444389375"), "{prefix}");
+    }
+    assert_eq!(values(&format!("0x{}1_0000_0000", "0".repeat(200_000))), vec!["4294967296"]);
+}
+
+#[test]
+fn non_decimal_integer_beyond_numeric_is_an_error() {
+    for (prefix, zeros) in [("0x", 108_853), ("0o", 145_138), ("0b", 435_412)] {
+        let source = format!("select {prefix}1{}", "0".repeat(zeros));
+        let error = tokenize(&source).error.expect(prefix);
+        assert_eq!(
+            (error.sqlstate, error.message.as_str(), error.position),
+            ("22003", "value overflows numeric format", 8)
+        );
+    }
+}
+
+#[test]
 fn errors_have_postgresql_texts() {
     for (source, message, position) in [
         ("select 'abc", "unterminated quoted string at or near \"'abc\"", 8),
