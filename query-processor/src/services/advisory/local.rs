@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use catalog::AdvisoryLock;
 use locks::advisory::{Holder, Scope};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -14,10 +14,21 @@ use crate::services::advisory::{Lock, LockName, LockOwner, LockRequest, Waiter};
 
 /// How often a waiter checks for an interrupt and its timeout.
 const WAITING_TICK: Duration = Duration::from_millis(50);
+/// The longest time for which a wait for the mutex may block a worker of the runtime.
+const SHORT_MUTEX_WAIT: Duration = Duration::from_millis(10);
 /// Locks that are in use at the same time.
 const MAXIMUM_LOCKS: usize = 100_000;
 /// Sessions that wait at the same time. Each occupies a thread.
 const MAXIMUM_WAITING: usize = 256;
+
+/// The outcome of a request for an in-memory lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    Granted,
+    Busy,
+    /// Another node has joined. Nothing was granted, and the request must go to the stored lock.
+    InCluster,
+}
 
 #[derive(Default)]
 pub struct LocalLocks {
@@ -62,24 +73,42 @@ impl State {
 }
 
 impl LocalLocks {
-    pub fn try_acquire(&self, wanted: &LockRequest, scope: Scope) -> SqlResult<bool> {
-        let (name, owner) = (wanted.name(), owner_of(wanted.process_id));
-        let mut state = self.state.lock();
-        state.check_room(name)?;
-        Ok(state.update(name, |lock| lock.try_acquire(owner, wanted.mode, scope)))
+    /// [`LocalLocks::move_holders`] holds the mutex across commits, which need the runtime's
+    /// workers. So a long wait for it must not block a worker.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let guard = self.state.try_lock_for(SHORT_MUTEX_WAIT);
+        guard.unwrap_or_else(|| tokio::task::block_in_place(|| self.state.lock()))
     }
 
-    /// Queues for the lock and blocks until it is granted. Returns without the lock as soon as `has_cluster` is true.
+    /// `has_cluster` is evaluated under the mutex, so no lock is granted here after
+    /// [`LocalLocks::move_holders`].
+    pub fn try_acquire(
+        &self,
+        wanted: &LockRequest,
+        scope: Scope,
+        has_cluster: impl Fn() -> bool,
+    ) -> SqlResult<Attempt> {
+        let (name, owner) = (wanted.name(), owner_of(wanted.process_id));
+        let mut state = self.lock();
+        if has_cluster() {
+            return Ok(Attempt::InCluster);
+        }
+        state.check_room(name)?;
+        let is_granted = state.update(name, |lock| lock.try_acquire(owner, wanted.mode, scope));
+        Ok(if is_granted { Attempt::Granted } else { Attempt::Busy })
+    }
+
+    /// Queues for the lock, and blocks until it is granted or `has_cluster` is true.
     pub fn wait(
         &self,
         wanted: &LockRequest,
         scope: Scope,
         waiter: &Waiter<'_>,
         has_cluster: impl Fn() -> bool,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<Attempt> {
         let (name, owner, mode) = (wanted.name(), owner_of(wanted.process_id), wanted.mode);
         let deadline = waiter.timeout.map(|timeout| Instant::now() + timeout);
-        let mut state = self.state.lock();
+        let mut state = self.lock();
         if state.awaited.len() >= MAXIMUM_WAITING {
             return Err(SqlError::new(
                 sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
@@ -92,8 +121,11 @@ impl LocalLocks {
         state.awaited.insert(owner, name);
         let mut is_first_round = true;
         let result = loop {
-            if has_cluster() || state.update(name, |lock| lock.try_acquire(owner, mode, scope)) {
-                break Ok(());
+            if has_cluster() {
+                break Ok(Attempt::InCluster);
+            }
+            if state.update(name, |lock| lock.try_acquire(owner, mode, scope)) {
+                break Ok(Attempt::Granted);
             }
             // Only a new wait can close a cycle, so one search is enough.
             if std::mem::take(&mut is_first_round)
@@ -122,7 +154,7 @@ impl LocalLocks {
     pub fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
         let owner = owner_of(wanted.process_id);
         let release = |lock: &mut Lock| lock.release(owner, wanted.mode, scope);
-        let was_held = self.state.lock().update(wanted.name(), release);
+        let was_held = self.lock().update(wanted.name(), release);
         if was_held {
             self.changed.notify_all();
         }
@@ -131,38 +163,32 @@ impl LocalLocks {
 
     /// Releases all of a session's locks in these scopes.
     pub fn release_scopes(&self, process_id: i32, scopes: &[Scope]) {
-        self.state.lock().locks.retain(|_, lock| {
+        self.lock().locks.retain(|_, lock| {
             lock.release_scopes(owner_of(process_id), scopes);
             !lock.is_unused()
         });
         self.changed.notify_all();
     }
 
-    pub fn is_held(&self, wanted: &LockRequest) -> bool {
-        let state = self.state.lock();
-        let lock = state.locks.get(&wanted.name());
-        lock.is_some_and(|lock| lock.is_held_by(owner_of(wanted.process_id)))
-    }
-
     pub fn blockers_of(&self, process_id: i32) -> Vec<LockOwner> {
-        let (state, owner) = (self.state.lock(), owner_of(process_id));
+        let (state, owner) = (self.lock(), owner_of(process_id));
         state.awaited_by(owner).map(|(_, lock)| lock.blockers_of(owner)).unwrap_or_default()
     }
 
     pub fn list(&self) -> Vec<AdvisoryLock> {
-        pg_locks_rows(&self.state.lock().locks)
+        pg_locks_rows(&self.lock().locks)
     }
 
     /// Runs `action` under the mutex if no lock has a holder, and returns whether it did.
     pub fn if_none_held(&self, action: impl FnOnce()) -> bool {
-        let state = self.state.lock();
+        let state = self.lock();
         state.locks.values().all(|lock| lock.holders().is_empty()).then(action).is_some()
     }
 
     /// Removes the holders of each lock and passes them to `publish`. The mutex is held throughout, so a concurrent
     /// release finds its lock either here or where it was published.
     pub fn move_holders(&self, publish: impl Fn(LockName, &[Holder<LockOwner>])) {
-        self.state.lock().locks.retain(|name, lock| {
+        self.lock().locks.retain(|name, lock| {
             let holders = lock.take_holders();
             if !holders.is_empty() {
                 publish(*name, &holders);

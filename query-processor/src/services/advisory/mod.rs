@@ -26,7 +26,7 @@ use types::{Oid, SqlResult};
 
 use crate::services::Services;
 use crate::services::advisory::cluster::ClusterLocks;
-use crate::services::advisory::local::LocalLocks;
+use crate::services::advisory::local::{Attempt, LocalLocks};
 
 pub use lease::{is_fence, lost};
 pub use locks::advisory::Mode;
@@ -190,23 +190,22 @@ impl AdvisoryLocks {
         scope: Scope,
         waiter: Option<Waiter<'_>>,
     ) -> SqlResult<bool> {
-        if let Some(cluster) = self.in_cluster() {
-            return cluster.obtain(wanted, scope, waiter);
+        let has_cluster = || self.in_cluster().is_some();
+        let mut attempt = self.local.try_acquire(wanted, scope, has_cluster)?;
+        if let (Attempt::Busy, Some(waiter)) = (attempt, &waiter) {
+            attempt = self.local.wait(wanted, scope, waiter, has_cluster)?;
         }
-        if self.local.try_acquire(wanted, scope)? {
-            self.watch_for_join();
-            return Ok(true);
-        }
-        let Some(waiter) = waiter else { return Ok(false) };
-        self.local.wait(wanted, scope, &waiter, || self.in_cluster().is_some())?;
-        match self.in_cluster() {
-            // Another node has joined during the wait, which continues on the stored lock.
-            Some(cluster) if !self.local.is_held(wanted) => {
-                cluster.obtain(wanted, scope, Some(waiter))
-            }
-            _ => {
+        match attempt {
+            Attempt::Granted => {
                 self.watch_for_join();
                 Ok(true)
+            }
+            Attempt::Busy => Ok(false),
+            Attempt::InCluster => {
+                let cluster = self.cluster.as_ref().expect("`has_cluster` was true");
+                // A lock whose holders are still in memory would look free in its row.
+                self.move_to_cluster();
+                cluster.obtain(wanted, scope, waiter)
             }
         }
     }
@@ -236,9 +235,13 @@ impl AdvisoryLocks {
         if self.local.if_none_held(|| self.is_watching.store(false, Ordering::Release)) {
             return true;
         }
-        let Some((cluster, services)) = self.in_cluster().zip(self.services()) else {
-            return false;
-        };
+        self.move_to_cluster();
+        false
+    }
+
+    /// Moves all in-memory holders to the stored locks, unless the node is still single.
+    fn move_to_cluster(&self) {
+        let Some((cluster, services)) = self.in_cluster().zip(self.services()) else { return };
         self.local.move_holders(|name, holders| {
             if let Err(error) = cluster.adopt(name, holders) {
                 tracing::warn!(%error, "terminating sessions whose advisory lock could not be registered with the cluster");
@@ -247,7 +250,6 @@ impl AdvisoryLocks {
                 }
             }
         });
-        false
     }
 }
 
@@ -403,6 +405,22 @@ mod tests {
                 .acquire(&one, Some(waiter(&registry, 60_000)))
                 .expect("the holder's session has ended")
         );
+    }
+
+    #[test]
+    fn join_ends_an_advisory_lock_upgrade_without_a_grant() {
+        let (local, registry) = (LocalLocks::default(), registry());
+        for process_id in [1, 2] {
+            let shared = wanted(process_id, 7, Mode::Shared);
+            let attempt = local.try_acquire(&shared, Scope::Session, || false);
+            assert_eq!(attempt.expect("no error"), Attempt::Granted);
+        }
+        let upgrade = wanted(1, 7, Mode::Exclusive);
+        let attempt = local.wait(&upgrade, Scope::Session, &waiter(&registry, 60_000), || true);
+        assert_eq!(attempt.expect("no error"), Attempt::InCluster);
+        let attempt = local.try_acquire(&wanted(1, 8, Mode::Shared), Scope::Session, || true);
+        assert_eq!(attempt.expect("no error"), Attempt::InCluster);
+        assert_eq!(local.list().len(), 2);
     }
 
     #[test]

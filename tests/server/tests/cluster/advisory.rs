@@ -89,3 +89,35 @@ async fn advisory_lock_taken_before_a_join_excludes_the_new_nodes() {
     assert_eq!(rows(&holder, "select pg_advisory_unlock(7)").await, ["t"]);
     assert_eq!(rows(&late, "select pg_try_advisory_lock(7)").await, ["t"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advisory_lock_waiters_keep_waiting_during_a_join() {
+    let options = forming::stall_tolerant(Options::default());
+    let alone = forming::nodes(1, &options).remove(0);
+    let holder = connect(&alone).await;
+    holder
+        .batch_execute("select pg_advisory_lock(7), pg_advisory_lock_shared(8)")
+        .await
+        .expect("free");
+    let mut waiters = Vec::new();
+    for sql in [
+        "select pg_advisory_lock(7)",
+        "select pg_advisory_lock_shared(8); select pg_advisory_lock(8)",
+    ] {
+        let client = connect(&alone).await;
+        waiters.push(tokio::spawn(async move { client.batch_execute(sql).await }));
+    }
+    let queued = "select count(*) from pg_locks where locktype = 'advisory' and not granted";
+    while rows(&holder, queued).await != ["2"] {
+        tokio::task::yield_now().await;
+    }
+    let joined = forming::join(&alone, vec![options; 2]);
+    let late = connect(&joined[0]).await;
+    assert_eq!(rows(&late, "select pg_try_advisory_lock(7)").await, ["f"]);
+    assert!(waiters.iter().all(|waiter| !waiter.is_finished()));
+    assert_eq!(rows(&holder, "select pg_advisory_unlock(7)").await, ["t"]);
+    assert_eq!(rows(&holder, "select pg_advisory_unlock_shared(8)").await, ["t"]);
+    for waiter in waiters {
+        waiter.await.expect("no panic").expect("the lock is released");
+    }
+}
