@@ -91,8 +91,7 @@ fn writes_through_a_view_carry_its_checks() {
     let names = |sql: &str| -> Vec<String> {
         let statements = syntax::parse(sql).expect("it parses");
         let options = PlanOptions::default();
-        let plan =
-            plan_statement(&statements[0].statement, &catalog, &options).expect("it golden_plans");
+        let plan = plan_statement(&statements[0].statement, &catalog, &options).expect("it plans");
         let checks = match plan.root.operator {
             Operator::Insert(insert) => insert.view_checks,
             Operator::Update(update) => update.view_checks,

@@ -4,13 +4,15 @@ use catalog::{IndexKey, IndexState};
 use protocol::storage::Direction;
 use types::SqlType;
 
-use super::bitmap::BitmapAccess;
-use super::cost::{self, DISABLED};
-use super::index_conditions::is_known;
-use super::index_search::{IndexSearch, TableIndex, picked};
+use super::bitmap::{BitmapAccess, bitmap_access};
+use super::cost::{self, DISABLED, Settings};
+use super::index_conditions::{holds_text_search, is_known};
+use super::index_search::{IndexSearch, TableIndex, index_searches, picked};
+use super::index_shape::index_shape;
 use super::join_order::lookup_cost;
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
+use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, IndexRange, JoinKind};
@@ -38,283 +40,291 @@ pub struct Access {
     pub bitmap: Option<BitmapAccess>,
 }
 
-impl Planner<'_> {
-    /// Rows and pages of a table before any condition.
-    pub fn table_size(&self, table: &Table) -> (f64, f64) {
-        // A table that was empty, as a queue often is, may be filled at any moment.
-        let statistics = self.statistics(table.relation.oid).filter(|known| known.rows > 0.0);
-        let analyzed = statistics.as_ref().map_or(0.0, |known| known.rows);
-        let added = self.catalog.added_rows(table.relation.oid, analyzed);
-        if let Some(statistics) = statistics {
-            let bytes = statistics.size_bytes * (1.0 + added / analyzed);
-            return (analyzed + added, (bytes / cost::PAGE_BYTES).ceil().max(1.0));
-        }
-        let width: u32 = table
-            .relation
-            .live_columns()
-            .map(|column| {
-                cost::type_width(SqlType::with_modifier(column.type_oid, column.modifier))
-            })
-            .sum();
-        let aligned = f64::from(width.div_ceil(8) * 8 + 28);
-        let per_page = ((cost::PAGE_BYTES - 24.0) / aligned).floor().max(1.0);
-        let rows = added.max(per_page * cost::DEFAULT_PAGES);
-        (rows, (rows / per_page).ceil())
+/// Rows and pages of a table before any condition.
+pub fn table_size(planner: &Planner<'_>, table: &Table) -> (f64, f64) {
+    // A table that was empty, as a queue often is, may be filled at any moment.
+    let statistics = planner.statistics(table.relation.oid).filter(|known| known.rows > 0.0);
+    let analyzed = statistics.as_ref().map_or(0.0, |known| known.rows);
+    let added = planner.catalog.added_rows(table.relation.oid, analyzed);
+    if let Some(statistics) = statistics {
+        let bytes = statistics.size_bytes * (1.0 + added / analyzed);
+        return (analyzed + added, (bytes / cost::PAGE_BYTES).ceil().max(1.0));
     }
+    let width: u32 = table
+        .relation
+        .live_columns()
+        .map(|column| cost::type_width(SqlType::with_modifier(column.type_oid, column.modifier)))
+        .sum();
+    let aligned = f64::from(width.div_ceil(8) * 8 + 28);
+    let per_page = ((cost::PAGE_BYTES - 24.0) / aligned).floor().max(1.0);
+    let rows = added.max(per_page * cost::DEFAULT_PAGES);
+    (rows, (rows / per_page).ceil())
+}
 
-    /// All candidate access paths, starting with the sequential scan. `extra` are join conditions
-    /// whose other side is known when the table is read.
-    pub fn accesses(
-        &self,
-        table: &Table,
-        extra: &[Expr],
-        needed: &dyn Fn(ColumnId) -> bool,
-    ) -> Vec<Access> {
-        let (rows, pages) = self.table_size(table);
-        let estimator = self.estimator(rows);
-        let kept = cost::whole_rows(rows * estimator.all(&table.filter) * estimator.all(extra));
-        let width = self.width_of(table, needed);
-        let terms: Vec<&Expr> = table.filter.iter().chain(extra).collect();
-        let operators = terms.len() as f64 * self.settings.cpu_operator;
-        let scan_cost = pages * self.settings.sequential_page
-            + rows * (self.settings.cpu_row + operators)
-            + if self.settings.sequential_scan { 0.0 } else { DISABLED };
-        let mut found = vec![Access {
-            index: None,
-            index_only: false,
-            ranges: Vec::new(),
-            direction: Direction::Ascending,
-            rest: terms.iter().map(|term| (*term).clone()).collect(),
-            order: self.index_order(table, None, 0, Direction::Ascending),
-            estimate: Estimate { startup_cost: 0.0, total_cost: scan_cost, rows: kept, width },
-            consumed: Vec::new(),
-            equal_columns: 0,
-            unique: false,
-            read: rows,
-            bitmap: None,
-        }];
-        if self.settings.is_reference {
-            return found;
+/// All candidate access paths, starting with the sequential scan. `extra` are join conditions
+/// whose other side is known when the table is read.
+pub fn access_paths(
+    planner: &Planner<'_>,
+    table: &Table,
+    extra: &[Expr],
+    needed: &dyn Fn(ColumnId) -> bool,
+) -> Vec<Access> {
+    let (rows, pages) = table_size(planner, table);
+    let estimator = planner.estimator(rows);
+    let kept = cost::whole_rows(rows * estimator.all(&table.filter) * estimator.all(extra));
+    let width = width_of(planner, table, needed);
+    let terms: Vec<&Expr> = table.filter.iter().chain(extra).collect();
+    let operators = terms.len() as f64 * planner.settings.cpu_operator;
+    let scan_cost = pages * planner.settings.sequential_page
+        + rows * (planner.settings.cpu_row + operators)
+        + if planner.settings.sequential_scan { 0.0 } else { DISABLED };
+    let mut found = vec![Access {
+        index: None,
+        index_only: false,
+        ranges: Vec::new(),
+        direction: Direction::Ascending,
+        rest: terms.iter().map(|term| (*term).clone()).collect(),
+        order: index_order(planner, table, None, 0, Direction::Ascending),
+        estimate: Estimate { startup_cost: 0.0, total_cost: scan_cost, rows: kept, width },
+        consumed: Vec::new(),
+        equal_columns: 0,
+        unique: false,
+        read: rows,
+        bitmap: None,
+    }];
+    if planner.settings.is_reference {
+        return found;
+    }
+    found.extend(row_access(&planner.settings, table, &terms, &found[0]));
+    for (position, index) in table.relation.indexes.iter().enumerate() {
+        if index.state != IndexState::Valid || index.is_inverted() || index.is_vector() {
+            continue;
         }
-        found.extend(self.row_access(table, &terms, &found[0]));
-        for (position, index) in table.relation.indexes.iter().enumerate() {
-            if index.state != IndexState::Valid || index.is_inverted() || index.is_vector() {
+        let Some(shape) = index_shape(planner, table, position) else { continue };
+        if !shape.contains_all_rows(planner, &terms) {
+            continue;
+        }
+        let of = TableIndex { table, index, shape: &shape, rows };
+        let index_only = !index.primary
+            && index.is_ordered()
+            && covers(planner.catalog, table, position, needed);
+        for search in index_searches(planner, of, &terms) {
+            if !index.is_ordered() && search.ranges.is_empty() {
                 continue;
             }
-            let Some(shape) = self.index_shape(table, position) else { continue };
-            if !shape.contains_all_rows(self, &terms) {
-                continue;
+            let whole = (found[0].estimate, pages);
+            let mut access =
+                index_access(planner, (of, position), search, &terms, index_only, whole);
+            // A lookup by a unique key is a point read, so it must win over a scan even of a
+            // tiny table. It also leaves a smaller read set to conflict on (`SERIALIZABLE`,
+            // refreshed snapshots).
+            if access.unique && extra.is_empty() {
+                let bound = scan_cost * 0.9;
+                access.estimate.startup_cost = access.estimate.startup_cost.min(bound);
+                access.estimate.total_cost = access.estimate.total_cost.min(bound);
             }
-            let of = TableIndex { table, index, shape: &shape, rows };
-            let index_only =
-                !index.primary && index.is_ordered() && self.covers(table, position, needed);
-            for search in self.index_searches(of, &terms) {
-                if !index.is_ordered() && search.ranges.is_empty() {
-                    continue;
-                }
-                let whole = (found[0].estimate, pages);
-                let mut access =
-                    self.index_access((of, position), search, &terms, index_only, whole);
-                // A lookup by a unique key is a point read, so it must win over a scan even of a
-                // tiny table. It also leaves a smaller read set to conflict on (`SERIALIZABLE`,
-                // refreshed snapshots).
-                if access.unique && extra.is_empty() {
-                    let bound = scan_cost * 0.9;
-                    access.estimate.startup_cost = access.estimate.startup_cost.min(bound);
-                    access.estimate.total_cost = access.estimate.total_cost.min(bound);
-                }
-                let mut backward = access.clone();
-                backward.direction = Direction::Descending;
-                backward.order = self.index_order(
-                    table,
-                    Some(position),
-                    access.equal_columns,
-                    Direction::Descending,
-                );
-                found.push(access);
-                found.push(backward);
-            }
-        }
-        if extra.is_empty() {
-            found.extend(self.bitmap_access(table, &terms, &found, pages));
-        }
-        found
-    }
-
-    /// The access path for one index search. `whole` is the estimate of a sequential scan of all
-    /// `pages`.
-    fn index_access(
-        &self,
-        (of, position): (TableIndex<'_>, usize),
-        search: IndexSearch,
-        terms: &[&Expr],
-        index_only: bool,
-        (whole, pages): (Estimate, f64),
-    ) -> Access {
-        let TableIndex { table, index, shape, rows } = of;
-        let IndexSearch { equal_columns, unique, fraction, lookups, .. } = search;
-        let consumed: Vec<Expr> = picked(terms, &search.used).into_iter().cloned().collect();
-        let open = terms
-            .iter()
-            .zip(&search.guaranteed)
-            .filter(|(term, is_guaranteed)| !**is_guaranteed && !shape.guarantees(self, term));
-        let rest = open.map(|(term, _)| (*term).clone()).collect();
-        let read = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
-        let settings = &self.settings;
-        let index_pages = (read / 200.0).ceil().max(1.0).min(pages);
-        let fetch = if index.primary {
-            (fraction * pages).ceil() * settings.sequential_page
-        } else if index_only {
-            0.0
-        } else {
-            read.min(pages.max(read * 0.5)) * settings.random_page * 0.75
-                + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
-        };
-        // A skip scan finds each value, then opens its range.
-        let startup = 0.15 + search.skips * 2.0 * lookup_cost(false, true, 0.0);
-        let mut total = startup
-            + settings.random_page * 0.5
-            + (lookups.clamp(1.0, 1_000.0) - 1.0) * settings.round_trip
-            + index_pages * settings.random_page * 0.5
-            + fetch
-            + read * (settings.cpu_index_row + settings.cpu_row)
-            + read * terms.len() as f64 * settings.cpu_operator;
-        let enabled = if index_only { settings.index_only_scan } else { settings.index_scan };
-        if !enabled {
-            total += DISABLED;
-        }
-        Access {
-            index: Some(position),
-            index_only,
-            order: self.index_order(table, Some(position), equal_columns, Direction::Ascending),
-            ranges: search.ranges,
-            direction: Direction::Ascending,
-            rest,
-            estimate: Estimate {
-                startup_cost: startup,
-                total_cost: total,
-                rows: if unique { 1.0 } else { whole.rows.min(read) },
-                width: whole.width,
-            },
-            consumed,
-            equal_columns,
-            unique,
-            read,
-            bitmap: None,
+            let mut backward = access.clone();
+            backward.direction = Direction::Descending;
+            backward.order = index_order(
+                planner,
+                table,
+                Some(position),
+                access.equal_columns,
+                Direction::Descending,
+            );
+            found.push(access);
+            found.push(backward);
         }
     }
+    if extra.is_empty() {
+        found.extend(bitmap_access(planner, table, &terms, &found, pages));
+    }
+    found
+}
 
-    /// The access path for `ctid = value` or `ctid = ANY (array)`.
-    fn row_access(&self, table: &Table, terms: &[&Expr], whole: &Access) -> Option<Access> {
-        let is_key = |expr: &Expr| matches!(stripped(expr), Expr::Column { index, .. } if *index == table.row_key());
-        let is_known = |expr: &Expr| is_known(expr, table);
-        let (place, key) = table.filter.iter().enumerate().find_map(|(place, term)| {
-            if let Expr::AnyAll { operand, array, function, all: false } = term {
-                let fits = is_key(operand)
-                    && is_known(array)
-                    && crate::explain::deparse::operator_name(function.oid) == Some("=");
-                return fits.then(|| (place, (**array).clone()));
-            }
-            let (left, Comparison::Equal, right) = comparison(term)? else { return None };
-            let key = match (is_key(left), is_key(right)) {
-                (true, false) => right,
-                (false, true) => left,
-                _ => return None,
-            };
-            is_known(key).then(|| (place, key.clone()))
-        })?;
-        let rest = terms.iter().enumerate().filter(|(other, _)| *other != place);
-        let estimate = Estimate {
-            startup_cost: 0.0,
-            total_cost: self.settings.random_page.min(whole.estimate.total_cost * 0.9),
-            rows: 1.0,
-            width: whole.estimate.width,
+/// The access path for one index search. `whole` is the estimate of a sequential scan of all
+/// `pages`.
+fn index_access(
+    planner: &Planner<'_>,
+    (of, position): (TableIndex<'_>, usize),
+    search: IndexSearch,
+    terms: &[&Expr],
+    index_only: bool,
+    (whole, pages): (Estimate, f64),
+) -> Access {
+    let TableIndex { table, index, shape, rows } = of;
+    let IndexSearch { equal_columns, unique, fraction, lookups, .. } = search;
+    let consumed: Vec<Expr> = picked(terms, &search.used).into_iter().cloned().collect();
+    let open = terms
+        .iter()
+        .zip(&search.guaranteed)
+        .filter(|(term, is_guaranteed)| !**is_guaranteed && !shape.guarantees(planner, term));
+    let rest = open.map(|(term, _)| (*term).clone()).collect();
+    let read = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
+    let settings = &planner.settings;
+    let index_pages = (read / 200.0).ceil().max(1.0).min(pages);
+    let fetch = if index.primary {
+        (fraction * pages).ceil() * settings.sequential_page
+    } else if index_only {
+        0.0
+    } else {
+        read.min(pages.max(read * 0.5)) * settings.random_page * 0.75
+            + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
+    };
+    // A skip scan finds each value, then opens its range.
+    let startup = 0.15 + search.skips * 2.0 * lookup_cost(false, true, 0.0);
+    let mut total = startup
+        + settings.random_page * 0.5
+        + (lookups.clamp(1.0, 1_000.0) - 1.0) * settings.round_trip
+        + index_pages * settings.random_page * 0.5
+        + fetch
+        + read * (settings.cpu_index_row + settings.cpu_row)
+        + read * terms.len() as f64 * settings.cpu_operator;
+    let enabled = if index_only { settings.index_only_scan } else { settings.index_scan };
+    if !enabled {
+        total += DISABLED;
+    }
+    Access {
+        index: Some(position),
+        index_only,
+        order: index_order(planner, table, Some(position), equal_columns, Direction::Ascending),
+        ranges: search.ranges,
+        direction: Direction::Ascending,
+        rest,
+        estimate: Estimate {
+            startup_cost: startup,
+            total_cost: total,
+            rows: if unique { 1.0 } else { whole.rows.min(read) },
+            width: whole.width,
+        },
+        consumed,
+        equal_columns,
+        unique,
+        read,
+        bitmap: None,
+    }
+}
+
+/// The access path for `ctid = value` or `ctid = ANY (array)`.
+fn row_access(
+    settings: &Settings,
+    table: &Table,
+    terms: &[&Expr],
+    whole: &Access,
+) -> Option<Access> {
+    let is_key = |expr: &Expr| matches!(stripped(expr), Expr::Column { index, .. } if *index == table.row_key());
+    let is_known = |expr: &Expr| is_known(expr, table);
+    let (place, key) = table.filter.iter().enumerate().find_map(|(place, term)| {
+        if let Expr::AnyAll { operand, array, function, all: false } = term {
+            let fits = is_key(operand)
+                && is_known(array)
+                && crate::explain::deparse::operator_name(function.oid) == Some("=");
+            return fits.then(|| (place, (**array).clone()));
+        }
+        let (left, Comparison::Equal, right) = comparison(term)? else { return None };
+        let key = match (is_key(left), is_key(right)) {
+            (true, false) => right,
+            (false, true) => left,
+            _ => return None,
         };
-        Some(Access {
-            ranges: vec![IndexRange { row: Some(key), ..IndexRange::default() }],
-            rest: rest.map(|(_, term)| (*term).clone()).collect(),
-            order: Vec::new(),
-            estimate,
-            consumed: vec![terms[place].clone()],
-            unique: !matches!(terms[place], Expr::AnyAll { .. }),
-            read: 1.0,
-            ..whole.clone()
+        is_known(key).then(|| (place, key.clone()))
+    })?;
+    let rest = terms.iter().enumerate().filter(|(other, _)| *other != place);
+    let estimate = Estimate {
+        startup_cost: 0.0,
+        total_cost: settings.random_page.min(whole.estimate.total_cost * 0.9),
+        rows: 1.0,
+        width: whole.estimate.width,
+    };
+    Some(Access {
+        ranges: vec![IndexRange { row: Some(key), ..IndexRange::default() }],
+        rest: rest.map(|(_, term)| (*term).clone()).collect(),
+        order: Vec::new(),
+        estimate,
+        consumed: vec![terms[place].clone()],
+        unique: !matches!(terms[place], Expr::AnyAll { .. }),
+        read: 1.0,
+        ..whole.clone()
+    })
+}
+
+fn width_of(planner: &Planner<'_>, table: &Table, needed: &dyn Fn(ColumnId) -> bool) -> u32 {
+    let statistics = planner.statistics(table.relation.oid);
+    (table.first..table.row_key())
+        .filter(|&id| needed(id))
+        .map(|id| {
+            let facts = &planner.columns.facts[id];
+            statistics
+                .as_ref()
+                .and_then(|statistics| statistics.column(facts.attribute))
+                .map_or_else(|| cost::type_width(facts.ty), |column| column.width as u32)
         })
-    }
+        .sum()
+}
 
-    fn width_of(&self, table: &Table, needed: &dyn Fn(ColumnId) -> bool) -> u32 {
-        let statistics = self.statistics(table.relation.oid);
-        (table.first..table.row_key())
-            .filter(|&id| needed(id))
-            .map(|id| {
-                let facts = &self.columns.facts[id];
-                statistics
-                    .as_ref()
-                    .and_then(|statistics| statistics.column(facts.attribute))
-                    .map_or_else(|| cost::type_width(facts.ty), |column| column.width as u32)
-            })
-            .sum()
+/// Whether an index-only scan can return all needed columns exactly. Some key encodings lose
+/// the difference between equal values.
+fn covers(
+    catalog: &dyn CatalogView,
+    table: &Table,
+    position: usize,
+    needed: &dyn Fn(ColumnId) -> bool,
+) -> bool {
+    let index = &table.relation.indexes[position];
+    let in_key = |index: &catalog::Index, number: i16| {
+        index.columns.iter().any(|column| column.key == IndexKey::Column(number))
+    };
+    if (table.row_key()..table.end()).any(needed) {
+        return false;
     }
+    let types = catalog.types();
+    let is_exact = |type_oid| {
+        let base = functions::type_catalog::base_type(types, type_oid);
+        let kind = types.facts(base).map(|facts| facts.kind);
+        kind == Some(functions::type_catalog::TypeKind::Enum) || encoding::decodes_exactly(base)
+    };
+    table.relation.columns.iter().enumerate().all(|(attribute, column)| {
+        !needed(table.first + attribute)
+            || (is_exact(column.type_oid) && in_key(index, column.number))
+            || index.include.contains(&column.number)
+            || (is_exact(column.type_oid)
+                && table
+                    .relation
+                    .primary_key()
+                    .is_some_and(|primary| in_key(primary, column.number)))
+    })
+}
 
-    /// Whether an index-only scan can return all needed columns exactly. Some key encodings lose
-    /// the difference between equal values.
-    fn covers(&self, table: &Table, position: usize, needed: &dyn Fn(ColumnId) -> bool) -> bool {
-        let index = &table.relation.indexes[position];
-        let in_key = |index: &catalog::Index, number: i16| {
-            index.columns.iter().any(|column| column.key == IndexKey::Column(number))
-        };
-        if (table.row_key()..table.end()).any(needed) {
-            return false;
-        }
-        let types = self.catalog.types();
-        let is_exact = |type_oid| {
-            let base = functions::type_catalog::base_type(types, type_oid);
-            let kind = types.facts(base).map(|facts| facts.kind);
-            kind == Some(functions::type_catalog::TypeKind::Enum) || encoding::decodes_exactly(base)
-        };
-        table.relation.columns.iter().enumerate().all(|(attribute, column)| {
-            !needed(table.first + attribute)
-                || (is_exact(column.type_oid) && in_key(index, column.number))
-                || index.include.contains(&column.number)
-                || (is_exact(column.type_oid)
-                    && table
-                        .relation
-                        .primary_key()
-                        .is_some_and(|primary| in_key(primary, column.number)))
+/// The order of the scan's rows, after the first `skip` key columns. Without an index it is the
+/// primary key's order.
+fn index_order(
+    planner: &Planner<'_>,
+    table: &Table,
+    index: Option<usize>,
+    skip: usize,
+    direction: Direction,
+) -> Vec<SortKey> {
+    let primary = || table.relation.indexes.iter().position(|index| index.primary);
+    let Some(position) = index.or_else(primary) else {
+        return Vec::new();
+    };
+    let index = &table.relation.indexes[position];
+    if !index.is_ordered() {
+        return Vec::new();
+    }
+    let backward = direction == Direction::Descending;
+    let Some(shape) = index_shape(planner, table, position) else {
+        return Vec::new();
+    };
+    let columns = index.columns.iter().zip(&shape.keys).skip(skip);
+    columns
+        .take_while(|(_, key)| !holds_text_search(planner.catalog, key.ty.oid))
+        .map(|(column, key)| SortKey {
+            expression: key.expression.clone(),
+            descending: column.descending != backward,
+            nulls_first: column.nulls_first != backward,
         })
-    }
-
-    /// The order of the scan's rows, after the first `skip` key columns. Without an index it is the
-    /// primary key's order.
-    fn index_order(
-        &self,
-        table: &Table,
-        index: Option<usize>,
-        skip: usize,
-        direction: Direction,
-    ) -> Vec<SortKey> {
-        let primary = || table.relation.indexes.iter().position(|index| index.primary);
-        let Some(position) = index.or_else(primary) else {
-            return Vec::new();
-        };
-        let index = &table.relation.indexes[position];
-        if !index.is_ordered() {
-            return Vec::new();
-        }
-        let backward = direction == Direction::Descending;
-        let Some(shape) = self.index_shape(table, position) else {
-            return Vec::new();
-        };
-        let columns = index.columns.iter().zip(&shape.keys).skip(skip);
-        columns
-            .take_while(|(_, key)| !self.holds_text_search(key.ty.oid))
-            .map(|(column, key)| SortKey {
-                expression: key.expression.clone(),
-                descending: column.descending != backward,
-                nulls_first: column.nulls_first != backward,
-            })
-            .collect()
-    }
+        .collect()
 }
 
 /// Joins that an index join can do.

@@ -10,52 +10,50 @@ use crate::logical::{ColumnId, Logical};
 use crate::partitions::Pruning;
 use crate::plan::{Estimate, Operator};
 
-impl Planner<'_> {
-    /// Plans an Append or a Merge Append. Each input comes with its columns that correspond to
-    /// `columns`.
-    pub(super) fn append(
-        &mut self,
-        inputs: Vec<(Logical, Vec<ColumnId>)>,
-        columns: Vec<ColumnId>,
-        pruning: Option<Box<Pruning>>,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        let mut need = need.clone();
-        need.keep_order_while(
-            |key| matches!(&key.expression, Expr::Column { index, .. } if columns.contains(index)),
-        );
-        let mut planned = Vec::with_capacity(inputs.len());
-        let (mut streamed, mut unordered) = (0.0, 0.0);
-        for (input, own) in inputs {
-            let order = mapped(&need.order, |key| renamed(key, &columns, &own));
-            let inner = Need { order, limit: need.limit, ..Need::of(&own) };
-            let input = self.plan(input, &inner)?;
-            match self.presorted(&input, &inner.order).streams() {
-                true => streamed += input.plan.estimate.rows,
-                false => unordered += input.plan.estimate.rows,
-            }
-            planned.push((input, own, inner.order));
+/// Plans an Append or a Merge Append. Each input comes with its columns that correspond to
+/// `columns`.
+pub(super) fn plan_append(
+    planner: &mut Planner<'_>,
+    inputs: Vec<(Logical, Vec<ColumnId>)>,
+    columns: Vec<ColumnId>,
+    pruning: Option<Box<Pruning>>,
+    need: &Need,
+) -> SqlResult<Physical> {
+    let mut need = need.clone();
+    need.keep_order_while(
+        |key| matches!(&key.expression, Expr::Column { index, .. } if columns.contains(index)),
+    );
+    let mut planned = Vec::with_capacity(inputs.len());
+    let (mut streamed, mut unordered) = (0.0, 0.0);
+    for (input, own) in inputs {
+        let order = mapped(&need.order, |key| renamed(key, &columns, &own));
+        let inner = Need { order, limit: need.limit, ..Need::of(&own) };
+        let input = planner.plan(input, &inner)?;
+        match planner.presorted(&input, &inner.order).streams() {
+            true => streamed += input.plan.estimate.rows,
+            false => unordered += input.plan.estimate.rows,
         }
-        // Under a limit, one sort of all rows keeps only the first ones, whereas each input's sort would keep all.
-        let merges = !need.order.is_empty()
-            && !self.settings.is_reference
-            && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);
-        let mut estimate = Estimate::default();
-        let mut plans = Vec::with_capacity(planned.len());
-        for (input, own, order) in planned {
-            let input = if merges { self.sorted(input, &order)? } else { input };
-            let plan = self.project_to(input, &own)?.plan;
-            if merges || plans.is_empty() {
-                estimate.startup_cost += plan.estimate.startup_cost;
-            }
-            estimate.total_cost += plan.estimate.total_cost;
-            estimate.rows += plan.estimate.rows;
-            plans.push(plan);
-        }
-        let order = if merges { need.order } else { Vec::new() };
-        let mut finished = order.clone();
-        self.finish_keys(&mut finished, &columns)?;
-        let operator = Operator::Append { inputs: plans, pruning, order: finished };
-        Ok(self.physical(operator, columns, estimate, order))
+        planned.push((input, own, inner.order));
     }
+    // Under a limit, one sort of all rows keeps only the first ones, whereas each input's sort would keep all.
+    let merges = !need.order.is_empty()
+        && !planner.settings.is_reference
+        && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);
+    let mut estimate = Estimate::default();
+    let mut plans = Vec::with_capacity(planned.len());
+    for (input, own, order) in planned {
+        let input = if merges { planner.sorted(input, &order)? } else { input };
+        let plan = planner.project_to(input, &own)?.plan;
+        if merges || plans.is_empty() {
+            estimate.startup_cost += plan.estimate.startup_cost;
+        }
+        estimate.total_cost += plan.estimate.total_cost;
+        estimate.rows += plan.estimate.rows;
+        plans.push(plan);
+    }
+    let order = if merges { need.order } else { Vec::new() };
+    let mut finished = order.clone();
+    planner.finish_keys(&mut finished, &columns)?;
+    let operator = Operator::Append { inputs: plans, pruning, order: finished };
+    Ok(planner.physical(operator, columns, estimate, order))
 }

@@ -8,9 +8,10 @@ use functions::inverted::{EntryQuery, InvertedClass};
 use types::Datum;
 
 use super::access::Access;
-use super::cost::{self, DISABLED};
+use super::cost::{self, DISABLED, Settings};
 use super::index_conditions::is_known;
-use super::index_search::{TableIndex, parts_of, picked};
+use super::index_search::{TableIndex, index_searches, parts_of, picked};
+use super::index_shape::index_shape;
 use super::physical::Planner;
 use super::selectivity::stripped;
 use crate::expression::Expr;
@@ -58,254 +59,251 @@ fn swapped(operator: &str) -> Option<&'static str> {
     })
 }
 
-impl Planner<'_> {
-    /// The cheapest combination of indexes. `plain` are the accesses without a bitmap, of which the first reads all rows.
-    pub(super) fn bitmap_access(
-        &self,
-        table: &Table,
-        terms: &[&Expr],
-        plain: &[Access],
-        pages: f64,
-    ) -> Option<Access> {
-        if plain.iter().any(|access| access.unique) {
-            return None;
-        }
-        let (whole, keys) = (&plain[0], self.inverted_keys(table, terms));
-        let size = (whole.read, pages);
-        let of_term = |term: &&Expr| self.bitmap_source(table, term, (&keys, terms), size);
-        let mut found: Vec<BitmapSource> = terms.iter().filter_map(of_term).collect();
-        let searches = plain
-            .iter()
-            .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
-        // Intersect B-trees only with statistics. A wrong guess could read all of one index
-        // although another is selective.
-        if found.len() + searches.clone().count() > 1
-            && self.statistics(table.relation.oid).is_some()
-        {
-            found.extend(searches.filter_map(|access| {
-                let mut estimate = self.ranges_estimate(access.read, 1.0, pages);
-                estimate.total_cost += access.estimate.startup_cost;
-                Some(BitmapSource::Ranges {
-                    index: access.index?,
-                    ranges: access.ranges.clone(),
-                    condition: walk::conjunction(access.consumed.clone())?,
-                    estimate,
-                })
-            }));
-        }
-        // Start with the most selective source, and add each further one that lowers the total
-        // cost.
-        found.sort_by(|left, right| estimate(left).rows.total_cmp(&estimate(right).rows));
-        let (mut sources, mut recheck) = (Vec::new(), Vec::<Expr>::new());
-        let mut chosen: Option<(f64, Estimate)> = None;
-        for candidate in found {
-            let mut own = Vec::new();
-            walk::conjuncts(condition(&candidate), &mut own);
-            if own.iter().any(|term| is_repeated(term, &recheck)) {
-                continue;
-            }
-            sources.push(candidate);
-            let index = combined(&sources, whole.read, true);
-            let total = self.heap_cost(&index, pages, terms.len());
-            if chosen.is_none_or(|known| total < known.0) {
-                chosen = Some((total, index));
-                recheck.extend(own);
-            } else {
-                sources.pop();
-            }
-        }
-        // One B-tree is read without a bitmap.
-        let (total, index) =
-            chosen.filter(|_| !matches!(sources[..], [BitmapSource::Ranges { .. }]))?;
-        let consumed = recheck.clone();
-        let is_rechecked = |term: &Expr| recheck.iter().any(|known| walk::same(known, term));
-        let rest: Vec<Expr> =
-            terms.iter().filter(|term| !is_rechecked(term)).map(|term| (*term).clone()).collect();
-        let source = match sources.len() {
-            1 => sources.remove(0),
-            _ => BitmapSource::And(sources),
-        };
-        let disabled = if self.settings.bitmap_scan { 0.0 } else { DISABLED };
-        Some(Access {
-            index: None,
-            index_only: false,
-            ranges: Vec::new(),
-            direction: Direction::Ascending,
-            rest: whole.rest.clone(),
-            order: whole.order.clone(),
-            estimate: Estimate {
-                startup_cost: index.total_cost + disabled,
-                total_cost: total + disabled,
-                ..whole.estimate
-            },
-            consumed,
-            equal_columns: 0,
-            unique: false,
-            read: index.rows,
-            bitmap: Some(BitmapAccess { source, recheck, rest }),
-        })
+/// The cheapest combination of indexes. `plain` are the accesses without a bitmap, of which the first reads all rows.
+pub(super) fn bitmap_access(
+    planner: &Planner<'_>,
+    table: &Table,
+    terms: &[&Expr],
+    plain: &[Access],
+    pages: f64,
+) -> Option<Access> {
+    if plain.iter().any(|access| access.unique) {
+        return None;
     }
-
-    fn inverted_keys(&self, table: &Table, terms: &[&Expr]) -> Vec<InvertedKey> {
-        let mut keys = Vec::new();
-        for (position, index) in table.relation.indexes.iter().enumerate() {
-            if !index.is_inverted() || index.state != IndexState::Valid {
-                continue;
-            }
-            let Some(shape) = self.index_shape(table, position) else { continue };
-            if !shape.contains_all_rows(self, terms) {
-                continue;
-            }
-            let classes = index.inverted_classes();
-            keys.extend(shape.keys.iter().zip(classes).enumerate().map(|(place, (key, class))| {
-                InvertedKey { index: position, column: place, class, key: key.expression.clone() }
-            }));
-        }
-        keys
+    let (whole, keys) = (&plain[0], inverted_keys(planner, table, terms));
+    let size = (whole.read, pages);
+    let of_term = |term: &&Expr| bitmap_source(planner, table, term, (&keys, terms), size);
+    let mut found: Vec<BitmapSource> = terms.iter().filter_map(of_term).collect();
+    let searches = plain
+        .iter()
+        .filter(|access| access.direction == Direction::Ascending && !access.ranges.is_empty());
+    // Intersect B-trees only with statistics. A wrong guess could read all of one index
+    // although another is selective.
+    if found.len() + searches.clone().count() > 1
+        && planner.statistics(table.relation.oid).is_some()
+    {
+        found.extend(searches.filter_map(|access| {
+            let mut estimate = ranges_estimate(&planner.settings, access.read, 1.0, pages);
+            estimate.total_cost += access.estimate.startup_cost;
+            Some(BitmapSource::Ranges {
+                index: access.index?,
+                ranges: access.ranges.clone(),
+                condition: walk::conjunction(access.consumed.clone())?,
+                estimate,
+            })
+        }));
     }
+    // Start with the most selective source, and add each further one that lowers the total
+    // cost.
+    found.sort_by(|left, right| estimate(left).rows.total_cmp(&estimate(right).rows));
+    let (mut sources, mut recheck) = (Vec::new(), Vec::<Expr>::new());
+    let mut chosen: Option<(f64, Estimate)> = None;
+    for candidate in found {
+        let mut own = Vec::new();
+        walk::conjuncts(condition(&candidate), &mut own);
+        if own.iter().any(|term| is_repeated(term, &recheck)) {
+            continue;
+        }
+        sources.push(candidate);
+        let index = combined(&sources, whole.read, true);
+        let total = heap_cost(&planner.settings, &index, pages, terms.len());
+        if chosen.is_none_or(|known| total < known.0) {
+            chosen = Some((total, index));
+            recheck.extend(own);
+        } else {
+            sources.pop();
+        }
+    }
+    // One B-tree is read without a bitmap.
+    let (total, index) =
+        chosen.filter(|_| !matches!(sources[..], [BitmapSource::Ranges { .. }]))?;
+    let consumed = recheck.clone();
+    let is_rechecked = |term: &Expr| recheck.iter().any(|known| walk::same(known, term));
+    let rest: Vec<Expr> =
+        terms.iter().filter(|term| !is_rechecked(term)).map(|term| (*term).clone()).collect();
+    let source = match sources.len() {
+        1 => sources.remove(0),
+        _ => BitmapSource::And(sources),
+    };
+    let disabled = if planner.settings.bitmap_scan { 0.0 } else { DISABLED };
+    Some(Access {
+        index: None,
+        index_only: false,
+        ranges: Vec::new(),
+        direction: Direction::Ascending,
+        rest: whole.rest.clone(),
+        order: whole.order.clone(),
+        estimate: Estimate {
+            startup_cost: index.total_cost + disabled,
+            total_cost: total + disabled,
+            ..whole.estimate
+        },
+        consumed,
+        equal_columns: 0,
+        unique: false,
+        read: index.rows,
+        bitmap: Some(BitmapAccess { source, recheck, rest }),
+    })
+}
 
-    fn bitmap_source(
-        &self,
-        table: &Table,
-        term: &Expr,
-        (keys, terms): (&[InvertedKey], &[&Expr]),
-        (rows, pages): (f64, f64),
-    ) -> Option<BitmapSource> {
-        limits::check();
-        match term {
-            Expr::Or(sides) => {
-                let mut sources = Vec::with_capacity(sides.len());
-                for side in sides {
-                    let inverted = self.bitmap_source(table, side, (keys, terms), (rows, pages));
-                    let ranges = self.ranges_of_side(table, side, terms, (rows, pages));
-                    let fewer = |a: &BitmapSource, b: &BitmapSource| {
-                        estimate(a).rows.total_cmp(&estimate(b).rows)
-                    };
-                    sources.push(inverted.into_iter().chain(ranges).min_by(fewer)?);
-                }
-                Some(BitmapSource::Or(sources))
-            }
-            Expr::And(parts) => {
-                let mut sources: Vec<BitmapSource> = parts
-                    .iter()
-                    .filter_map(|part| {
-                        self.bitmap_source(table, part, (keys, terms), (rows, pages))
-                    })
-                    .collect();
-                match sources.len() {
-                    0 => None,
-                    1 => Some(sources.remove(0)),
-                    _ => Some(BitmapSource::And(sources)),
-                }
-            }
-            Expr::Call(call) if !keys.is_empty() => {
-                let operator = crate::explain::deparse::operator_name(call.function.oid)?;
-                let [left, right] = call.arguments.as_slice() else {
-                    return None;
+fn inverted_keys(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Vec<InvertedKey> {
+    let mut keys = Vec::new();
+    for (position, index) in table.relation.indexes.iter().enumerate() {
+        if !index.is_inverted() || index.state != IndexState::Valid {
+            continue;
+        }
+        let Some(shape) = index_shape(planner, table, position) else { continue };
+        if !shape.contains_all_rows(planner, terms) {
+            continue;
+        }
+        let classes = index.inverted_classes();
+        keys.extend(shape.keys.iter().zip(classes).enumerate().map(|(place, (key, class))| {
+            InvertedKey { index: position, column: place, class, key: key.expression.clone() }
+        }));
+    }
+    keys
+}
+
+fn bitmap_source(
+    planner: &Planner<'_>,
+    table: &Table,
+    term: &Expr,
+    (keys, terms): (&[InvertedKey], &[&Expr]),
+    (rows, pages): (f64, f64),
+) -> Option<BitmapSource> {
+    limits::check();
+    match term {
+        Expr::Or(sides) => {
+            let mut sources = Vec::with_capacity(sides.len());
+            for side in sides {
+                let inverted = bitmap_source(planner, table, side, (keys, terms), (rows, pages));
+                let ranges = ranges_of_side(planner, table, side, terms, (rows, pages));
+                let fewer = |a: &BitmapSource, b: &BitmapSource| {
+                    estimate(a).rows.total_cmp(&estimate(b).rows)
                 };
-                let direct = keys.iter().map(|key| (key, Some(operator), left, right));
-                let turned = keys.iter().map(|key| (key, swapped(operator), right, left));
-                direct.chain(turned).find_map(|(key, operator, value, argument)| {
-                    let operator = operator.filter(|name| key.class.has_operator(name))?;
-                    let fits = walk::same(stripped(value), stripped(&key.key))
-                        && call.function.arguments.iter().all(|ty| key.class.takes_operand(*ty))
-                        && is_known(argument, table);
-                    if !fits {
-                        return None;
-                    }
-                    let lookups = lookups(key.class, operator, argument)?;
-                    let kept = (rows * self.estimator(rows).of(term)).max(1.0);
-                    Some(BitmapSource::Index {
-                        index: key.index,
-                        column: key.column,
-                        class: key.class,
-                        operator,
-                        argument: argument.clone(),
-                        condition: Expr::Call(call.clone()),
-                        estimate: self.index_estimate(kept, lookups, pages),
-                    })
+                sources.push(inverted.into_iter().chain(ranges).min_by(fewer)?);
+            }
+            Some(BitmapSource::Or(sources))
+        }
+        Expr::And(parts) => {
+            let mut sources: Vec<BitmapSource> = parts
+                .iter()
+                .filter_map(|part| {
+                    bitmap_source(planner, table, part, (keys, terms), (rows, pages))
                 })
+                .collect();
+            match sources.len() {
+                0 => None,
+                1 => Some(sources.remove(0)),
+                _ => Some(BitmapSource::And(sources)),
             }
-            _ => None,
         }
-    }
-
-    /// The most selective B-tree ranges for one arm of an OR. They may also use the table's other
-    /// `terms`.
-    fn ranges_of_side(
-        &self,
-        table: &Table,
-        side: &Expr,
-        terms: &[&Expr],
-        (rows, pages): (f64, f64),
-    ) -> Option<BitmapSource> {
-        let mut all = parts_of(side);
-        let own = all.len();
-        all.extend(terms.iter().filter(|term| !matches!(term, Expr::Or(_))));
-        let mut best: Option<BitmapSource> = None;
-        for (position, index) in table.relation.indexes.iter().enumerate() {
-            if index.state != IndexState::Valid || index.is_inverted() || index.is_vector() {
-                continue;
-            }
-            let shape = self.index_shape(table, position);
-            let Some(shape) = shape.filter(|shape| shape.contains_all_rows(self, &all)) else {
-                continue;
+        Expr::Call(call) if !keys.is_empty() => {
+            let operator = crate::explain::deparse::operator_name(call.function.oid)?;
+            let [left, right] = call.arguments.as_slice() else {
+                return None;
             };
-            let needs_side = !shape.predicate.is_empty() && !shape.contains_all_rows(self, terms);
-            for search in
-                self.index_searches(TableIndex { table, index, shape: &shape, rows }, &all)
-            {
-                if !needs_side && !search.used[..own].contains(&true) {
-                    continue;
+            let direct = keys.iter().map(|key| (key, Some(operator), left, right));
+            let turned = keys.iter().map(|key| (key, swapped(operator), right, left));
+            direct.chain(turned).find_map(|(key, operator, value, argument)| {
+                let operator = operator.filter(|name| key.class.has_operator(name))?;
+                let fits = walk::same(stripped(value), stripped(&key.key))
+                    && call.function.arguments.iter().all(|ty| key.class.takes_operand(*ty))
+                    && is_known(argument, table);
+                if !fits {
+                    return None;
                 }
-                let kept = cost::whole_rows(rows * search.fraction);
-                if best.as_ref().is_none_or(|known| kept < estimate(known).rows) {
-                    let consumed = picked(&all, &search.used).into_iter().cloned().collect();
-                    best = Some(BitmapSource::Ranges {
-                        index: position,
-                        ranges: search.ranges,
-                        condition: walk::conjunction(consumed).unwrap_or_else(|| side.clone()),
-                        estimate: self.ranges_estimate(
-                            kept,
-                            search.lookups + search.skips * 8.0,
-                            pages,
-                        ),
-                    });
-                }
+                let lookups = lookups(key.class, operator, argument)?;
+                let kept = (rows * planner.estimator(rows).of(term)).max(1.0);
+                Some(BitmapSource::Index {
+                    index: key.index,
+                    column: key.column,
+                    class: key.class,
+                    operator,
+                    argument: argument.clone(),
+                    condition: Expr::Call(call.clone()),
+                    estimate: index_estimate(&planner.settings, kept, lookups, pages),
+                })
+            })
+        }
+        _ => None,
+    }
+}
+
+/// The most selective B-tree ranges for one arm of an OR. They may also use the table's other
+/// `terms`.
+fn ranges_of_side(
+    planner: &Planner<'_>,
+    table: &Table,
+    side: &Expr,
+    terms: &[&Expr],
+    (rows, pages): (f64, f64),
+) -> Option<BitmapSource> {
+    let mut all = parts_of(side);
+    let own = all.len();
+    all.extend(terms.iter().filter(|term| !matches!(term, Expr::Or(_))));
+    let mut best: Option<BitmapSource> = None;
+    for (position, index) in table.relation.indexes.iter().enumerate() {
+        if index.state != IndexState::Valid || index.is_inverted() || index.is_vector() {
+            continue;
+        }
+        let shape = index_shape(planner, table, position);
+        let Some(shape) = shape.filter(|shape| shape.contains_all_rows(planner, &all)) else {
+            continue;
+        };
+        let needs_side = !shape.predicate.is_empty() && !shape.contains_all_rows(planner, terms);
+        for search in
+            index_searches(planner, TableIndex { table, index, shape: &shape, rows }, &all)
+        {
+            if !needs_side && !search.used[..own].contains(&true) {
+                continue;
+            }
+            let kept = cost::whole_rows(rows * search.fraction);
+            if best.as_ref().is_none_or(|known| kept < estimate(known).rows) {
+                let consumed = picked(&all, &search.used).into_iter().cloned().collect();
+                best = Some(BitmapSource::Ranges {
+                    index: position,
+                    ranges: search.ranges,
+                    condition: walk::conjunction(consumed).unwrap_or_else(|| side.clone()),
+                    estimate: ranges_estimate(
+                        &planner.settings,
+                        kept,
+                        search.lookups + search.skips * 8.0,
+                        pages,
+                    ),
+                });
             }
         }
-        best
     }
+    best
+}
 
-    fn ranges_estimate(&self, kept: f64, lookups: f64, pages: f64) -> Estimate {
-        let mut estimate = self.index_estimate(kept, 1.0, pages);
-        estimate.total_cost += (lookups - 1.0) * self.settings.round_trip;
-        estimate
-    }
+fn ranges_estimate(settings: &Settings, kept: f64, lookups: f64, pages: f64) -> Estimate {
+    let mut estimate = index_estimate(settings, kept, 1.0, pages);
+    estimate.total_cost += (lookups - 1.0) * settings.round_trip;
+    estimate
+}
 
-    fn index_estimate(&self, kept: f64, lookups: f64, pages: f64) -> Estimate {
-        let settings = &self.settings;
-        let read = kept * lookups.min(4.0);
-        let total = lookups * (settings.random_page * 0.5 + settings.round_trip)
-            + (read / 200.0).ceil().min(pages) * settings.random_page * 0.5
-            + read * settings.cpu_index_row;
-        Estimate { startup_cost: 0.0, total_cost: total, rows: kept, width: 0 }
-    }
+fn index_estimate(settings: &Settings, kept: f64, lookups: f64, pages: f64) -> Estimate {
+    let read = kept * lookups.min(4.0);
+    let total = lookups * (settings.random_page * 0.5 + settings.round_trip)
+        + (read / 200.0).ceil().min(pages) * settings.random_page * 0.5
+        + read * settings.cpu_index_row;
+    Estimate { startup_cost: 0.0, total_cost: total, rows: kept, width: 0 }
+}
 
-    /// The total cost: the index searches, then the rows in storage order. As in PostgreSQL, the
-    /// cost per page falls as more of the table is read. Mackert and Lohman's formula gives the
-    /// number of pages.
-    fn heap_cost(&self, index: &Estimate, pages: f64, terms: usize) -> f64 {
-        let settings = &self.settings;
-        let rows = index.rows;
-        let read = (2.0 * pages * rows / (2.0 * pages + rows)).min(pages).max(1.0);
-        let step = settings.random_page - settings.sequential_page;
-        let page = settings.random_page - step * (read / pages.max(1.0)).sqrt();
-        index.total_cost
-            + read * page
-            + settings.round_trip * (rows / cost::LOOKUP_BATCH).ceil()
-            + rows * (settings.cpu_row + terms as f64 * settings.cpu_operator)
-    }
+/// The total cost: the index searches, then the rows in storage order. As in PostgreSQL, the
+/// cost per page falls as more of the table is read. Mackert and Lohman's formula gives the
+/// number of pages.
+fn heap_cost(settings: &Settings, index: &Estimate, pages: f64, terms: usize) -> f64 {
+    let rows = index.rows;
+    let read = (2.0 * pages * rows / (2.0 * pages + rows)).min(pages).max(1.0);
+    let step = settings.random_page - settings.sequential_page;
+    let page = settings.random_page - step * (read / pages.max(1.0)).sqrt();
+    index.total_cost
+        + read * page
+        + settings.round_trip * (rows / cost::LOOKUP_BATCH).ceil()
+        + rows * (settings.cpu_row + terms as f64 * settings.cpu_operator)
 }
 
 /// The number of index entries to look up; `None` if the index cannot narrow the condition.

@@ -5,104 +5,111 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::aggregation::plan_groups;
 use super::join_order::size;
 use super::physical::{Need, Physical, Planner};
 use super::push::push;
+use super::row_goal::first_rows_cost;
 use super::selectivity::stripped;
+use crate::catalog_view::CatalogView;
 use crate::expression::{Aggregate, Expr, SortKey};
 use crate::logical::{Aggregation, Limit, Logical};
 use crate::plan::{Estimate, JoinKind, NestedLoop, Operator};
 use crate::{families, tree, walk};
 
-impl Planner<'_> {
-    /// One single-row probe for each aggregate, if all of them are minima or maxima and the probes
-    /// are cheaper than a scan.
-    pub(super) fn extreme_probes(&mut self, whole: &mut Aggregation) -> Option<Vec<Aggregation>> {
-        let is_one_group = whole.keys.is_empty() && whole.sets.len() == 1 && whole.mask.is_none();
-        if !is_one_group || whole.failed.is_some() || self.settings.is_reference {
-            return None;
-        }
-        let keys = whole.aggregates.iter().map(|(_, call)| self.extreme_key(call));
-        let keys: Vec<SortKey> = keys.collect::<Option<_>>()?;
-        if keys.is_empty()
-            || !is_scan(&whole.input)
-            || tree::is_volatile(&mut whole.input, &mut self.columns.subqueries)
-        {
-            return None;
-        }
-        let (rows, mut budget) = size(self, &whole.input);
-        budget += rows * self.settings.cpu_operator * keys.len() as f64;
-        let mut probes = Vec::with_capacity(keys.len());
-        for (key, call) in keys.into_iter().zip(&whole.aggregates) {
-            let operand = Box::new(key.expression.clone());
-            let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
-            let fraction = 1.0 / size(self, &input).0;
-            // NULLs are left out, so the index may have them at either end.
-            let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
-            let costs = orders.into_iter().filter_map(|key| {
-                Some((self.first_rows_cost(&input, std::slice::from_ref(&key), fraction)?, key))
-            });
-            let (cost, key) = costs.min_by(|a, b| a.0.total_cmp(&b.0))?;
-            budget -= cost;
-            let one = Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) };
-            let input = Logical::Sort { input: Box::new(input), keys: vec![key] };
-            let first = Limit { input, limit: Some(one), offset: None, with_ties: None };
-            probes.push(Aggregation {
-                input: Logical::Limit(Box::new(first)),
-                keys: Vec::new(),
-                sets: whole.sets.clone(),
-                aggregates: vec![call.clone()],
-                mask: None,
-                failed: None,
-            });
-        }
-        (budget > 0.0).then_some(probes)
+/// One single-row probe for each aggregate, if all of them are minima or maxima and the probes
+/// are cheaper than a scan.
+pub(super) fn extreme_probes(
+    planner: &mut Planner<'_>,
+    whole: &mut Aggregation,
+) -> Option<Vec<Aggregation>> {
+    let is_one_group = whole.keys.is_empty() && whole.sets.len() == 1 && whole.mask.is_none();
+    if !is_one_group || whole.failed.is_some() || planner.settings.is_reference {
+        return None;
     }
+    let keys = whole.aggregates.iter().map(|(_, call)| extreme_key(planner.catalog, call));
+    let keys: Vec<SortKey> = keys.collect::<Option<_>>()?;
+    if keys.is_empty()
+        || !is_scan(&whole.input)
+        || tree::is_volatile(&mut whole.input, &mut planner.columns.subqueries)
+    {
+        return None;
+    }
+    let (rows, mut budget) = size(planner, &whole.input);
+    budget += rows * planner.settings.cpu_operator * keys.len() as f64;
+    let mut probes = Vec::with_capacity(keys.len());
+    for (key, call) in keys.into_iter().zip(&whole.aggregates) {
+        let operand = Box::new(key.expression.clone());
+        let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
+        let fraction = 1.0 / size(planner, &input).0;
+        // NULLs are left out, so the index may have them at either end.
+        let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
+        let costs = orders.into_iter().filter_map(|key| {
+            Some((first_rows_cost(planner, &input, std::slice::from_ref(&key), fraction)?, key))
+        });
+        let (cost, key) = costs.min_by(|a, b| a.0.total_cmp(&b.0))?;
+        budget -= cost;
+        let one = Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) };
+        let input = Logical::Sort { input: Box::new(input), keys: vec![key] };
+        let first = Limit { input, limit: Some(one), offset: None, with_ties: None };
+        probes.push(Aggregation {
+            input: Logical::Limit(Box::new(first)),
+            keys: Vec::new(),
+            sets: whole.sets.clone(),
+            aggregates: vec![call.clone()],
+            mask: None,
+            failed: None,
+        });
+    }
+    (budget > 0.0).then_some(probes)
+}
 
-    /// The order whose first value is the aggregate's result.
-    fn extreme_key(&self, call: &Aggregate) -> Option<SortKey> {
-        let descending = match &*call.function.name {
-            "min" | "bool_and" | "every" => false,
-            "max" | "bool_or" => true,
-            _ => return None,
-        };
-        let [argument] = call.arguments.as_slice() else { return None };
-        let is_plain = call.function.oid < oid::FIRST_USER_OID
-            && call.filter.is_none()
-            && call.order_by.is_empty()
-            && !walk::is_volatile(argument)
-            && !walk::has_subplan(argument)
-            && !families::is_composite(self.catalog.types(), argument);
-        let expression = stripped(argument).clone();
-        is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
-    }
+/// The order whose first value is the aggregate's result.
+fn extreme_key(catalog: &dyn CatalogView, call: &Aggregate) -> Option<SortKey> {
+    let descending = match &*call.function.name {
+        "min" | "bool_and" | "every" => false,
+        "max" | "bool_or" => true,
+        _ => return None,
+    };
+    let [argument] = call.arguments.as_slice() else { return None };
+    let is_plain = call.function.oid < oid::FIRST_USER_OID
+        && call.filter.is_none()
+        && call.order_by.is_empty()
+        && !walk::is_volatile(argument)
+        && !walk::has_subplan(argument)
+        && !families::is_composite(catalog.types(), argument);
+    let expression = stripped(argument).clone();
+    is_plain.then_some(SortKey { expression, descending, nulls_first: descending })
+}
 
-    /// Plans the probes and cross-joins their single rows.
-    pub(super) fn extremes(&mut self, probes: Vec<Aggregation>) -> SqlResult<Physical> {
-        let mut joined: Option<Physical> = None;
-        for probe in probes {
-            let right = self.groups(probe, &Need::default())?;
-            joined = Some(match joined {
-                None => right,
-                Some(left) => {
-                    let cost = left.plan.estimate.total_cost + right.plan.estimate.total_cost;
-                    let estimate =
-                        Estimate { startup_cost: cost, total_cost: cost, rows: 1.0, width: 0 };
-                    let layout = [left.layout, right.layout].concat();
-                    let join = NestedLoop {
-                        left: left.plan,
-                        right: right.plan,
-                        kind: JoinKind::Inner,
-                        parameters: Vec::new(),
-                        condition: None,
-                    };
-                    let operator = Operator::NestedLoop(Box::new(join));
-                    self.physical(operator, layout, estimate, Vec::new())
-                }
-            });
-        }
-        Ok(joined.expect("there is a probe for each of at least one aggregate"))
+/// Plans the probes and cross-joins their single rows.
+pub(super) fn plan_extremes(
+    planner: &mut Planner<'_>,
+    probes: Vec<Aggregation>,
+) -> SqlResult<Physical> {
+    let mut joined: Option<Physical> = None;
+    for probe in probes {
+        let right = plan_groups(planner, probe, &Need::default())?;
+        joined = Some(match joined {
+            None => right,
+            Some(left) => {
+                let cost = left.plan.estimate.total_cost + right.plan.estimate.total_cost;
+                let estimate =
+                    Estimate { startup_cost: cost, total_cost: cost, rows: 1.0, width: 0 };
+                let layout = [left.layout, right.layout].concat();
+                let join = NestedLoop {
+                    left: left.plan,
+                    right: right.plan,
+                    kind: JoinKind::Inner,
+                    parameters: Vec::new(),
+                    condition: None,
+                };
+                let operator = Operator::NestedLoop(Box::new(join));
+                planner.physical(operator, layout, estimate, Vec::new())
+            }
+        });
     }
+    Ok(joined.expect("there is a probe for each of at least one aggregate"))
 }
 
 /// Whether the tree only filters and projects rows of tables.

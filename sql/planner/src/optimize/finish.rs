@@ -1,15 +1,40 @@
 //! The last step of an expression: column ids become positions, outer values become execution parameters, subqueries
 //! become plans.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use types::{SqlResult, SqlType};
 
 use super::physical::{Need, Physical, Planner};
-use crate::expression::Expr;
+use crate::expression::{ExecParameter, Expr};
 use crate::logical::ColumnId;
 use crate::plan::{Operator, Plan};
 use crate::walk;
+
+/// For each parameterized right side being planned, innermost last: its outer columns and their
+/// slots.
+#[derive(Default)]
+pub(super) struct OuterReferences {
+    frames: Vec<Vec<(ColumnId, ExecParameter)>>,
+}
+
+impl OuterReferences {
+    /// Starts collecting the outer columns of a right side.
+    pub(super) fn open_frame(&mut self) {
+        self.frames.push(Vec::new());
+    }
+
+    /// The outer columns that were used since the matching [`Self::open_frame`], with their slots.
+    pub(super) fn close_frame(&mut self) -> Vec<(ColumnId, ExecParameter)> {
+        self.frames.pop().unwrap_or_default()
+    }
+}
+
+/// The plans of subqueries without parameters, by their place in
+/// [`crate::logical::Columns::subqueries`].
+#[derive(Default)]
+pub(super) struct InitPlans(HashMap<usize, Arc<Plan>>);
 
 impl Planner<'_> {
     /// Projects the input to exactly these columns, in this order.
@@ -82,13 +107,13 @@ impl Planner<'_> {
                 // The executor runs a plan without parameters once, so all copies of the expression have one value.
                 if let Operator::CteScan { id } = plan.plan.operator
                     && let Some(known) =
-                        self.init_plans.get(&id).filter(|_| plan.parameters.is_empty())
+                        self.init_plans.0.get(&id).filter(|_| plan.parameters.is_empty())
                 {
                     plan.plan = Arc::clone(known);
                 } else if let Operator::CteScan { id } = plan.plan.operator
                     && let Some(subquery) = self.columns.subqueries[id].take()
                 {
-                    let frames = std::mem::take(&mut self.frames);
+                    let outer = std::mem::take(&mut self.outer_references);
                     // EXISTS does not compute its select list.
                     let columns =
                         if subquery.first_row_only { Vec::new() } else { subquery.columns.clone() };
@@ -97,10 +122,10 @@ impl Planner<'_> {
                     let backup = subquery.input.clone();
                     let planned = self.plan_tree(subquery.input, &need)?;
                     let planned = self.project_to(planned, &columns)?;
-                    self.frames = frames;
+                    self.outer_references = outer;
                     plan.plan = Arc::new(planned.plan);
                     if plan.parameters.is_empty() {
-                        self.init_plans.insert(id, Arc::clone(&plan.plan));
+                        self.init_plans.0.insert(id, Arc::clone(&plan.plan));
                     }
                     // With parameters, each copy of the expression has its own plan.
                     self.columns.subqueries[id] = Some(crate::logical::Subquery {
@@ -123,7 +148,7 @@ impl Planner<'_> {
 
     fn from_outside(&mut self, id: ColumnId, ty: SqlType) -> SqlResult<Expr> {
         let slots = &mut self.columns.exec_parameters;
-        let Some(frame) = self.frames.last_mut() else {
+        let Some(frame) = self.outer_references.frames.last_mut() else {
             return Err(types::SqlError::new(
                 types::sqlstate::INTERNAL_ERROR,
                 format!(

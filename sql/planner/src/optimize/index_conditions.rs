@@ -5,9 +5,9 @@ use types::{Array, Datum, Oid, SqlType, oid};
 
 use super::index_shape::KeyShape;
 use super::patterns;
-use super::physical::Planner;
 use super::quantified::any_as_bound;
 use super::selectivity::{Comparison, comparison, stripped};
+use crate::catalog_view::CatalogView;
 use crate::expression::{Cast, Expr};
 use crate::families::{self, Family};
 use crate::intrinsics;
@@ -37,267 +37,272 @@ pub fn is_known(value: &Expr, table: &Table) -> bool {
         && !walk::is_volatile(value)
 }
 
-impl Planner<'_> {
-    /// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of their text, which is not
-    /// the order of their operators.
-    pub(super) fn holds_text_search(&self, ty: types::Oid) -> bool {
-        limits::check();
-        let ty = functions::type_catalog::base_type(self.catalog.types(), ty);
-        if ty < oid::FIRST_USER_OID {
-            return matches!(
-                ty,
-                oid::TSVECTOR | oid::TSQUERY | oid::TSVECTOR_ARRAY | oid::TSQUERY_ARRAY
+/// Whether values of the type contain a `tsvector` or `tsquery`. Their keys are in the order of their text, which is not
+/// the order of their operators.
+pub(super) fn holds_text_search(catalog: &dyn CatalogView, ty: types::Oid) -> bool {
+    limits::check();
+    let ty = functions::type_catalog::base_type(catalog.types(), ty);
+    if ty < oid::FIRST_USER_OID {
+        return matches!(
+            ty,
+            oid::TSVECTOR | oid::TSQUERY | oid::TSVECTOR_ARRAY | oid::TSQUERY_ARRAY
+        );
+    }
+    let element = functions::type_catalog::element_type(catalog.types(), ty);
+    if element != 0 {
+        return holds_text_search(catalog, element);
+    }
+    catalog.user_type_by_oid(ty).is_some_and(|user| {
+        matches!(&user.kind, catalog::UserTypeKind::Composite(fields)
+            if fields.iter().any(|field| holds_text_search(catalog, field.1)))
+    })
+}
+
+/// Converts the other side of a comparison to a search value for the index.
+fn search_value(catalog: &dyn CatalogView, value: &Expr, ty: Oid, key: &KeyShape) -> Option<Expr> {
+    let alike = || has_same_keys(key, type_of(value).oid).then(|| value.clone());
+    value_of_type(catalog, value, ty).or_else(alike)
+}
+
+fn value_of_type(catalog: &dyn CatalogView, value: &Expr, ty: Oid) -> Option<Expr> {
+    if type_of(stripped(value)).oid == ty {
+        return Some(stripped(value).clone());
+    }
+    let source = type_of(value).oid;
+    let constant = match (value, Family::of(source), Family::of(ty)) {
+        (Expr::Constant { value, .. }, Family::Text, Family::Text) => value.clone(),
+        // A constant may also become narrower, if it fits.
+        (Expr::Constant { value, .. }, Family::Integer, Family::Integer) => {
+            let path = find_cast(catalog.types(), source, ty, CastContext::Assignment)?;
+            apply_cast(catalog.evaluation(), &path, value, -1, false).ok()?
+        }
+        _ => return families::converted(value, ty),
+    };
+    Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
+}
+
+/// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain
+/// can be searched for.
+fn padded_domain_value<'e>(
+    catalog: &dyn CatalogView,
+    key: &KeyShape,
+    operand: &Expr,
+    other: &'e Expr,
+) -> Option<&'e Expr> {
+    let (Expr::Cast(operand), Expr::Cast(other)) = (operand, other) else { return None };
+    let is_of_domain = |cast: &Cast| {
+        matches!(cast.path, CastPath::Relabel { target: oid::BPCHAR })
+            && cast.ty.modifier < 0
+            && type_of(&cast.operand).oid == key.ty.oid
+    };
+    let fits = is_of_domain(operand)
+        && is_of_domain(other)
+        && walk::same(&operand.operand, &key.expression)
+        && catalog.evaluation().domain_modifier(key.ty.oid) >= 0;
+    fits.then_some(&other.operand)
+}
+
+pub(super) fn key_constraint(
+    catalog: &dyn CatalogView,
+    table: &Table,
+    condition: Condition<'_>,
+    key: &KeyShape,
+) -> Option<KeyConstraint> {
+    let term = match condition {
+        Condition::Term(term) => term,
+        Condition::Compared(..) if holds_text_search(catalog, key.ty.oid) => return None,
+        Condition::Compared(left, kind, right) => {
+            return comparison_constraint(
+                catalog,
+                table,
+                (unwidened(left), kind, unwidened(right)),
+                key,
             );
         }
-        let element = functions::type_catalog::element_type(self.catalog.types(), ty);
-        if element != 0 {
-            return self.holds_text_search(element);
+    };
+    let ty = key.ty;
+    if matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
+        && holds_text_search(catalog, ty.oid)
+    {
+        return None;
+    }
+    let free = |expr: &Expr| is_known(expr, table);
+    let is_key = |expr: &Expr| walk::same(stripped(expr), stripped(&key.expression));
+    match term {
+        Expr::IsNull { operand, negated } if is_key(operand) => {
+            null_test(catalog, operand, *negated, key)
         }
-        self.catalog.user_type_by_oid(ty).is_some_and(|user| {
-            matches!(&user.kind, catalog::UserTypeKind::Composite(fields)
-                if fields.iter().any(|field| self.holds_text_search(field.1)))
-        })
-    }
-
-    /// Converts the other side of a comparison to a search value for the index.
-    fn search_value(&self, value: &Expr, ty: Oid, key: &KeyShape) -> Option<Expr> {
-        let alike = || has_same_keys(key, type_of(value).oid).then(|| value.clone());
-        self.value_of_type(value, ty).or_else(alike)
-    }
-
-    fn value_of_type(&self, value: &Expr, ty: Oid) -> Option<Expr> {
-        if type_of(stripped(value)).oid == ty {
-            return Some(stripped(value).clone());
-        }
-        let source = type_of(value).oid;
-        let constant = match (value, Family::of(source), Family::of(ty)) {
-            (Expr::Constant { value, .. }, Family::Text, Family::Text) => value.clone(),
-            // A constant may also become narrower, if it fits.
-            (Expr::Constant { value, .. }, Family::Integer, Family::Integer) => {
-                let path = find_cast(self.catalog.types(), source, ty, CastContext::Assignment)?;
-                apply_cast(self.catalog.evaluation(), &path, value, -1, false).ok()?
-            }
-            _ => return families::converted(value, ty),
-        };
-        Some(Expr::Constant { value: constant, ty: SqlType::new(ty) })
-    }
-
-    /// The keys of a domain over `char(n)` keep their padding, so only a value of the same domain
-    /// can be searched for.
-    fn padded_domain_value<'e>(
-        &self,
-        key: &KeyShape,
-        operand: &Expr,
-        other: &'e Expr,
-    ) -> Option<&'e Expr> {
-        let (Expr::Cast(operand), Expr::Cast(other)) = (operand, other) else { return None };
-        let is_of_domain = |cast: &Cast| {
-            matches!(cast.path, CastPath::Relabel { target: oid::BPCHAR })
-                && cast.ty.modifier < 0
-                && type_of(&cast.operand).oid == key.ty.oid
-        };
-        let fits = is_of_domain(operand)
-            && is_of_domain(other)
-            && walk::same(&operand.operand, &key.expression)
-            && self.catalog.evaluation().domain_modifier(key.ty.oid) >= 0;
-        fits.then_some(&other.operand)
-    }
-
-    pub(super) fn key_constraint(
-        &self,
-        table: &Table,
-        condition: Condition<'_>,
-        key: &KeyShape,
-    ) -> Option<KeyConstraint> {
-        let term = match condition {
-            Condition::Term(term) => term,
-            Condition::Compared(..) if self.holds_text_search(key.ty.oid) => return None,
-            Condition::Compared(left, kind, right) => {
-                return self.comparison_constraint(
-                    table,
-                    (unwidened(left), kind, unwidened(right)),
-                    key,
-                );
-            }
-        };
-        let ty = key.ty;
-        if matches!(term, Expr::Call(call) if !call.function.name.ends_with("_eq"))
-            && self.holds_text_search(ty.oid)
-        {
-            return None;
-        }
-        let free = |expr: &Expr| is_known(expr, table);
-        let is_key = |expr: &Expr| walk::same(stripped(expr), stripped(&key.expression));
-        match term {
-            Expr::IsNull { operand, negated } if is_key(operand) => {
-                self.null_test(operand, *negated, key)
-            }
-            Expr::InList { operand, list, equal, negated: false } if is_key(operand) => {
-                if Family::of_operator(equal).is_none() || !list.iter().all(free) {
-                    return None;
-                }
-                self.any_of(list, searched_type(key, operand), key)
-            }
-            // A list of wider integers casts the column, but all integer types have the same key
-            // encoding.
-            Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
-                let wide = type_of(operand).oid;
-                let fits = Family::of_operator(equal).is_some()
-                    && has_same_keys(key, wide)
-                    && list.iter().all(free);
-                fits.then(|| self.any_of(list, wide, key))?
-            }
-            Expr::AnyAll { operand, array, function, all: false }
-                if is_key(operand) && free(array) =>
-            {
-                if crate::explain::deparse::operator_name(function.oid) == Some("=") {
-                    return self.any_element(operand, function, array, key);
-                }
-                let (operand, kind, bound) = any_as_bound(self.catalog.types(), term)?;
-                self.key_constraint(table, Condition::Compared(operand, kind, &bound), key)
-            }
-            Expr::BooleanTest { operand, value: Some(value), negated: false }
-                if ty.oid == oid::BOOL && is_key(operand) =>
-            {
-                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
-                    value: Datum::Bool(*value),
-                    ty,
-                })))
-            }
-            _ if ty.oid == oid::BOOL && is_key(term) => {
-                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
-                    value: Datum::Bool(true),
-                    ty: SqlType::new(oid::BOOL),
-                })))
-            }
-            Expr::Not(inner) if is_key(inner) => {
-                Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
-                    value: Datum::Bool(false),
-                    ty: SqlType::new(oid::BOOL),
-                })))
-            }
-            Expr::Not(inner) => match &**inner {
-                Expr::IsNull { operand, negated } => self.null_test(operand, !negated, key),
-                _ if self.holds_text_search(ty.oid) => None,
-                inner => {
-                    let (left, kind, right) = comparison(inner)?;
-                    self.comparison_constraint(table, (left, kind.negated(), right), key)
-                }
-            },
-            Expr::Call(call) => match comparison(term) {
-                Some((left, kind, right)) => {
-                    self.comparison_constraint(table, (left, kind, right), key).or_else(|| {
-                        let narrow = (unwidened(left), kind, unwidened(right));
-                        let is_widened =
-                            !std::ptr::eq(narrow.0, left) || !std::ptr::eq(narrow.2, right);
-                        is_widened.then(|| self.comparison_constraint(table, narrow, key))?
-                    })
-                }
-                None => like_prefix(call, key),
-            },
-            _ => None,
-        }
-    }
-
-    /// A search for `operand IS NULL`, or with `negated` for `IS NOT NULL`.
-    fn null_test(&self, operand: &Expr, negated: bool, key: &KeyShape) -> Option<KeyConstraint> {
-        if !walk::same(stripped(operand), stripped(&key.expression))
-            || families::is_composite(self.catalog.types(), operand)
-        {
-            return None;
-        }
-        match negated {
-            false => Some(KeyConstraint::Equal(EqualTo::IsNull)),
-            true => (!key.not_null).then_some(KeyConstraint::NotNull),
-        }
-    }
-
-    /// A search for `operand = ANY (array)`, where `equal` is the operator's function.
-    fn any_element(
-        &self,
-        operand: &Expr,
-        equal: &FunctionDef,
-        array: &Expr,
-        key: &KeyShape,
-    ) -> Option<KeyConstraint> {
-        let element =
-            functions::type_catalog::element_type(self.catalog.types(), type_of(array).oid);
-        let searched = searched_type(key, operand);
-        if element == searched
-            || has_same_keys(key, element)
-            || Family::of_operator(equal) == Some(Family::Text)
-        {
-            return Some(KeyConstraint::Equal(EqualTo::AnyOf(array.clone())));
-        }
-        let (Expr::Constant { value: Datum::Array(dates), .. }, oid::DATE) = (array, element)
-        else {
-            return None;
-        };
-        let ty = SqlType::new(element);
-        let list = dates.elements.iter().map(|day| Expr::Constant { value: day.clone(), ty });
-        self.any_of(&list.collect::<Vec<_>>(), searched, key)
-    }
-
-    /// A search for each of the values, converted to `element`.
-    fn any_of(&self, list: &[Expr], element: Oid, key: &KeyShape) -> Option<KeyConstraint> {
-        let items = list.iter().map(|item| self.search_value(item, element, key));
-        let items: Vec<Expr> = items.collect::<Option<_>>()?;
-        let array = functions::type_catalog::array_type(self.catalog.types(), element);
-        let values: Option<Vec<Datum>> = items
-            .iter()
-            .map(|item| match item {
-                Expr::Constant { value, .. } => Some(value.clone()),
-                _ => None,
-            })
-            .collect();
-        Some(KeyConstraint::Equal(EqualTo::AnyOf(match values {
-            Some(values) => Expr::Constant {
-                value: Datum::Array(Array::from_elements(element, values).into()),
-                ty: SqlType::new(array),
-            },
-            None => Expr::Array { elements: items, element, nested: false },
-        })))
-    }
-
-    fn comparison_constraint(
-        &self,
-        table: &Table,
-        (left, kind, right): (&Expr, Comparison, &Expr),
-        key: &KeyShape,
-    ) -> Option<KeyConstraint> {
-        let search = |operand: &Expr, kind: Comparison, other: &Expr| {
-            if !walk::same(stripped(operand), stripped(&key.expression)) {
-                let value = self.padded_domain_value(key, operand, other)?;
-                let fits = kind == Comparison::Equal && is_known(value, table);
-                return fits.then(|| KeyConstraint::Equal(EqualTo::Value(value.clone())));
-            }
-            if !is_known(other, table) {
+        Expr::InList { operand, list, equal, negated: false } if is_key(operand) => {
+            if Family::of_operator(equal).is_none() || !list.iter().all(free) {
                 return None;
             }
-            let ty = searched_type(key, operand);
-            let Some(value) = self.search_value(other, ty, key) else {
-                return local_time_constraint(ty, kind, other);
-            };
-            let bound = |inclusive| Some(Bound { value: value.clone(), inclusive });
-            Some(match kind {
-                Comparison::Equal => KeyConstraint::Equal(EqualTo::Value(value)),
-                Comparison::NotEqual => {
-                    let Expr::Constant { value: Datum::Bool(value), ty } = value else {
-                        return None;
-                    };
-                    KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
-                        value: Datum::Bool(!value),
-                        ty,
-                    }))
-                }
-                Comparison::Greater => KeyConstraint::Between(bound(false), None, true),
-                Comparison::GreaterOrEqual => KeyConstraint::Between(bound(true), None, true),
-                Comparison::Less => KeyConstraint::Between(None, bound(false), true),
-                Comparison::LessOrEqual => KeyConstraint::Between(None, bound(true), true),
-            })
-        };
-        search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
+            any_of(catalog, list, searched_type(key, operand), key)
+        }
+        // A list of wider integers casts the column, but all integer types have the same key
+        // encoding.
+        Expr::InList { operand, list, equal, negated: false } if is_key(unwidened(operand)) => {
+            let wide = type_of(operand).oid;
+            let fits = Family::of_operator(equal).is_some()
+                && has_same_keys(key, wide)
+                && list.iter().all(free);
+            fits.then(|| any_of(catalog, list, wide, key))?
+        }
+        Expr::AnyAll { operand, array, function, all: false } if is_key(operand) && free(array) => {
+            if crate::explain::deparse::operator_name(function.oid) == Some("=") {
+                return any_element(catalog, operand, function, array, key);
+            }
+            let (operand, kind, bound) = any_as_bound(catalog.types(), term)?;
+            key_constraint(catalog, table, Condition::Compared(operand, kind, &bound), key)
+        }
+        Expr::BooleanTest { operand, value: Some(value), negated: false }
+            if ty.oid == oid::BOOL && is_key(operand) =>
+        {
+            Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                value: Datum::Bool(*value),
+                ty,
+            })))
+        }
+        _ if ty.oid == oid::BOOL && is_key(term) => {
+            Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                value: Datum::Bool(true),
+                ty: SqlType::new(oid::BOOL),
+            })))
+        }
+        Expr::Not(inner) if is_key(inner) => {
+            Some(KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                value: Datum::Bool(false),
+                ty: SqlType::new(oid::BOOL),
+            })))
+        }
+        Expr::Not(inner) => match &**inner {
+            Expr::IsNull { operand, negated } => null_test(catalog, operand, !negated, key),
+            _ if holds_text_search(catalog, ty.oid) => None,
+            inner => {
+                let (left, kind, right) = comparison(inner)?;
+                comparison_constraint(catalog, table, (left, kind.negated(), right), key)
+            }
+        },
+        Expr::Call(call) => match comparison(term) {
+            Some((left, kind, right)) => {
+                comparison_constraint(catalog, table, (left, kind, right), key).or_else(|| {
+                    let narrow = (unwidened(left), kind, unwidened(right));
+                    let is_widened =
+                        !std::ptr::eq(narrow.0, left) || !std::ptr::eq(narrow.2, right);
+                    is_widened.then(|| comparison_constraint(catalog, table, narrow, key))?
+                })
+            }
+            None => like_prefix(call, key),
+        },
+        _ => None,
     }
+}
+
+/// A search for `operand IS NULL`, or with `negated` for `IS NOT NULL`.
+fn null_test(
+    catalog: &dyn CatalogView,
+    operand: &Expr,
+    negated: bool,
+    key: &KeyShape,
+) -> Option<KeyConstraint> {
+    if !walk::same(stripped(operand), stripped(&key.expression))
+        || families::is_composite(catalog.types(), operand)
+    {
+        return None;
+    }
+    match negated {
+        false => Some(KeyConstraint::Equal(EqualTo::IsNull)),
+        true => (!key.not_null).then_some(KeyConstraint::NotNull),
+    }
+}
+
+/// A search for `operand = ANY (array)`, where `equal` is the operator's function.
+fn any_element(
+    catalog: &dyn CatalogView,
+    operand: &Expr,
+    equal: &FunctionDef,
+    array: &Expr,
+    key: &KeyShape,
+) -> Option<KeyConstraint> {
+    let element = functions::type_catalog::element_type(catalog.types(), type_of(array).oid);
+    let searched = searched_type(key, operand);
+    if element == searched
+        || has_same_keys(key, element)
+        || Family::of_operator(equal) == Some(Family::Text)
+    {
+        return Some(KeyConstraint::Equal(EqualTo::AnyOf(array.clone())));
+    }
+    let (Expr::Constant { value: Datum::Array(dates), .. }, oid::DATE) = (array, element) else {
+        return None;
+    };
+    let ty = SqlType::new(element);
+    let list = dates.elements.iter().map(|day| Expr::Constant { value: day.clone(), ty });
+    any_of(catalog, &list.collect::<Vec<_>>(), searched, key)
+}
+
+/// A search for each of the values, converted to `element`.
+fn any_of(
+    catalog: &dyn CatalogView,
+    list: &[Expr],
+    element: Oid,
+    key: &KeyShape,
+) -> Option<KeyConstraint> {
+    let items = list.iter().map(|item| search_value(catalog, item, element, key));
+    let items: Vec<Expr> = items.collect::<Option<_>>()?;
+    let array = functions::type_catalog::array_type(catalog.types(), element);
+    let values: Option<Vec<Datum>> = items
+        .iter()
+        .map(|item| match item {
+            Expr::Constant { value, .. } => Some(value.clone()),
+            _ => None,
+        })
+        .collect();
+    Some(KeyConstraint::Equal(EqualTo::AnyOf(match values {
+        Some(values) => Expr::Constant {
+            value: Datum::Array(Array::from_elements(element, values).into()),
+            ty: SqlType::new(array),
+        },
+        None => Expr::Array { elements: items, element, nested: false },
+    })))
+}
+
+fn comparison_constraint(
+    catalog: &dyn CatalogView,
+    table: &Table,
+    (left, kind, right): (&Expr, Comparison, &Expr),
+    key: &KeyShape,
+) -> Option<KeyConstraint> {
+    let search = |operand: &Expr, kind: Comparison, other: &Expr| {
+        if !walk::same(stripped(operand), stripped(&key.expression)) {
+            let value = padded_domain_value(catalog, key, operand, other)?;
+            let fits = kind == Comparison::Equal && is_known(value, table);
+            return fits.then(|| KeyConstraint::Equal(EqualTo::Value(value.clone())));
+        }
+        if !is_known(other, table) {
+            return None;
+        }
+        let ty = searched_type(key, operand);
+        let Some(value) = search_value(catalog, other, ty, key) else {
+            return local_time_constraint(ty, kind, other);
+        };
+        let bound = |inclusive| Some(Bound { value: value.clone(), inclusive });
+        Some(match kind {
+            Comparison::Equal => KeyConstraint::Equal(EqualTo::Value(value)),
+            Comparison::NotEqual => {
+                let Expr::Constant { value: Datum::Bool(value), ty } = value else {
+                    return None;
+                };
+                KeyConstraint::Equal(EqualTo::Value(Expr::Constant {
+                    value: Datum::Bool(!value),
+                    ty,
+                }))
+            }
+            Comparison::Greater => KeyConstraint::Between(bound(false), None, true),
+            Comparison::GreaterOrEqual => KeyConstraint::Between(bound(true), None, true),
+            Comparison::Less => KeyConstraint::Between(None, bound(false), true),
+            Comparison::LessOrEqual => KeyConstraint::Between(None, bound(true), true),
+        })
+    };
+    search(left, kind, right).or_else(|| search(right, kind.swapped(), left))
 }
 
 /// Integers of all widths have the same key encoding, and so do floats. That does not hold for

@@ -6,10 +6,11 @@
 use types::Datum;
 
 use super::implied::implied;
-use super::index_conditions::{Condition, KeyConstraint};
+use super::index_conditions::{Condition, KeyConstraint, key_constraint};
 use super::index_shape::{IndexShape, KeyShape};
 use super::physical::Planner;
 use super::selectivity::{Comparison, as_column};
+use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, RowOperator};
 use crate::logical::Table;
 use crate::plan::{Bound, EqualTo, IndexRange};
@@ -53,153 +54,163 @@ struct Matched {
     exact: Vec<bool>,
 }
 
-impl Planner<'_> {
-    /// All searches of the index. The first is the range of the leading columns, even if they have
-    /// no condition.
-    pub(super) fn index_searches(&self, of: TableIndex<'_>, terms: &[&Expr]) -> Vec<IndexSearch> {
-        let conditions: Vec<Condition<'_>> =
-            terms.iter().map(|term| Condition::Term(term)).collect();
-        let leading = self.search_of(of, terms, self.matched(of, &conditions, 0));
-        let mut found = Vec::new();
-        if !leading.unique {
-            for place in 0..terms.len() {
-                found.extend(self.alternatives(of, (terms, &conditions), place, &leading));
-            }
-            found.extend(self.skip_scan(of, (terms, &conditions), &leading));
+/// All searches of the index. The first is the range of the leading columns, even if they have
+/// no condition.
+pub(super) fn index_searches(
+    planner: &Planner<'_>,
+    of: TableIndex<'_>,
+    terms: &[&Expr],
+) -> Vec<IndexSearch> {
+    let conditions: Vec<Condition<'_>> = terms.iter().map(|term| Condition::Term(term)).collect();
+    let leading = search_of(planner, of, terms, match_range(planner.catalog, of, &conditions, 0));
+    let mut found = Vec::new();
+    if !leading.unique {
+        for place in 0..terms.len() {
+            found.extend(alternatives(planner, of, (terms, &conditions), place, &leading));
         }
-        found.insert(0, leading);
-        found
+        found.extend(skip_scan(planner, of, (terms, &conditions), &leading));
     }
+    found.insert(0, leading);
+    found
+}
 
-    /// The range of the index's leading columns, skipping up to `skipped` columns that have no
-    /// condition.
-    fn matched(&self, of: TableIndex<'_>, conditions: &[Condition<'_>], skipped: usize) -> Matched {
-        let none = vec![false; conditions.len()];
-        let mut found = Matched { range: IndexRange::default(), used: none.clone(), exact: none };
-        let mut skips = skipped;
-        for key in &of.shape.keys {
-            let uses = conditions.iter().enumerate().filter_map(|(place, condition)| {
-                Some((place, self.key_constraint(of.table, *condition, key)?))
-            });
-            let mut uses: Vec<(usize, KeyConstraint)> = uses.collect();
-            let equal = uses
-                .iter()
-                .position(|one| matches!(one.1, KeyConstraint::Equal(EqualTo::Value(_))));
-            let equal = equal
-                .or_else(|| uses.iter().position(|one| matches!(one.1, KeyConstraint::Equal(_))));
-            if let Some((place, KeyConstraint::Equal(to))) = equal.map(|at| uses.swap_remove(at)) {
-                (found.used[place], found.exact[place]) = (true, true);
-                found.range.equal.push(to);
-            } else if uses.is_empty() && skips > 0 {
-                skips -= 1;
-                found.range.equal.push(EqualTo::Each);
-            } else {
-                if of.index.is_ordered() {
-                    found.add_bounds(uses);
-                }
-                break;
+/// The range of the index's leading columns, skipping up to `skipped` columns that have no
+/// condition.
+fn match_range(
+    catalog: &dyn CatalogView,
+    of: TableIndex<'_>,
+    conditions: &[Condition<'_>],
+    skipped: usize,
+) -> Matched {
+    let none = vec![false; conditions.len()];
+    let mut found = Matched { range: IndexRange::default(), used: none.clone(), exact: none };
+    let mut skips = skipped;
+    for key in &of.shape.keys {
+        let uses = conditions.iter().enumerate().filter_map(|(place, condition)| {
+            Some((place, key_constraint(catalog, of.table, *condition, key)?))
+        });
+        let mut uses: Vec<(usize, KeyConstraint)> = uses.collect();
+        let equal =
+            uses.iter().position(|one| matches!(one.1, KeyConstraint::Equal(EqualTo::Value(_))));
+        let equal =
+            equal.or_else(|| uses.iter().position(|one| matches!(one.1, KeyConstraint::Equal(_))));
+        if let Some((place, KeyConstraint::Equal(to))) = equal.map(|at| uses.swap_remove(at)) {
+            (found.used[place], found.exact[place]) = (true, true);
+            found.range.equal.push(to);
+        } else if uses.is_empty() && skips > 0 {
+            skips -= 1;
+            found.range.equal.push(EqualTo::Each);
+        } else {
+            if of.index.is_ordered() {
+                found.add_bounds(uses);
             }
-        }
-        found
-    }
-
-    fn search_of(&self, of: TableIndex<'_>, terms: &[&Expr], matched: Matched) -> IndexSearch {
-        let Matched { range, used, exact } = matched;
-        let is_single = |to: &&EqualTo| matches!(to, EqualTo::Value(_) | EqualTo::IsNull);
-        let values = range.equal.iter().filter(|to| matches!(to, EqualTo::Value(_))).count();
-        IndexSearch {
-            equal_columns: range.equal.iter().take_while(is_single).count(),
-            unique: of.index.unique && values == of.index.columns.len(),
-            fraction: self.fraction(of, picked(terms, &used)),
-            lookups: lookups(&range),
-            skips: 0.0,
-            ranges: if used.contains(&true) { vec![range] } else { Vec::new() },
-            used,
-            guaranteed: exact,
+            break;
         }
     }
+    found
+}
 
-    /// The share of the table's rows that are in the index and satisfy these terms.
-    fn fraction(&self, of: TableIndex<'_>, consumed: Vec<&Expr>) -> f64 {
-        let is_new = |part: &&Expr| !implied(self.catalog.types(), part, &consumed);
-        let met = consumed.iter().copied().chain(of.shape.predicate.iter().filter(is_new));
-        self.estimator(of.rows).all(&met.cloned().collect::<Vec<Expr>>())
+fn search_of(
+    planner: &Planner<'_>,
+    of: TableIndex<'_>,
+    terms: &[&Expr],
+    matched: Matched,
+) -> IndexSearch {
+    let Matched { range, used, exact } = matched;
+    let is_single = |to: &&EqualTo| matches!(to, EqualTo::Value(_) | EqualTo::IsNull);
+    let values = range.equal.iter().filter(|to| matches!(to, EqualTo::Value(_))).count();
+    IndexSearch {
+        equal_columns: range.equal.iter().take_while(is_single).count(),
+        unique: of.index.unique && values == of.index.columns.len(),
+        fraction: share_of_rows(planner, of, picked(terms, &used)),
+        lookups: lookups(&range),
+        skips: 0.0,
+        ranges: if used.contains(&true) { vec![range] } else { Vec::new() },
+        used,
+        guaranteed: exact,
     }
+}
 
-    /// One range for each alternative of the term at `place`, if each of them narrows the search.
-    fn alternatives(
-        &self,
-        of: TableIndex<'_>,
-        (terms, conditions): (&[&Expr], &[Condition<'_>]),
-        place: usize,
-        leading: &IndexSearch,
-    ) -> Option<IndexSearch> {
-        let arms = arms_of(terms[place]).filter(|arms| !arms.is_empty())?;
-        let mut search = IndexSearch {
-            ranges: Vec::with_capacity(arms.len()),
-            used: vec![true; terms.len()],
-            guaranteed: vec![true; terms.len()],
-            equal_columns: leading.equal_columns,
-            unique: false,
-            fraction: 0.0,
-            lookups: 0.0,
-            skips: 0.0,
-        };
-        for arm in arms {
-            let all: Vec<Condition<'_>> = arm.iter().chain(conditions).copied().collect();
-            let mut matched = self.matched(of, &all, 0);
-            if !matched.used[..arm.len()].contains(&true) {
-                return None;
-            }
-            let consumed = picked(&all, &matched.used).into_iter().filter_map(|one| match one {
-                Condition::Term(term) => Some(term),
-                Condition::Compared(..) => None,
-            });
-            search.fraction += self.fraction(of, consumed.collect());
-            matched.used[arm.len() + place] = true;
-            matched.exact[arm.len() + place] = !matched.exact[..arm.len()].contains(&false);
-            for term in 0..terms.len() {
-                search.used[term] &= matched.used[arm.len() + term];
-                search.guaranteed[term] &= matched.exact[arm.len() + term];
-            }
-            search.lookups += lookups(&matched.range);
-            search.ranges.push(matched.range);
-        }
-        search.fraction = match terms[place] {
-            Expr::RowCompare { .. } => self.fraction(of, picked(terms, &search.used)),
-            _ => search.fraction.min(1.0),
-        };
-        Some(search)
-    }
+/// The share of the table's rows that are in the index and satisfy these terms.
+fn share_of_rows(planner: &Planner<'_>, of: TableIndex<'_>, consumed: Vec<&Expr>) -> f64 {
+    let is_new = |part: &&Expr| !implied(planner.catalog.types(), part, &consumed);
+    let met = consumed.iter().copied().chain(of.shape.predicate.iter().filter(is_new));
+    planner.estimator(of.rows).all(&met.cloned().collect::<Vec<Expr>>())
+}
 
-    /// A skip scan over the fewest columns that make one more condition usable, if those columns
-    /// have few values.
-    fn skip_scan(
-        &self,
-        of: TableIndex<'_>,
-        (terms, conditions): (&[&Expr], &[Condition<'_>]),
-        leading: &IndexSearch,
-    ) -> Option<IndexSearch> {
-        if of.shape.keys.len() < 2 || !of.index.is_ordered() || !leading.used.contains(&false) {
+/// One range for each alternative of the term at `place`, if each of them narrows the search.
+fn alternatives(
+    planner: &Planner<'_>,
+    of: TableIndex<'_>,
+    (terms, conditions): (&[&Expr], &[Condition<'_>]),
+    place: usize,
+    leading: &IndexSearch,
+) -> Option<IndexSearch> {
+    let arms = arms_of(terms[place]).filter(|arms| !arms.is_empty())?;
+    let mut search = IndexSearch {
+        ranges: Vec::with_capacity(arms.len()),
+        used: vec![true; terms.len()],
+        guaranteed: vec![true; terms.len()],
+        equal_columns: leading.equal_columns,
+        unique: false,
+        fraction: 0.0,
+        lookups: 0.0,
+        skips: 0.0,
+    };
+    for arm in arms {
+        let all: Vec<Condition<'_>> = arm.iter().chain(conditions).copied().collect();
+        let mut matched = match_range(planner.catalog, of, &all, 0);
+        if !matched.used[..arm.len()].contains(&true) {
             return None;
         }
-        let statistics = self.statistics(of.table.relation.oid)?;
-        let matched = (1..of.shape.keys.len())
-            .map(|skipped| self.matched(of, conditions, skipped))
-            .find(|matched| matched.used != leading.used)?;
-        let values = |key: &KeyShape| {
-            let column = as_column(&key.expression)?;
-            statistics.column(self.columns.facts[column].attribute)?;
-            Some(self.estimator(of.rows).distinct(column))
-        };
-        let keys = matched.range.equal.iter().zip(&of.shape.keys);
-        let skipped = keys.filter(|(to, _)| matches!(to, EqualTo::Each));
-        let combinations = skipped.map(|(_, key)| values(key)).product::<Option<f64>>()?;
-        let mut search = self.search_of(of, terms, matched);
-        search.skips = search.lookups * combinations;
-        search.guaranteed.clone_from(&leading.guaranteed);
-        (combinations <= SKIPPED_VALUES_MAX).then_some(search)
+        let consumed = picked(&all, &matched.used).into_iter().filter_map(|one| match one {
+            Condition::Term(term) => Some(term),
+            Condition::Compared(..) => None,
+        });
+        search.fraction += share_of_rows(planner, of, consumed.collect());
+        matched.used[arm.len() + place] = true;
+        matched.exact[arm.len() + place] = !matched.exact[..arm.len()].contains(&false);
+        for term in 0..terms.len() {
+            search.used[term] &= matched.used[arm.len() + term];
+            search.guaranteed[term] &= matched.exact[arm.len() + term];
+        }
+        search.lookups += lookups(&matched.range);
+        search.ranges.push(matched.range);
     }
+    search.fraction = match terms[place] {
+        Expr::RowCompare { .. } => share_of_rows(planner, of, picked(terms, &search.used)),
+        _ => search.fraction.min(1.0),
+    };
+    Some(search)
+}
+
+/// A skip scan over the fewest columns that make one more condition usable, if those columns
+/// have few values.
+fn skip_scan(
+    planner: &Planner<'_>,
+    of: TableIndex<'_>,
+    (terms, conditions): (&[&Expr], &[Condition<'_>]),
+    leading: &IndexSearch,
+) -> Option<IndexSearch> {
+    if of.shape.keys.len() < 2 || !of.index.is_ordered() || !leading.used.contains(&false) {
+        return None;
+    }
+    let statistics = planner.statistics(of.table.relation.oid)?;
+    let matched = (1..of.shape.keys.len())
+        .map(|skipped| match_range(planner.catalog, of, conditions, skipped))
+        .find(|matched| matched.used != leading.used)?;
+    let values = |key: &KeyShape| {
+        let column = as_column(&key.expression)?;
+        statistics.column(planner.columns.facts[column].attribute)?;
+        Some(planner.estimator(of.rows).distinct(column))
+    };
+    let keys = matched.range.equal.iter().zip(&of.shape.keys);
+    let skipped = keys.filter(|(to, _)| matches!(to, EqualTo::Each));
+    let combinations = skipped.map(|(_, key)| values(key)).product::<Option<f64>>()?;
+    let mut search = search_of(planner, of, terms, matched);
+    search.skips = search.lookups * combinations;
+    search.guaranteed.clone_from(&leading.guaranteed);
+    (combinations <= SKIPPED_VALUES_MAX).then_some(search)
 }
 
 impl Matched {

@@ -1,5 +1,7 @@
 //! The keys and the predicate of an index, bound to the columns of one table reference.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use catalog::{Index, IndexKey};
@@ -8,8 +10,9 @@ use types::SqlType;
 use super::fold;
 use super::implied::implied;
 use super::physical::Planner;
+use crate::catalog_view::CatalogView;
 use crate::expression::Expr;
-use crate::logical::Table;
+use crate::logical::{ColumnId, Table};
 use crate::walk;
 
 /// An index's keys and predicate, as expressions over column ids.
@@ -41,57 +44,61 @@ impl IndexShape {
     }
 }
 
-impl Planner<'_> {
-    /// The cached shape of the index at this position; `None` if its expressions fail to bind.
-    pub(super) fn index_shape(&self, table: &Table, position: usize) -> Option<Arc<IndexShape>> {
-        let key = (table.first, position);
-        if let Some(known) = self.shapes.borrow().get(&key) {
-            return known.clone();
-        }
-        let shape = self.make_shape(table, &table.relation.indexes[position]).map(Arc::new);
-        self.shapes.borrow_mut().insert(key, shape.clone());
-        shape
-    }
+/// Bound indexes, by the table's first column id and the index's position.
+#[derive(Default)]
+pub(super) struct ShapeCache(RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>);
 
-    fn make_shape(&self, table: &Table, index: &Index) -> Option<IndexShape> {
-        let mut keys = Vec::with_capacity(index.columns.len());
-        for column in &index.columns {
-            keys.push(match &column.key {
-                IndexKey::Column(number) => {
-                    let attribute = *number as usize - 1;
-                    let column = &table.relation.columns[attribute];
-                    KeyShape {
-                        expression: self.columns.column(table.first + attribute),
-                        ty: crate::logical::column_type(column),
-                        not_null: column.not_null,
-                    }
+/// The cached shape of the index at this position; `None` if its expressions fail to bind.
+pub(super) fn index_shape(
+    planner: &Planner<'_>,
+    table: &Table,
+    position: usize,
+) -> Option<Arc<IndexShape>> {
+    let key = (table.first, position);
+    if let Some(known) = planner.shapes.0.borrow().get(&key) {
+        return known.clone();
+    }
+    let shape = make_shape(planner, table, &table.relation.indexes[position]).map(Arc::new);
+    planner.shapes.0.borrow_mut().insert(key, shape.clone());
+    shape
+}
+
+fn make_shape(planner: &Planner<'_>, table: &Table, index: &Index) -> Option<IndexShape> {
+    let mut keys = Vec::with_capacity(index.columns.len());
+    for column in &index.columns {
+        keys.push(match &column.key {
+            IndexKey::Column(number) => {
+                let attribute = *number as usize - 1;
+                let column = &table.relation.columns[attribute];
+                KeyShape {
+                    expression: planner.columns.column(table.first + attribute),
+                    ty: crate::logical::column_type(column),
+                    not_null: column.not_null,
                 }
-                IndexKey::Expression { sql, type_oid, modifier } => KeyShape {
-                    expression: self.index_expression(table, sql)?,
-                    ty: SqlType::with_modifier(*type_oid, *modifier),
-                    not_null: false,
-                },
-            });
-        }
-        let mut predicate = Vec::new();
-        if let Some(sql) = &index.predicate {
-            walk::conjuncts(self.index_expression(table, sql)?, &mut predicate);
-            super::booleans::normalize_terms(&mut predicate);
-        }
-        Some(IndexShape { keys, predicate })
-    }
-
-    /// An index's expression over the table's columns in this statement.
-    fn index_expression(&self, table: &Table, sql: &str) -> Option<Expr> {
-        let mut bound =
-            crate::bind_expression_for_relation(&table.relation, sql, None, self.catalog).ok()?;
-        walk::replace(&mut bound, &mut |part| match part {
-            Expr::Column { index, ty } => {
-                Some(Expr::Column { index: table.first + index, ty: *ty })
             }
-            _ => None,
+            IndexKey::Expression { sql, type_oid, modifier } => KeyShape {
+                expression: index_expression(planner.catalog, table, sql)?,
+                ty: SqlType::with_modifier(*type_oid, *modifier),
+                not_null: false,
+            },
         });
-        fold::fold(&mut bound, self.catalog.evaluation());
-        Some(bound)
     }
+    let mut predicate = Vec::new();
+    if let Some(sql) = &index.predicate {
+        walk::conjuncts(index_expression(planner.catalog, table, sql)?, &mut predicate);
+        super::booleans::normalize_terms(&mut predicate);
+    }
+    Some(IndexShape { keys, predicate })
+}
+
+/// An index's expression over the table's columns in this statement.
+fn index_expression(catalog: &dyn CatalogView, table: &Table, sql: &str) -> Option<Expr> {
+    let mut bound =
+        crate::bind_expression_for_relation(&table.relation, sql, None, catalog).ok()?;
+    walk::replace(&mut bound, &mut |part| match part {
+        Expr::Column { index, ty } => Some(Expr::Column { index: table.first + index, ty: *ty }),
+        _ => None,
+    });
+    fold::fold(&mut bound, catalog.evaluation());
+    Some(bound)
 }

@@ -4,6 +4,8 @@
 
 use catalog::IndexState;
 
+use super::access::table_size;
+use super::index_shape::index_shape;
 use super::join_order::{lookup_cost, size};
 use super::physical::Planner;
 use super::push::push;
@@ -37,117 +39,118 @@ pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
     })
 }
 
-impl Planner<'_> {
-    /// The right side with the join keys pushed into it, if `runs` executions should cost less than
-    /// reading all of it.
-    pub(super) fn keyed(
-        &mut self,
-        right: &mut Logical,
-        on: &[Expr],
-        runs: f64,
-    ) -> Option<ParameterizedSide> {
-        if matches!(right, Logical::Table(_))
-            || runs * self.cost_by_keys(right, on)? >= size(self, right).1
-            || tree::is_volatile(right, &mut self.columns.subqueries)
-        {
-            return None;
-        }
-        let (mut parameters, mut pushed, mut others) = (Vec::new(), Vec::new(), Vec::new());
-        for mut term in on.iter().cloned() {
-            if let (Some((_, position)), Expr::Call(call)) = (key_of(&term, right), &mut term) {
-                let (id, value) = (self.columns.slot(), &mut call.arguments[position]);
-                let parameter = Expr::ExecParameter { id, ty: walk::type_of(value) };
-                parameters.push((id, std::mem::replace(value, parameter)));
-                pushed.push(term);
-            } else {
-                others.push(term);
-            }
-        }
-        Some(ParameterizedSide { right: push(right.clone(), pushed), parameters, on: others })
+/// The right side with the join keys pushed into it, if `runs` executions should cost less than
+/// reading all of it.
+pub(super) fn parameterized_by_keys(
+    planner: &mut Planner<'_>,
+    right: &mut Logical,
+    on: &[Expr],
+    runs: f64,
+) -> Option<ParameterizedSide> {
+    if matches!(right, Logical::Table(_))
+        || runs * cost_by_keys(planner, right, on)? >= size(planner, right).1
+        || tree::is_volatile(right, &mut planner.columns.subqueries)
+    {
+        return None;
     }
-
-    /// The cost of finding the rows of `side` that match one row of the other side; `None` if no
-    /// key reaches an index or prunes partitions.
-    pub(super) fn cost_by_keys(&self, side: &Logical, on: &[Expr]) -> Option<f64> {
-        let columns = on.iter().filter_map(|term| key_of(term, side));
-        let costs = columns.filter_map(|(column, _)| self.cost_by_column(side, column));
-        costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
-    }
-
-    /// The cost of one search by an equality on the column. Mirrors how [`push`] moves such an
-    /// equality down.
-    fn cost_by_column(&self, node: &Logical, column: ColumnId) -> Option<f64> {
-        limits::check();
-        let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
-        let source = |items: &[(ColumnId, Expr)]| match items.iter().find(|item| item.0 == column) {
-            Some(item) => as_column(&item.1),
-            None => Some(column),
-        };
-        match node {
-            Logical::Table(table) => self.cost_by_index(table, column),
-            Logical::Filter { input, .. }
-            | Logical::Barrier { input }
-            | Logical::Sort { input, .. }
-            | Logical::Distinct { input, .. }
-            | Logical::ProjectSet { input, .. } => self.cost_by_column(input, column),
-            Logical::Project { input, items } => self.cost_by_column(input, source(items)?),
-            Logical::Aggregate(aggregation) if aggregation.sets.len() == 1 => {
-                self.cost_by_column(&aggregation.input, source(&aggregation.keys)?)
-            }
-            Logical::Window { input, partition: keys, .. }
-            | Logical::DistinctOn { input, keys, .. } => {
-                is_among(keys).then(|| self.cost_by_column(input, column))?
-            }
-            // The join's other side needs a lookup too, so the cost doubles.
-            Logical::Join(join) => {
-                let side = if join.left.makes(column) { &join.left } else { &join.right };
-                self.cost_by_column(side, column).map(|cost| cost * 2.0)
-            }
-            Logical::SetOperation(operation) => self.cost_by_union_column(operation, column),
-            Logical::Aggregate(_)
-            | Logical::Values { .. }
-            | Logical::Function { .. }
-            | Logical::Cte { .. }
-            | Logical::WorkingTable { .. }
-            | Logical::Limit(_)
-            | Logical::Recursive(_)
-            | Logical::Lock { .. } => None,
+    let (mut parameters, mut pushed, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    for mut term in on.iter().cloned() {
+        if let (Some((_, position)), Expr::Call(call)) = (key_of(&term, right), &mut term) {
+            let (id, value) = (planner.columns.slot(), &mut call.arguments[position]);
+            let parameter = Expr::ExecParameter { id, ty: walk::type_of(value) };
+            parameters.push((id, std::mem::replace(value, parameter)));
+            pushed.push(term);
+        } else {
+            others.push(term);
         }
     }
+    Some(ParameterizedSide { right: push(right.clone(), pushed), parameters, on: others })
+}
 
-    fn cost_by_index(&self, table: &Table, column: ColumnId) -> Option<f64> {
-        let terms: Vec<&Expr> = table.filter.iter().collect();
-        let indexes = table.relation.indexes.iter().enumerate().filter(|(position, index)| {
-            let is_usable =
-                index.state == IndexState::Valid && !index.is_inverted() && !index.is_vector();
-            let shape = is_usable.then(|| self.index_shape(table, *position)).flatten();
-            shape.is_some_and(|shape| {
-                let mut open = shape.keys.iter().filter(|key| !is_fixed(&key.expression, table));
-                open.next().is_some_and(|key| as_column(&key.expression) == Some(column))
-                    && shape.contains_all_rows(self, &terms)
-            })
-        });
-        let costs = indexes.map(|(_, index)| {
-            let rows = self.table_size(table).0;
-            let found = (rows / self.estimator(rows).distinct(column)).max(1.0);
-            lookup_cost(index.unique && index.columns.len() == 1, index.primary, found)
-        });
-        costs.min_by(f64::total_cmp).filter(|_| !table.relation.is_virtual())
-    }
+/// The cost of finding the rows of `side` that match one row of the other side; `None` if no
+/// key reaches an index or prunes partitions.
+pub(super) fn cost_by_keys(planner: &Planner<'_>, side: &Logical, on: &[Expr]) -> Option<f64> {
+    let columns = on.iter().filter_map(|term| key_of(term, side));
+    let costs = columns.filter_map(|(column, _)| cost_by_column(planner, side, column));
+    costs.min_by(f64::total_cmp).map(|cost| cost + RESTART_COST)
+}
 
-    fn cost_by_union_column(&self, operation: &SetOperation, column: ColumnId) -> Option<f64> {
-        let position = operation.columns.iter().position(|id| *id == column)?;
-        let prunes =
-            operation.partitions.as_ref().is_some_and(|table| is_partition_key(table, column));
-        let (mut total, mut searches) = (0.0, false);
-        for (input, columns) in &operation.inputs {
-            let cost = self.cost_by_column(input, columns[position]);
-            searches |= cost.is_some();
-            total += cost.unwrap_or_else(|| size(self, input).1);
+/// The cost of one search by an equality on the column. Mirrors how [`push`] moves such an
+/// equality down.
+fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Option<f64> {
+    limits::check();
+    let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
+    let source = |items: &[(ColumnId, Expr)]| match items.iter().find(|item| item.0 == column) {
+        Some(item) => as_column(&item.1),
+        None => Some(column),
+    };
+    match node {
+        Logical::Table(table) => cost_by_index(planner, table, column),
+        Logical::Filter { input, .. }
+        | Logical::Barrier { input }
+        | Logical::Sort { input, .. }
+        | Logical::Distinct { input, .. }
+        | Logical::ProjectSet { input, .. } => cost_by_column(planner, input, column),
+        Logical::Project { input, items } => cost_by_column(planner, input, source(items)?),
+        Logical::Aggregate(aggregation) if aggregation.sets.len() == 1 => {
+            cost_by_column(planner, &aggregation.input, source(&aggregation.keys)?)
         }
-        let read = if prunes { total / operation.inputs.len().max(1) as f64 } else { total };
-        (searches || prunes).then_some(read)
+        Logical::Window { input, partition: keys, .. }
+        | Logical::DistinctOn { input, keys, .. } => {
+            is_among(keys).then(|| cost_by_column(planner, input, column))?
+        }
+        // The join's other side needs a lookup too, so the cost doubles.
+        Logical::Join(join) => {
+            let side = if join.left.makes(column) { &join.left } else { &join.right };
+            cost_by_column(planner, side, column).map(|cost| cost * 2.0)
+        }
+        Logical::SetOperation(operation) => cost_by_union_column(planner, operation, column),
+        Logical::Aggregate(_)
+        | Logical::Values { .. }
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::Limit(_)
+        | Logical::Recursive(_)
+        | Logical::Lock { .. } => None,
     }
+}
+
+fn cost_by_index(planner: &Planner<'_>, table: &Table, column: ColumnId) -> Option<f64> {
+    let terms: Vec<&Expr> = table.filter.iter().collect();
+    let indexes = table.relation.indexes.iter().enumerate().filter(|(position, index)| {
+        let is_usable =
+            index.state == IndexState::Valid && !index.is_inverted() && !index.is_vector();
+        let shape = is_usable.then(|| index_shape(planner, table, *position)).flatten();
+        shape.is_some_and(|shape| {
+            let mut open = shape.keys.iter().filter(|key| !is_fixed(&key.expression, table));
+            open.next().is_some_and(|key| as_column(&key.expression) == Some(column))
+                && shape.contains_all_rows(planner, &terms)
+        })
+    });
+    let costs = indexes.map(|(_, index)| {
+        let rows = table_size(planner, table).0;
+        let found = (rows / planner.estimator(rows).distinct(column)).max(1.0);
+        lookup_cost(index.unique && index.columns.len() == 1, index.primary, found)
+    });
+    costs.min_by(f64::total_cmp).filter(|_| !table.relation.is_virtual())
+}
+
+fn cost_by_union_column(
+    planner: &Planner<'_>,
+    operation: &SetOperation,
+    column: ColumnId,
+) -> Option<f64> {
+    let position = operation.columns.iter().position(|id| *id == column)?;
+    let prunes = operation.partitions.as_ref().is_some_and(|table| is_partition_key(table, column));
+    let (mut total, mut searches) = (0.0, false);
+    for (input, columns) in &operation.inputs {
+        let cost = cost_by_column(planner, input, columns[position]);
+        searches |= cost.is_some();
+        total += cost.unwrap_or_else(|| size(planner, input).1);
+    }
+    let read = if prunes { total / operation.inputs.len().max(1) as f64 } else { total };
+    (searches || prunes).then_some(read)
 }
 
 /// Whether the column is the whole top-level partition key, so that one value selects one

@@ -3,13 +3,14 @@
 
 use types::{SqlError, SqlResult, sqlstate};
 
-use super::access::{Access, index_joinable};
+use super::access::{Access, access_paths, index_joinable};
 use super::cost::DISABLED;
 use super::failures::ordered_conjunction;
-use super::join_keys::RESTART_COST;
+use super::join_keys::{RESTART_COST, parameterized_by_keys};
 use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, size};
 use super::order::ascending;
 use super::physical::{Need, Physical, Planner};
+use super::searched_join::parameterized_by_search;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical, Table};
@@ -194,12 +195,12 @@ impl Pair {
         };
         let cost_of = |read| lookup_cost(access.unique, holds_row, read);
         let by_index = left.total_cost + settings.round_trip + left.rows * cost_of(read);
-        let (scan_cost, scan_rows) = planner
-            .accesses(table, &[], &|id| self.right_need.has(id))
-            .into_iter()
-            .map(|access| (access.estimate.total_cost, access.estimate.rows))
-            .min_by(|a, b| a.0.total_cmp(&b.0))
-            .unwrap_or((0.0, 0.0));
+        let (scan_cost, scan_rows) =
+            access_paths(planner, table, &[], &|id| self.right_need.has(id))
+                .into_iter()
+                .map(|access| (access.estimate.total_cost, access.estimate.rows))
+                .min_by(|a, b| a.0.total_cmp(&b.0))
+                .unwrap_or((0.0, 0.0));
         let starts_sooner = self.left_goal.is_some_and(|goal| {
             let per_right_row =
                 if self.keeps_order { goal.max(1.0) * PAIR_COST } else { 1.5 * settings.cpu_row };
@@ -237,8 +238,10 @@ impl Pair {
             && settings.nested_loop;
         let keyed = match &mut *right {
             _ if !may_push_keys => None,
-            Logical::Table(table) if self.keys.is_empty() => planner.searched(table, &self.on),
-            other => planner.keyed(other, &self.on, runs),
+            Logical::Table(table) if self.keys.is_empty() => {
+                parameterized_by_search(planner, table, &self.on)
+            }
+            other => parameterized_by_keys(planner, other, &self.on, runs),
         };
         let Some(keyed) = keyed else { return Ok(None) };
         let limit = (yields_left_only(self.kind) && keyed.on.is_empty()).then_some(1.0);
@@ -392,10 +395,10 @@ fn plan_right(
     parameterized: bool,
 ) -> SqlResult<(Physical, Vec<(ExecParameter, Expr)>)> {
     if parameterized {
-        planner.frames.push(Vec::new());
+        planner.outer_references.open_frame();
     }
     let planned = planner.plan(right, need);
-    let frame = if parameterized { planner.frames.pop().unwrap_or_default() } else { Vec::new() };
+    let frame = if parameterized { planner.outer_references.close_frame() } else { Vec::new() };
     let parameters = frame.into_iter().map(|(id, slot)| (slot, planner.columns.column(id)));
     Ok((planned?, parameters.collect()))
 }
@@ -521,7 +524,7 @@ pub(super) fn lookup(
         return None;
     }
     let wanted = need.clone().with(&table.filter).with(&residual);
-    let accesses = planner.accesses(table, &usable, &|id| wanted.has(id));
+    let accesses = access_paths(planner, table, &usable, &|id| wanted.has(id));
     let mut best: Option<Access> = None;
     for access in accesses {
         let mut columns = access.ranges.iter().flat_map(|range| &range.equal);

@@ -9,11 +9,13 @@
 //! and makes one equality redundant in the second join. Only equalities within one type family
 //! count, because no others are transitive.
 
-use super::access::index_joinable;
-use super::index_shape::KeyShape;
+use super::access::{access_paths, index_joinable, table_size};
+use super::index_shape::{KeyShape, index_shape};
+use super::join_keys::cost_by_keys;
 use super::limiting::UNKNOWN_LIMIT_ROWS;
 use super::physical::{Need, Planner, function_rows};
-use super::searched_join::is_search_term;
+use super::row_goal::first_rows_cost;
+use super::searched_join::{is_search_term, search_cost};
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SortKey};
@@ -336,7 +338,7 @@ pub fn best(
             let mut own = need.clone();
             own.keep_order_while(is_own);
             own.limit.filter(|_| leaf.depends == 0)?;
-            Some((leaf.rows * fraction, planner.first_rows_cost(node, &own.order, fraction)?))
+            Some((leaf.rows * fraction, first_rows_cost(planner, node, &own.order, fraction)?))
         };
         let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
         search.keeps_order = !need.order.is_empty();
@@ -382,7 +384,7 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             keeps = Some(kept_fraction(filter.kind, match_fraction));
         }
         let all_rows = match &nodes[place] {
-            Logical::Table(table) if !table.relation.is_virtual() => planner.table_size(table).0,
+            Logical::Table(table) if !table.relation.is_virtual() => table_size(planner, table).0,
             _ => rows,
         };
         leaves.push(Leaf {
@@ -413,11 +415,11 @@ fn add_searches(
                 terms.iter().copied().filter(|term| is_search_term(term, table)).collect();
             let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
             let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
-            let cost = planner.search_cost(table, &searching).filter(|_| others != 0);
+            let cost = search_cost(planner, table, &searching).filter(|_| others != 0);
             leaves[place].keyed.extend(cost.map(|cost| (others, cost)));
         } else {
             let keyed = terms.iter().zip(joined).filter_map(|(term, about)| {
-                let cost = planner.cost_by_keys(node, std::slice::from_ref(*term))?;
+                let cost = cost_by_keys(planner, node, std::slice::from_ref(*term))?;
                 Some((about.set & !(1 << place), cost))
             });
             leaves[place].keyed = keyed.filter(|(others, _)| *others != 0).collect();
@@ -454,7 +456,7 @@ fn lookups(
     if table.relation.is_virtual() {
         return Vec::new();
     }
-    let estimator = planner.estimator(planner.table_size(table).0);
+    let estimator = planner.estimator(table_size(planner, table).0);
     // Whether the term equates the key with a value from outside this input.
     let equals = |term: &Expr, key: &KeyShape| {
         let is_outside = |other: &Expr| walk::all_columns(other, &|id| !node.makes(id));
@@ -486,7 +488,7 @@ fn lookups(
     });
     indexes
         .filter_map(|(position, index)| {
-            let shape = planner.index_shape(table, position)?;
+            let shape = index_shape(planner, table, position)?;
             if !shape.contains_all_rows(planner, &known) {
                 return None;
             }
@@ -503,8 +505,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
     limits::check();
     match node {
         Logical::Table(table) if !table.relation.is_virtual() => {
-            let best = planner
-                .accesses(table, &[], &|_| true)
+            let best = access_paths(planner, table, &[], &|_| true)
                 .into_iter()
                 .min_by(|a, b| a.estimate.total_cost.total_cmp(&b.estimate.total_cost));
             let estimate = best.map_or(Estimate::default(), |access| access.estimate);
@@ -516,7 +517,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
         }
         Logical::Values { rows, .. } => (rows.len() as f64, 0.1),
         Logical::Cte { id, .. } => {
-            let rows = planner.cte_rows.get(*id).copied().unwrap_or(100.0);
+            let rows = planner.cte_rows(*id);
             (rows, rows * 0.02)
         }
         Logical::Filter { input, conditions } => {
@@ -569,7 +570,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             let (right, right_cost) = size(planner, &join.right);
             let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
             let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
-                Some(outer_cost + outer_rows * planner.cost_by_keys(inner, &join.on)?)
+                Some(outer_cost + outer_rows * cost_by_keys(planner, inner, &join.on)?)
             };
             let by_left = index_joinable(join.kind).then(|| by_keys(left, left_cost, &join.right));
             let by_right = matches!(join.kind, JoinKind::Inner | JoinKind::Right)
@@ -587,7 +588,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             (rows, cost + rows * planner.settings.cpu_row)
         }
         Logical::WorkingTable { id, .. } => {
-            let rows = planner.working_rows.get(*id).copied().unwrap_or(100.0);
+            let rows = planner.working_rows(*id);
             (rows, rows * 0.02)
         }
         Logical::Recursive(_) => (200.0, 100.0),

@@ -2,7 +2,11 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::append::plan_append;
+use super::distinct::plan_distinct;
 use super::failures::may_fail;
+use super::nearest::use_nearest;
+use super::partitioned::plan_partitioned_table;
 use super::physical::{Need, Physical, Planner};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{Limit, Logical};
@@ -12,129 +16,130 @@ use crate::walk;
 /// Rows assumed for a LIMIT that is not a constant.
 pub const UNKNOWN_LIMIT_ROWS: f64 = 100.0;
 
-impl Planner<'_> {
-    pub(super) fn limit(&mut self, limit: Limit, need: &Need) -> SqlResult<Physical> {
-        limits::check();
-        let constant = |expr: &Option<Expr>| match expr {
-            Some(Expr::Constant { value: Datum::Int8(count), .. }) => u64::try_from(*count).ok(),
-            None => Some(0),
-            _ => None,
-        };
-        let total = match (&limit.limit, constant(&limit.limit), constant(&limit.offset)) {
-            (Some(_), Some(count), Some(offset)) => Some(count.saturating_add(offset)),
-            _ => None,
-        };
-        let mut inner =
-            need.unordered().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
-        inner.limit = match (&limit.limit, total) {
-            (None | Some(Expr::Constant { value: Datum::Null, .. }), _) => None,
-            (Some(_), Some(total)) => Some(total as f64),
-            (Some(_), None) => Some(UNKNOWN_LIMIT_ROWS),
-        };
-        let mut input = self.plan(limit.input, &inner)?;
-        let (mut count, mut offset) = (limit.limit, limit.offset);
-        for expr in count.iter_mut().chain(&mut offset) {
-            self.finish(expr, &[])?;
-        }
-        let mut ties = limit.with_ties;
-        if let Some(keys) = &mut ties {
-            self.finish_keys(keys, &input.layout)?;
-        }
-        let mut estimate = input.plan.estimate;
-        let rows = estimate.rows.max(1.0);
-        let unknown = inner.limit.map_or(rows, |goal| goal.min(rows * 0.1));
-        let wanted = total.map_or(unknown, |total| total as f64).min(rows).max(1.0);
-        estimate.total_cost =
-            estimate.startup_cost + (estimate.total_cost - estimate.startup_cost) * wanted / rows;
-        estimate.rows = wanted;
-        let is_reference = self.settings.is_reference;
-        if ties.is_none()
-            && !is_reference
-            && let Some(total) = total
+pub(super) fn plan_limit(
+    planner: &mut Planner<'_>,
+    limit: Limit,
+    need: &Need,
+) -> SqlResult<Physical> {
+    limits::check();
+    let constant = |expr: &Option<Expr>| match expr {
+        Some(Expr::Constant { value: Datum::Int8(count), .. }) => u64::try_from(*count).ok(),
+        None => Some(0),
+        _ => None,
+    };
+    let total = match (&limit.limit, constant(&limit.limit), constant(&limit.offset)) {
+        (Some(_), Some(count), Some(offset)) => Some(count.saturating_add(offset)),
+        _ => None,
+    };
+    let mut inner =
+        need.unordered().with(limit.with_ties.iter().flatten().map(|key| &key.expression));
+    inner.limit = match (&limit.limit, total) {
+        (None | Some(Expr::Constant { value: Datum::Null, .. }), _) => None,
+        (Some(_), Some(total)) => Some(total as f64),
+        (Some(_), None) => Some(UNKNOWN_LIMIT_ROWS),
+    };
+    let mut input = planner.plan(limit.input, &inner)?;
+    let (mut count, mut offset) = (limit.limit, limit.offset);
+    for expr in count.iter_mut().chain(&mut offset) {
+        planner.finish(expr, &[])?;
+    }
+    let mut ties = limit.with_ties;
+    if let Some(keys) = &mut ties {
+        planner.finish_keys(keys, &input.layout)?;
+    }
+    let mut estimate = input.plan.estimate;
+    let rows = estimate.rows.max(1.0);
+    let unknown = inner.limit.map_or(rows, |goal| goal.min(rows * 0.1));
+    let wanted = total.map_or(unknown, |total| total as f64).min(rows).max(1.0);
+    estimate.total_cost =
+        estimate.startup_cost + (estimate.total_cost - estimate.startup_cost) * wanted / rows;
+    estimate.rows = wanted;
+    let is_reference = planner.settings.is_reference;
+    if ties.is_none()
+        && !is_reference
+        && let Some(total) = total
+    {
+        limit_scan(&mut input.plan, total);
+    }
+    if ties.is_none()
+        && !is_reference
+        && let (Operator::Sort { input: below, keys, presorted: 0 }, Some(count)) =
+            (&mut input.plan.operator, &count)
+    {
+        use_nearest(planner, below, keys, count, offset.as_ref(), wanted);
+    }
+    let (layout, order) = (input.layout, input.order);
+    let operator = match input.plan.operator {
+        Operator::Sort { input: below, keys, presorted }
+            if count.is_some()
+                && !is_reference
+                && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
         {
-            limit_scan(&mut input.plan, total);
-        }
-        if ties.is_none()
-            && !is_reference
-            && let (Operator::Sort { input: below, keys, presorted: 0 }, Some(count)) =
-                (&mut input.plan.operator, &count)
-        {
-            self.use_nearest(below, keys, count, offset.as_ref(), wanted);
-        }
-        let (layout, order) = (input.layout, input.order);
-        let operator = match input.plan.operator {
-            Operator::Sort { input: below, keys, presorted }
-                if count.is_some()
-                    && !is_reference
-                    && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
-            {
-                Operator::TopN {
-                    input: below,
-                    keys,
-                    presorted,
-                    limit: count.take().unwrap_or(Expr::Constant {
-                        value: Datum::Int8(i64::MAX),
-                        ty: SqlType::new(oid::INT8),
-                    }),
-                    offset,
-                    with_ties: ties.is_some(),
-                }
-            }
-            other if ties.is_none() && has_fallible_projection(&other) => {
-                below_projections(Plan { operator: other, ..input.plan }, count, offset, estimate)
-            }
-            other => Operator::Limit {
-                input: Box::new(Plan { operator: other, ..input.plan }),
-                limit: count,
+            Operator::TopN {
+                input: below,
+                keys,
+                presorted,
+                limit: count.take().unwrap_or(Expr::Constant {
+                    value: Datum::Int8(i64::MAX),
+                    ty: SqlType::new(oid::INT8),
+                }),
                 offset,
-                with_ties: ties,
-            },
-        };
-        Ok(self.physical(operator, layout, estimate, order))
-    }
-
-    pub(super) fn set_operation(
-        &mut self,
-        mut operation: crate::logical::SetOperation,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        if let Some(partitions) = operation.partitions.take() {
-            return self.partitioned_table(*partitions, operation, need);
-        }
-        // UNION ALL compares no rows, so it computes only the needed columns.
-        if operation.kind == SetKind::Union && operation.all {
-            let wanted: Vec<bool> = operation.columns.iter().map(|id| need.has(*id)).collect();
-            let of_inputs = operation.inputs.iter_mut().map(|input| &mut input.1);
-            for columns in of_inputs.chain([&mut operation.columns]) {
-                let mut wanted = wanted.iter();
-                columns.retain(|_| wanted.next() == Some(&true));
+                with_ties: ties.is_some(),
             }
-            return self.append(operation.inputs, operation.columns, None, need);
         }
-        if operation.kind == SetKind::Union {
-            let columns = operation.columns.clone();
-            operation.all = true;
-            return self.distinct(Logical::SetOperation(Box::new(operation)), columns, need);
+        other if ties.is_none() && has_fallible_projection(&other) => {
+            below_projections(Plan { operator: other, ..input.plan }, count, offset, estimate)
         }
-        let mut inputs = Vec::with_capacity(operation.inputs.len());
-        let mut estimate = Estimate::default();
-        for (input, columns) in operation.inputs {
-            let planned = self.plan(input, &Need::of(&columns))?;
-            let planned = self.project_to(planned, &columns)?;
-            estimate.total_cost += planned.plan.estimate.total_cost;
-            inputs.push(Box::new(planned.plan));
-        }
-        let (Some(right), Some(left)) = (inputs.pop(), inputs.pop()) else {
-            return Err(types::SqlError::new(
-                types::sqlstate::INTERNAL_ERROR,
-                "a set operation requires two inputs",
-            ));
-        };
-        estimate.rows = left.estimate.rows;
-        let operator =
-            Operator::SetOperation { left, right, kind: operation.kind, all: operation.all };
-        Ok(self.physical(operator, operation.columns, estimate, Vec::new()))
+        other => Operator::Limit {
+            input: Box::new(Plan { operator: other, ..input.plan }),
+            limit: count,
+            offset,
+            with_ties: ties,
+        },
+    };
+    Ok(planner.physical(operator, layout, estimate, order))
+}
+
+pub(super) fn plan_set_operation(
+    planner: &mut Planner<'_>,
+    mut operation: crate::logical::SetOperation,
+    need: &Need,
+) -> SqlResult<Physical> {
+    if let Some(partitions) = operation.partitions.take() {
+        return plan_partitioned_table(planner, *partitions, operation, need);
     }
+    // UNION ALL compares no rows, so it computes only the needed columns.
+    if operation.kind == SetKind::Union && operation.all {
+        let wanted: Vec<bool> = operation.columns.iter().map(|id| need.has(*id)).collect();
+        let of_inputs = operation.inputs.iter_mut().map(|input| &mut input.1);
+        for columns in of_inputs.chain([&mut operation.columns]) {
+            let mut wanted = wanted.iter();
+            columns.retain(|_| wanted.next() == Some(&true));
+        }
+        return plan_append(planner, operation.inputs, operation.columns, None, need);
+    }
+    if operation.kind == SetKind::Union {
+        let columns = operation.columns.clone();
+        operation.all = true;
+        return plan_distinct(planner, Logical::SetOperation(Box::new(operation)), columns, need);
+    }
+    let mut inputs = Vec::with_capacity(operation.inputs.len());
+    let mut estimate = Estimate::default();
+    for (input, columns) in operation.inputs {
+        let planned = planner.plan(input, &Need::of(&columns))?;
+        let planned = planner.project_to(planned, &columns)?;
+        estimate.total_cost += planned.plan.estimate.total_cost;
+        inputs.push(Box::new(planned.plan));
+    }
+    let (Some(right), Some(left)) = (inputs.pop(), inputs.pop()) else {
+        return Err(types::SqlError::new(
+            types::sqlstate::INTERNAL_ERROR,
+            "a set operation requires two inputs",
+        ));
+    };
+    estimate.rows = left.estimate.rows;
+    let operator = Operator::SetOperation { left, right, kind: operation.kind, all: operation.all };
+    Ok(planner.physical(operator, operation.columns, estimate, Vec::new()))
 }
 
 /// Whether rows that tie in `ties` also tie in `sorted`. The sort may be a subquery's, with further keys.

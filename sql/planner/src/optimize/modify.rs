@@ -1,14 +1,12 @@
 //! Plans of INSERT, UPDATE, DELETE and MERGE, and of whole statements.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
-
 use types::SqlResult;
 
 use super::effort::{self, Effort};
 use super::fold;
 use super::inline_ctes::inline_ctes;
 use super::physical::{Need, Physical, Planner};
+use super::row_goal::cursor_goal;
 use crate::CatalogView;
 use crate::bind::BoundStatement;
 use crate::expression::Expr;
@@ -28,24 +26,15 @@ pub fn plan_statement(
     is_cursor: bool,
 ) -> SqlResult<Statement> {
     let BoundStatement { root: mut bound, columns, parameter_types: parameters } = statement;
-    let mut planner = Planner {
-        catalog,
-        settings: catalog.cost_settings(),
-        columns,
-        frames: Vec::new(),
-        cte_rows: Vec::new(),
-        working_rows: Vec::new(),
-        shapes: RefCell::default(),
-        init_plans: HashMap::new(),
-    };
+    let mut planner = Planner::new(catalog, columns);
     if !planner.settings.is_reference {
         inline_ctes(&mut bound, &mut planner.columns);
     }
     drop_unused_markers(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
     for cte in std::mem::take(&mut planner.columns.ctes) {
-        let plan = planner.bound(cte.bound, false)?;
-        planner.cte_rows.push(plan.estimate.rows);
+        let plan = plan_bound(&mut planner, cte.bound, false)?;
+        planner.record_cte(&plan);
         ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies });
     }
     let kind = match &bound {
@@ -55,7 +44,7 @@ pub fn plan_statement(
         Bound::Delete(_) => StatementKind::Delete,
         Bound::Merge(_) => StatementKind::Merge,
     };
-    let root = planner.bound(bound, is_cursor)?;
+    let root = plan_bound(&mut planner, bound, is_cursor)?;
     // A write target needs no SELECT privilege if none of its columns is read.
     let mut relations = planner.columns.relations;
     relations.retain(|used| used.access != Access::Select || !used.columns.is_empty());
@@ -91,232 +80,226 @@ fn drop_unused_markers(root: &mut Bound, columns: &mut Columns) {
     }
 }
 
-impl Planner<'_> {
-    fn bound(&mut self, bound: Bound, is_cursor: bool) -> SqlResult<Plan> {
-        match bound {
-            Bound::Query { input, outputs } => {
-                let columns: Vec<ColumnId> = outputs.iter().map(|output| output.id).collect();
-                let mut need = Need::of(&columns);
-                need.limit = if is_cursor { self.cursor_goal(&input) } else { None };
-                let planned = self.plan_tree(input, &need)?;
-                let planned = self.project_to(planned, &columns)?;
-                let mut plan = planned.plan;
-                let named: Vec<OutputColumn> = plan
-                    .columns
-                    .iter()
-                    .zip(&outputs)
-                    .map(|(column, output)| OutputColumn {
-                        name: output.name.clone(),
-                        ..column.clone()
-                    })
-                    .collect();
-                plan.columns = named.into();
-                Ok(plan)
-            }
-            Bound::Insert(insert) => self.insert(*insert),
-            Bound::Update(update) => self.update(*update),
-            Bound::Delete(delete) => self.delete(*delete),
-            Bound::Merge(merge) => self.merge(*merge),
-        }
-    }
-
-    fn update(&mut self, update: BoundUpdate) -> SqlResult<Plan> {
-        let count = update.target.relation.columns.len();
-        let mut extra: Vec<Expr> =
-            update.assignments.iter().map(|assignment| assignment.1.clone()).collect();
-        if let Some(returning) = &update.returning {
-            extra.extend(returning.expressions.iter().cloned());
-        }
-        let input = self.row_input(update.input, update.old, count, &extra)?;
-        let mut assignments = update.assignments;
-        for assignment in &mut assignments {
-            self.finish(&mut assignment.1, &input.layout)?;
-        }
-        let mut layout: Vec<ColumnId> = (update.new..update.new + count).collect();
-        layout.extend(&input.layout);
-        layout.extend(system_columns(update.new, count));
-        let (returning, columns) = self.returning(update.returning, &layout)?;
-        let mut view_checks = update.view_checks;
-        for check in &mut view_checks {
-            self.finish(&mut check.condition, &layout)?;
-        }
-        let policy_checks = self.policy_checks(update.policy_checks, &layout)?;
-        let estimate = input.plan.estimate;
-        let node = Update {
-            target: update.target,
-            input: input.plan,
-            assignments,
-            returning,
-            view_checks,
-            policy_checks,
-            delta_columns: update.delta_columns,
-        };
-        Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
-    }
-
-    fn delete(&mut self, delete: BoundDelete) -> SqlResult<Plan> {
-        let count = delete.target.relation.columns.len();
-        let extra: Vec<Expr> = delete
-            .returning
-            .as_ref()
-            .map_or_else(Vec::new, |returning| returning.expressions.clone());
-        let input = self.row_input(delete.input, delete.old, count, &extra)?;
-        // Old row, then the input row (which begins with the old row again).
-        let mut layout: Vec<ColumnId> = (delete.old..delete.old + count).collect();
-        layout.extend(&input.layout);
-        let (returning, columns) = self.returning(delete.returning, &layout)?;
-        let estimate = input.plan.estimate;
-        let node = Delete { target: delete.target, input: input.plan, returning };
-        Ok(finished(Operator::Delete(Box::new(node)), columns, estimate))
-    }
-
-    fn merge(&mut self, merge: BoundMerge) -> SqlResult<Plan> {
-        let count = merge.target.relation.columns.len();
-        let mut extra = Vec::new();
-        for (_, condition, action) in &merge.actions {
-            extra.extend(condition.iter().cloned());
-            match action {
-                BoundMergeAction::Insert(values) => extra.extend(values.iter().cloned()),
-                BoundMergeAction::Update(assignments) => {
-                    extra.extend(assignments.iter().map(|pair| pair.1.clone()));
-                }
-                BoundMergeAction::Delete | BoundMergeAction::Nothing => {}
-            }
-        }
-        if let Some(returning) = &merge.returning {
-            extra.extend(returning.expressions.iter().cloned());
-        }
-        let input = self.row_input(merge.input, merge.old, count, &extra)?;
-        let mut actions = Vec::with_capacity(merge.actions.len());
-        for (matched, mut condition, action) in merge.actions {
-            if let Some(condition) = &mut condition {
-                self.finish(condition, &input.layout)?;
-            }
-            let action = match action {
-                BoundMergeAction::Nothing => MergeKind::Nothing,
-                BoundMergeAction::Delete => MergeKind::Delete,
-                BoundMergeAction::Insert(mut values) => {
-                    for value in &mut values {
-                        self.finish(value, &input.layout)?;
-                    }
-                    MergeKind::Insert(values)
-                }
-                BoundMergeAction::Update(mut assignments) => {
-                    for assignment in &mut assignments {
-                        self.finish(&mut assignment.1, &input.layout)?;
-                    }
-                    MergeKind::Update(assignments)
-                }
-            };
-            actions.push(MergeAction { matched, condition, action });
-        }
-        let mut layout: Vec<ColumnId> = (merge.new..merge.new + count).collect();
-        layout.extend(&input.layout);
-        layout.push(merge.action);
-        layout.extend(system_columns(merge.new, count));
-        let (returning, columns) = self.returning(merge.returning, &layout)?;
-        let estimate = input.plan.estimate;
-        let policy_checks = self.policy_checks(merge.policy_checks, &layout)?;
-        let node =
-            Merge { target: merge.target, input: input.plan, actions, policy_checks, returning };
-        Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
-    }
-
-    /// Plans the input of UPDATE, DELETE or MERGE: the old full row, the row key, then the columns
-    /// that `extra` uses.
-    fn row_input(
-        &mut self,
-        input: Logical,
-        old: ColumnId,
-        count: usize,
-        extra: &[Expr],
-    ) -> SqlResult<Physical> {
-        let mut columns: Vec<ColumnId> = (old..=old + count).collect();
-        let wanted = Need::of(&columns).with(extra);
-        columns.extend(
-            wanted
+fn plan_bound(planner: &mut Planner<'_>, bound: Bound, is_cursor: bool) -> SqlResult<Plan> {
+    match bound {
+        Bound::Query { input, outputs } => {
+            let columns: Vec<ColumnId> = outputs.iter().map(|output| output.id).collect();
+            let mut need = Need::of(&columns);
+            need.limit = if is_cursor { cursor_goal(planner, &input) } else { None };
+            let planned = planner.plan_tree(input, &need)?;
+            let planned = planner.project_to(planned, &columns)?;
+            let mut plan = planned.plan;
+            let named: Vec<OutputColumn> = plan
                 .columns
                 .iter()
-                .copied()
-                .filter(|id| (*id < old || *id > old + count) && input.makes(*id)),
-        );
-        let planned = self.plan_tree(input, &Need::of(&columns))?;
-        self.project_to(planned, &columns)
+                .zip(&outputs)
+                .map(|(column, output)| OutputColumn {
+                    name: output.name.clone(),
+                    ..column.clone()
+                })
+                .collect();
+            plan.columns = named.into();
+            Ok(plan)
+        }
+        Bound::Insert(insert) => plan_insert(planner, *insert),
+        Bound::Update(update) => plan_update(planner, *update),
+        Bound::Delete(delete) => plan_delete(planner, *delete),
+        Bound::Merge(merge) => plan_merge(planner, *merge),
     }
+}
 
-    fn insert(&mut self, insert: BoundInsert) -> SqlResult<Plan> {
-        let count = insert.target.relation.columns.len();
-        let planned = self.plan_tree(insert.input, &Need::of(&insert.columns))?;
-        let input = self.project_to(planned, &insert.columns)?;
-        let mut both: Vec<ColumnId> = (insert.stored..insert.stored + count).collect();
-        both.extend(insert.proposed..insert.proposed + count);
-        both.extend(system_columns(insert.stored, count));
-        let action = match insert.action {
-            ConflictAction::Nothing => ConflictAction::Nothing,
-            ConflictAction::Update { mut assignments, mut condition } => {
+fn plan_update(planner: &mut Planner<'_>, update: BoundUpdate) -> SqlResult<Plan> {
+    let count = update.target.relation.columns.len();
+    let mut extra: Vec<Expr> =
+        update.assignments.iter().map(|assignment| assignment.1.clone()).collect();
+    if let Some(returning) = &update.returning {
+        extra.extend(returning.expressions.iter().cloned());
+    }
+    let input = row_input(planner, update.input, update.old, count, &extra)?;
+    let mut assignments = update.assignments;
+    for assignment in &mut assignments {
+        planner.finish(&mut assignment.1, &input.layout)?;
+    }
+    let mut layout: Vec<ColumnId> = (update.new..update.new + count).collect();
+    layout.extend(&input.layout);
+    layout.extend(system_columns(update.new, count));
+    let (returning, columns) = finish_returning(planner, update.returning, &layout)?;
+    let mut view_checks = update.view_checks;
+    for check in &mut view_checks {
+        planner.finish(&mut check.condition, &layout)?;
+    }
+    let policy_checks = finish_policy_checks(planner, update.policy_checks, &layout)?;
+    let estimate = input.plan.estimate;
+    let node = Update {
+        target: update.target,
+        input: input.plan,
+        assignments,
+        returning,
+        view_checks,
+        policy_checks,
+        delta_columns: update.delta_columns,
+    };
+    Ok(finished(Operator::Update(Box::new(node)), columns, estimate))
+}
+
+fn plan_delete(planner: &mut Planner<'_>, delete: BoundDelete) -> SqlResult<Plan> {
+    let count = delete.target.relation.columns.len();
+    let extra: Vec<Expr> =
+        delete.returning.as_ref().map_or_else(Vec::new, |returning| returning.expressions.clone());
+    let input = row_input(planner, delete.input, delete.old, count, &extra)?;
+    // Old row, then the input row (which begins with the old row again).
+    let mut layout: Vec<ColumnId> = (delete.old..delete.old + count).collect();
+    layout.extend(&input.layout);
+    let (returning, columns) = finish_returning(planner, delete.returning, &layout)?;
+    let estimate = input.plan.estimate;
+    let node = Delete { target: delete.target, input: input.plan, returning };
+    Ok(finished(Operator::Delete(Box::new(node)), columns, estimate))
+}
+
+fn plan_merge(planner: &mut Planner<'_>, merge: BoundMerge) -> SqlResult<Plan> {
+    let count = merge.target.relation.columns.len();
+    let mut extra = Vec::new();
+    for (_, condition, action) in &merge.actions {
+        extra.extend(condition.iter().cloned());
+        match action {
+            BoundMergeAction::Insert(values) => extra.extend(values.iter().cloned()),
+            BoundMergeAction::Update(assignments) => {
+                extra.extend(assignments.iter().map(|pair| pair.1.clone()));
+            }
+            BoundMergeAction::Delete | BoundMergeAction::Nothing => {}
+        }
+    }
+    if let Some(returning) = &merge.returning {
+        extra.extend(returning.expressions.iter().cloned());
+    }
+    let input = row_input(planner, merge.input, merge.old, count, &extra)?;
+    let mut actions = Vec::with_capacity(merge.actions.len());
+    for (matched, mut condition, action) in merge.actions {
+        if let Some(condition) = &mut condition {
+            planner.finish(condition, &input.layout)?;
+        }
+        let action = match action {
+            BoundMergeAction::Nothing => MergeKind::Nothing,
+            BoundMergeAction::Delete => MergeKind::Delete,
+            BoundMergeAction::Insert(mut values) => {
+                for value in &mut values {
+                    planner.finish(value, &input.layout)?;
+                }
+                MergeKind::Insert(values)
+            }
+            BoundMergeAction::Update(mut assignments) => {
                 for assignment in &mut assignments {
-                    self.finish(&mut assignment.1, &both)?;
+                    planner.finish(&mut assignment.1, &input.layout)?;
                 }
-                if let Some(condition) = &mut condition {
-                    self.finish(condition, &both)?;
-                }
-                ConflictAction::Update { assignments, condition }
+                MergeKind::Update(assignments)
             }
         };
-        let layout: Vec<ColumnId> =
-            (insert.stored..system_columns(insert.stored, count).end).collect();
-        let (returning, columns) = self.returning(insert.returning, &layout)?;
-        let mut view_checks = insert.view_checks;
-        for check in &mut view_checks {
-            self.finish(&mut check.condition, &layout)?;
-        }
-        let policy_checks = self.policy_checks(insert.policy_checks, &layout)?;
-        let estimate = input.plan.estimate;
-        let node = Insert {
-            target: insert.target,
-            input: input.plan,
-            on_conflict: insert.arbiters.map(|arbiters| OnConflict { arbiters, action }),
-            returning,
-            view_checks,
-            policy_checks,
-        };
-        Ok(finished(Operator::Insert(Box::new(node)), columns, estimate))
+        actions.push(MergeAction { matched, condition, action });
     }
+    let mut layout: Vec<ColumnId> = (merge.new..merge.new + count).collect();
+    layout.extend(&input.layout);
+    layout.push(merge.action);
+    layout.extend(system_columns(merge.new, count));
+    let (returning, columns) = finish_returning(planner, merge.returning, &layout)?;
+    let estimate = input.plan.estimate;
+    let policy_checks = finish_policy_checks(planner, merge.policy_checks, &layout)?;
+    let node = Merge { target: merge.target, input: input.plan, actions, policy_checks, returning };
+    Ok(finished(Operator::Merge(Box::new(node)), columns, estimate))
+}
 
-    fn policy_checks(
-        &mut self,
-        mut checks: Vec<PolicyCheck>,
-        layout: &[ColumnId],
-    ) -> SqlResult<Vec<PolicyCheck>> {
-        for check in &mut checks {
-            fold::fold(&mut check.condition, self.catalog.evaluation());
-            self.finish(&mut check.condition, layout)?;
-        }
-        Ok(checks)
-    }
-
-    fn returning(
-        &mut self,
-        returning: Option<crate::logical::BoundReturning>,
-        layout: &[ColumnId],
-    ) -> SqlResult<(Option<Vec<Expr>>, Vec<OutputColumn>)> {
-        let Some(returning) = returning else {
-            return Ok((None, Vec::new()));
-        };
-        let columns = returning
-            .outputs
+/// Plans the input of UPDATE, DELETE or MERGE: the old full row, the row key, then the columns
+/// that `extra` uses.
+fn row_input(
+    planner: &mut Planner<'_>,
+    input: Logical,
+    old: ColumnId,
+    count: usize,
+    extra: &[Expr],
+) -> SqlResult<Physical> {
+    let mut columns: Vec<ColumnId> = (old..=old + count).collect();
+    let wanted = Need::of(&columns).with(extra);
+    columns.extend(
+        wanted
+            .columns
             .iter()
-            .map(|output| OutputColumn {
-                name: output.name.clone(),
-                ..self.columns.output(output.id)
-            })
-            .collect();
-        let mut expressions = returning.expressions;
-        for expr in &mut expressions {
-            self.finish(expr, layout)?;
+            .copied()
+            .filter(|id| (*id < old || *id > old + count) && input.makes(*id)),
+    );
+    let planned = planner.plan_tree(input, &Need::of(&columns))?;
+    planner.project_to(planned, &columns)
+}
+
+fn plan_insert(planner: &mut Planner<'_>, insert: BoundInsert) -> SqlResult<Plan> {
+    let count = insert.target.relation.columns.len();
+    let planned = planner.plan_tree(insert.input, &Need::of(&insert.columns))?;
+    let input = planner.project_to(planned, &insert.columns)?;
+    let mut both: Vec<ColumnId> = (insert.stored..insert.stored + count).collect();
+    both.extend(insert.proposed..insert.proposed + count);
+    both.extend(system_columns(insert.stored, count));
+    let action = match insert.action {
+        ConflictAction::Nothing => ConflictAction::Nothing,
+        ConflictAction::Update { mut assignments, mut condition } => {
+            for assignment in &mut assignments {
+                planner.finish(&mut assignment.1, &both)?;
+            }
+            if let Some(condition) = &mut condition {
+                planner.finish(condition, &both)?;
+            }
+            ConflictAction::Update { assignments, condition }
         }
-        Ok((Some(expressions), columns))
+    };
+    let layout: Vec<ColumnId> = (insert.stored..system_columns(insert.stored, count).end).collect();
+    let (returning, columns) = finish_returning(planner, insert.returning, &layout)?;
+    let mut view_checks = insert.view_checks;
+    for check in &mut view_checks {
+        planner.finish(&mut check.condition, &layout)?;
     }
+    let policy_checks = finish_policy_checks(planner, insert.policy_checks, &layout)?;
+    let estimate = input.plan.estimate;
+    let node = Insert {
+        target: insert.target,
+        input: input.plan,
+        on_conflict: insert.arbiters.map(|arbiters| OnConflict { arbiters, action }),
+        returning,
+        view_checks,
+        policy_checks,
+    };
+    Ok(finished(Operator::Insert(Box::new(node)), columns, estimate))
+}
+
+fn finish_policy_checks(
+    planner: &mut Planner<'_>,
+    mut checks: Vec<PolicyCheck>,
+    layout: &[ColumnId],
+) -> SqlResult<Vec<PolicyCheck>> {
+    for check in &mut checks {
+        fold::fold(&mut check.condition, planner.catalog.evaluation());
+        planner.finish(&mut check.condition, layout)?;
+    }
+    Ok(checks)
+}
+
+fn finish_returning(
+    planner: &mut Planner<'_>,
+    returning: Option<crate::logical::BoundReturning>,
+    layout: &[ColumnId],
+) -> SqlResult<(Option<Vec<Expr>>, Vec<OutputColumn>)> {
+    let Some(returning) = returning else {
+        return Ok((None, Vec::new()));
+    };
+    let columns = returning
+        .outputs
+        .iter()
+        .map(|output| OutputColumn {
+            name: output.name.clone(),
+            ..planner.columns.output(output.id)
+        })
+        .collect();
+    let mut expressions = returning.expressions;
+    for expr in &mut expressions {
+        planner.finish(expr, layout)?;
+    }
+    Ok((Some(expressions), columns))
 }
 
 fn finished(operator: Operator, columns: Vec<OutputColumn>, input: Estimate) -> Plan {

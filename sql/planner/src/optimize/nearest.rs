@@ -10,6 +10,7 @@ use super::cost::DISABLED;
 use super::implied::implied;
 use super::physical::Planner;
 use super::selectivity::stripped;
+use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, SortKey};
 use crate::plan::{Effort, Nearest, Operator, Plan, Scan, ScanColumn};
 use crate::walk;
@@ -22,89 +23,94 @@ const DEFAULT_LISTS: f64 = 100.0;
 /// sequential page read.
 const FETCHED_ROW: f64 = 0.08;
 
-impl Planner<'_> {
-    /// Switches the scan below a sort to a vector index, if the sort is by distance and the index
-    /// is cheaper. `wanted` is the estimated number of rows under the limit.
-    pub(super) fn use_nearest(
-        &self,
-        below: &mut Plan,
-        keys: &[SortKey],
-        limit: &Expr,
-        offset: Option<&Expr>,
-        wanted: f64,
-    ) {
-        let Some(first) = keys.first().filter(|key| !key.descending && !key.nulls_first) else {
-            return;
-        };
-        let estimate = scan_estimate(below);
-        let Some((scan, distance)) = scan_below(below, first.expression.clone()) else { return };
-        let Some(mut nearest) = search(&distance, scan, limit, offset) else { return };
-        let Some(position) = self.distance_index(scan, &distance, nearest.column) else { return };
-        let index = &scan.relation.indexes[position];
-        nearest.effort = self.effort(index);
-        let rows = self.statistics(scan.relation.oid).map(|statistics| statistics.rows);
-        let rows = rows.unwrap_or(estimate.rows).max(1.0);
-        let lists = lists_of(index, rows);
-        let least = nearest.effort.lists(lists as usize) as f64 / lists;
-        // With a selective filter, more lists must be read to find enough rows.
-        let share = least.max(wanted / estimate.rows.max(1.0)).min(1.0);
-        let disabled = if self.settings.index_scan { 0.0 } else { DISABLED };
-        let is_disabled = estimate.total_cost >= DISABLED;
-        let in_order = (estimate.total_cost - if is_disabled { DISABLED } else { 0.0 }) / rows;
-        let cost = lists * self.settings.cpu_operator
-            + share * lists * self.settings.round_trip
-            + share * rows * (in_order + FETCHED_ROW)
-            + disabled;
-        if cost >= estimate.total_cost {
-            return;
-        }
-        set_estimate(below, cost, (estimate.rows * share).max(1.0));
-        if let Some((scan, _)) = scan_below(below, first.expression.clone()) {
-            scan.index = Some(position);
-            scan.nearest = Some(Box::new(nearest));
-        }
+/// Switches the scan below a sort to a vector index, if the sort is by distance and the index
+/// is cheaper. `wanted` is the estimated number of rows under the limit.
+pub(super) fn use_nearest(
+    planner: &Planner<'_>,
+    below: &mut Plan,
+    keys: &[SortKey],
+    limit: &Expr,
+    offset: Option<&Expr>,
+    wanted: f64,
+) {
+    let Some(first) = keys.first().filter(|key| !key.descending && !key.nulls_first) else {
+        return;
+    };
+    let estimate = scan_estimate(below);
+    let Some((scan, distance)) = scan_below(below, first.expression.clone()) else { return };
+    let Some(mut nearest) = search(&distance, scan, limit, offset) else { return };
+    let Some(position) = distance_index(planner.catalog, scan, &distance, nearest.column) else {
+        return;
+    };
+    let index = &scan.relation.indexes[position];
+    nearest.effort = search_effort(planner.catalog, index);
+    let rows = planner.statistics(scan.relation.oid).map(|statistics| statistics.rows);
+    let rows = rows.unwrap_or(estimate.rows).max(1.0);
+    let lists = lists_of(index, rows);
+    let least = nearest.effort.lists(lists as usize) as f64 / lists;
+    // With a selective filter, more lists must be read to find enough rows.
+    let share = least.max(wanted / estimate.rows.max(1.0)).min(1.0);
+    let disabled = if planner.settings.index_scan { 0.0 } else { DISABLED };
+    let is_disabled = estimate.total_cost >= DISABLED;
+    let in_order = (estimate.total_cost - if is_disabled { DISABLED } else { 0.0 }) / rows;
+    let cost = lists * planner.settings.cpu_operator
+        + share * lists * planner.settings.round_trip
+        + share * rows * (in_order + FETCHED_ROW)
+        + disabled;
+    if cost >= estimate.total_cost {
+        return;
     }
+    set_estimate(below, cost, (estimate.rows * share).max(1.0));
+    if let Some((scan, _)) = scan_below(below, first.expression.clone()) {
+        scan.index = Some(position);
+        scan.nearest = Some(Box::new(nearest));
+    }
+}
 
-    fn effort(&self, index: &Index) -> Effort {
-        let setting = |name: &str| self.catalog.planner_setting(name)?.parse::<f64>().ok();
-        if index.method == "hnsw" {
-            Effort::Root(setting("hnsw.ef_search").unwrap_or(DEFAULT_EF_SEARCH) / DEFAULT_EF_SEARCH)
-        } else {
-            Effort::Lists(setting("ivfflat.probes").unwrap_or(1.0) as u32)
-        }
+fn search_effort(catalog: &dyn CatalogView, index: &Index) -> Effort {
+    let setting = |name: &str| catalog.planner_setting(name)?.parse::<f64>().ok();
+    if index.method == "hnsw" {
+        Effort::Root(setting("hnsw.ef_search").unwrap_or(DEFAULT_EF_SEARCH) / DEFAULT_EF_SEARCH)
+    } else {
+        Effort::Lists(setting("ivfflat.probes").unwrap_or(1.0) as u32)
     }
+}
 
-    /// A vector index on the column that supports this distance and contains all rows that the scan
-    /// may yield.
-    fn distance_index(&self, scan: &Scan, distance: &Expr, column: usize) -> Option<usize> {
-        let Expr::Call(call) = distance else { return None };
-        let ScanColumn::Attribute(attribute) = *scan.columns.get(column)? else { return None };
-        let number = scan.relation.columns.get(attribute)?.number;
-        scan.relation.indexes.iter().position(|index| {
-            let class = index.vector_class();
-            index.state == IndexState::Valid
-                && class.is_some_and(|class| class.distance_function() == call.function.oid)
-                && index.columns[0].key == IndexKey::Column(number)
-                && self.covers_filter(index, scan)
-        })
-    }
+/// A vector index on the column that supports this distance and contains all rows that the scan
+/// may yield.
+fn distance_index(
+    catalog: &dyn CatalogView,
+    scan: &Scan,
+    distance: &Expr,
+    column: usize,
+) -> Option<usize> {
+    let Expr::Call(call) = distance else { return None };
+    let ScanColumn::Attribute(attribute) = *scan.columns.get(column)? else { return None };
+    let number = scan.relation.columns.get(attribute)?.number;
+    scan.relation.indexes.iter().position(|index| {
+        let class = index.vector_class();
+        index.state == IndexState::Valid
+            && class.is_some_and(|class| class.distance_function() == call.function.oid)
+            && index.columns[0].key == IndexKey::Column(number)
+            && covers_filter(catalog, index, scan)
+    })
+}
 
-    fn covers_filter(&self, index: &Index, scan: &Scan) -> bool {
-        let Some(sql) = &index.predicate else { return true };
-        let bound = crate::bind_expression_for_relation(&scan.relation, sql, None, self.catalog);
-        let (Ok(predicate), Some(mut filter)) = (bound, scan.filter.clone()) else { return false };
-        // Rewrite the filter from the scan's columns to the relation's.
-        walk::replace(&mut filter, &mut |part| match part {
-            Expr::Column { index, ty } => match scan.columns.get(*index) {
-                Some(ScanColumn::Attribute(attribute)) => {
-                    Some(Expr::Column { index: *attribute, ty: *ty })
-                }
-                _ => Some(Expr::Constant { value: types::Datum::Null, ty: *ty }),
-            },
-            _ => None,
-        });
-        implied(self.catalog.types(), &super::booleans::normalized(predicate), &[&filter])
-    }
+fn covers_filter(catalog: &dyn CatalogView, index: &Index, scan: &Scan) -> bool {
+    let Some(sql) = &index.predicate else { return true };
+    let bound = crate::bind_expression_for_relation(&scan.relation, sql, None, catalog);
+    let (Ok(predicate), Some(mut filter)) = (bound, scan.filter.clone()) else { return false };
+    // Rewrite the filter from the scan's columns to the relation's.
+    walk::replace(&mut filter, &mut |part| match part {
+        Expr::Column { index, ty } => match scan.columns.get(*index) {
+            Some(ScanColumn::Attribute(attribute)) => {
+                Some(Expr::Column { index: *attribute, ty: *ty })
+            }
+            _ => Some(Expr::Constant { value: types::Datum::Null, ty: *ty }),
+        },
+        _ => None,
+    });
+    implied(catalog.types(), &super::booleans::normalized(predicate), &[&filter])
 }
 
 /// The estimated number of lists in an index.

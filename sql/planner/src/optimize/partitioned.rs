@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::append::plan_append;
 use super::cost::whole_rows;
 use super::equal_values::among;
 use super::join_keys::is_partition_key;
@@ -15,109 +16,106 @@ use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation};
 use crate::partitions::Pruning;
 use crate::plan::{Estimate, Operator, OutputColumn, Plan};
 
-impl Planner<'_> {
-    pub(super) fn partitioned_table(
-        &mut self,
-        mut table: PartitionedTable,
-        operation: SetOperation,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        let mut pruning = Pruning::new(
-            self.catalog.types(),
-            &table.levels,
-            std::mem::take(&mut table.paths),
-            &table.conditions,
-        );
-        let constants = |value: &Expr| {
-            Ok(match value {
-                Expr::Constant { value, .. } => Some(value.clone()),
-                _ => None,
-            })
-        };
-        let mut kept = pruning.kept(&constants)?.into_iter();
-        let mut inputs = operation.inputs;
-        inputs.retain(|_| kept.next().unwrap_or(true));
-        let mut kept = pruning.kept(&constants)?.into_iter();
-        pruning.paths.retain(|_| kept.next().unwrap_or(true));
-        let wanted: Vec<ColumnId> =
-            operation.columns.iter().copied().filter(|id| need.has(*id)).collect();
-        if inputs.len() <= 1 {
-            return match inputs.pop() {
-                None => self.empty_result(wanted),
-                Some((mut input, columns)) => {
-                    let suffix = if table.is_target { "_1" } else { "" };
-                    set_alias(&mut input, &format!("{}{suffix}", table.alias));
-                    self.only_partition(input, &columns, &operation.columns, need)
-                }
-            };
-        }
-        for (number, (input, columns)) in (1..).zip(&mut inputs) {
-            set_alias(input, &format!("{}_{number}", table.alias));
-            let own = pairs(&operation.columns, columns).filter(|(root, _)| need.has(*root));
-            *columns = own.map(|(_, own)| own).collect();
-        }
-        let pruning = match pruning.has_unknowns() {
-            true => {
-                pruning.values_mut(&mut |value| self.finish(value, &[]))?;
-                Some(Box::new(pruning))
-            }
-            false => None,
-        };
-        let reads_one = pruning.is_some()
-            && operation
-                .columns
-                .iter()
-                .any(|id| is_partition_key(&table, *id) && among(&table.conditions, *id).is_some());
-        let share = if reads_one { 1.0 / inputs.len() as f64 } else { 1.0 };
-        let mut planned = self.append(inputs, wanted, pruning, need)?;
-        let estimate = &mut planned.plan.estimate;
-        estimate.startup_cost *= share;
-        estimate.total_cost *= share;
-        estimate.rows = whole_rows(estimate.rows * share);
-        Ok(planned)
-    }
-
-    /// Plans the only remaining partition directly, without an Append.
-    fn only_partition(
-        &mut self,
-        input: Logical,
-        own: &[ColumnId],
-        root: &[ColumnId],
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        let to = |from: &[ColumnId], to: &[ColumnId], id: ColumnId| {
-            pairs(from, to).find(|pair| pair.0 == id).map_or(id, |pair| pair.1)
-        };
-        let order = |keys: &[SortKey], from: &[ColumnId], to: &[ColumnId]| {
-            mapped(keys, |key| renamed(key, from, to))
-        };
-        let columns: Vec<ColumnId> = need.columns.iter().map(|id| to(root, own, *id)).collect();
-        let inner =
-            Need { order: order(&need.order, root, own), limit: need.limit, ..Need::of(&columns) };
-        let planned = self.plan(input, &inner)?;
-        let layout: Vec<ColumnId> = planned.layout.iter().map(|id| to(own, root, *id)).collect();
-        let outputs: Arc<[OutputColumn]> =
-            layout.iter().map(|id| self.columns.output(*id)).collect();
-        Ok(Physical {
-            plan: Plan { columns: outputs, ..planned.plan },
-            layout,
-            order: order(&planned.order, own, root),
+pub(super) fn plan_partitioned_table(
+    planner: &mut Planner<'_>,
+    mut table: PartitionedTable,
+    operation: SetOperation,
+    need: &Need,
+) -> SqlResult<Physical> {
+    let mut pruning = Pruning::new(
+        planner.catalog.types(),
+        &table.levels,
+        std::mem::take(&mut table.paths),
+        &table.conditions,
+    );
+    let constants = |value: &Expr| {
+        Ok(match value {
+            Expr::Constant { value, .. } => Some(value.clone()),
+            _ => None,
         })
+    };
+    let mut kept = pruning.kept(&constants)?.into_iter();
+    let mut inputs = operation.inputs;
+    inputs.retain(|_| kept.next().unwrap_or(true));
+    let mut kept = pruning.kept(&constants)?.into_iter();
+    pruning.paths.retain(|_| kept.next().unwrap_or(true));
+    let wanted: Vec<ColumnId> =
+        operation.columns.iter().copied().filter(|id| need.has(*id)).collect();
+    if inputs.len() <= 1 {
+        return match inputs.pop() {
+            None => empty_result(planner, wanted),
+            Some((mut input, columns)) => {
+                let suffix = if table.is_target { "_1" } else { "" };
+                set_alias(&mut input, &format!("{}{suffix}", table.alias));
+                only_partition(planner, input, &columns, &operation.columns, need)
+            }
+        };
     }
-
-    /// An empty result, for when all partitions are pruned.
-    fn empty_result(&mut self, columns: Vec<ColumnId>) -> SqlResult<Physical> {
-        let nulls = columns
+    for (number, (input, columns)) in (1..).zip(&mut inputs) {
+        set_alias(input, &format!("{}_{number}", table.alias));
+        let own = pairs(&operation.columns, columns).filter(|(root, _)| need.has(*root));
+        *columns = own.map(|(_, own)| own).collect();
+    }
+    let pruning = match pruning.has_unknowns() {
+        true => {
+            pruning.values_mut(&mut |value| planner.finish(value, &[]))?;
+            Some(Box::new(pruning))
+        }
+        false => None,
+    };
+    let reads_one = pruning.is_some()
+        && operation
+            .columns
             .iter()
-            .map(|id| Expr::Constant { value: Datum::Null, ty: self.columns.facts[*id].ty });
-        let estimate = Estimate::default();
-        let row = Operator::Values { rows: vec![nulls.collect()] };
-        let row = self.physical(row, columns, estimate, Vec::new());
-        let never = Expr::Constant { value: Datum::Bool(false), ty: SqlType::new(oid::BOOL) };
-        let operator =
-            Operator::Filter { input: Box::new(row.plan), condition: never, one_time: true };
-        Ok(self.physical(operator, row.layout, estimate, Vec::new()))
-    }
+            .any(|id| is_partition_key(&table, *id) && among(&table.conditions, *id).is_some());
+    let share = if reads_one { 1.0 / inputs.len() as f64 } else { 1.0 };
+    let mut planned = plan_append(planner, inputs, wanted, pruning, need)?;
+    let estimate = &mut planned.plan.estimate;
+    estimate.startup_cost *= share;
+    estimate.total_cost *= share;
+    estimate.rows = whole_rows(estimate.rows * share);
+    Ok(planned)
+}
+
+/// Plans the only remaining partition directly, without an Append.
+fn only_partition(
+    planner: &mut Planner<'_>,
+    input: Logical,
+    own: &[ColumnId],
+    root: &[ColumnId],
+    need: &Need,
+) -> SqlResult<Physical> {
+    let to = |from: &[ColumnId], to: &[ColumnId], id: ColumnId| {
+        pairs(from, to).find(|pair| pair.0 == id).map_or(id, |pair| pair.1)
+    };
+    let order = |keys: &[SortKey], from: &[ColumnId], to: &[ColumnId]| {
+        mapped(keys, |key| renamed(key, from, to))
+    };
+    let columns: Vec<ColumnId> = need.columns.iter().map(|id| to(root, own, *id)).collect();
+    let inner =
+        Need { order: order(&need.order, root, own), limit: need.limit, ..Need::of(&columns) };
+    let planned = planner.plan(input, &inner)?;
+    let layout: Vec<ColumnId> = planned.layout.iter().map(|id| to(own, root, *id)).collect();
+    let outputs: Arc<[OutputColumn]> =
+        layout.iter().map(|id| planner.columns.output(*id)).collect();
+    Ok(Physical {
+        plan: Plan { columns: outputs, ..planned.plan },
+        layout,
+        order: order(&planned.order, own, root),
+    })
+}
+
+/// An empty result, for when all partitions are pruned.
+fn empty_result(planner: &mut Planner<'_>, columns: Vec<ColumnId>) -> SqlResult<Physical> {
+    let nulls = columns
+        .iter()
+        .map(|id| Expr::Constant { value: Datum::Null, ty: planner.columns.facts[*id].ty });
+    let estimate = Estimate::default();
+    let row = Operator::Values { rows: vec![nulls.collect()] };
+    let row = planner.physical(row, columns, estimate, Vec::new());
+    let never = Expr::Constant { value: Datum::Bool(false), ty: SqlType::new(oid::BOOL) };
+    let operator = Operator::Filter { input: Box::new(row.plan), condition: never, one_time: true };
+    Ok(planner.physical(operator, row.layout, estimate, Vec::new()))
 }
 
 fn pairs<'c>(

@@ -1,33 +1,39 @@
 //! Builds the physical plan: each logical node becomes an operator, and column ids become
 //! positions.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use catalog::Relation;
 use types::{Datum, SqlResult};
 
-use super::access::Access;
+use super::access::{Access, access_paths};
+use super::aggregation::plan_aggregation;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
+use super::distinct::{plan_distinct, plan_distinct_on};
 use super::failures::ordered_conjunction;
-use super::index_shape::IndexShape;
+use super::finish::{InitPlans, OuterReferences};
+use super::index_shape::ShapeCache;
 use super::join_order::{kept_of, least_kept, size};
+use super::limiting::{plan_limit, plan_set_operation};
 use super::order::{Presorted, has_one_value, never_null, provided};
+use super::row_goal::{first_rows_of_access, groups_of, keep_narrowest, sort_in_groups};
 use super::selectivity::{Estimator, as_column};
+use super::shaping::{plan_project_set, plan_projection};
 use super::{
-    booleans, disjunctions, fold, joins, laterals, postpone, push, row_goal, semi_join, sublinks,
-    windows,
+    booleans, disjunctions, fold, joins, laterals, postpone, push, semi_join, sublinks, windows,
 };
 use crate::catalog_view::{CatalogView, Statistics};
-use crate::expression::{ExecParameter, Expr, SortKey};
+use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Columns, Logical, Recursive, Table};
 use crate::plan::{
     Bitmap, Estimate, IndexRange, LockStrength, LockTarget, LockWait, Operator, OutputColumn, Plan,
     Scan, ScanColumn,
 };
 use crate::walk;
+
+/// Rows assumed for a WITH query or a working table that is not planned yet.
+const UNPLANNED_ROWS: f64 = 100.0;
 
 /// A plan with the ids of its columns and the order of its rows.
 pub struct Physical {
@@ -97,23 +103,47 @@ impl Need {
     }
 }
 
+/// The state of planning one statement.
 pub struct Planner<'a> {
     pub catalog: &'a dyn CatalogView,
     pub columns: Columns,
     pub settings: Settings,
-    /// For each parameterized right side being planned, innermost last: its outer columns and their
-    /// slots.
-    pub frames: Vec<Vec<(ColumnId, ExecParameter)>>,
+    pub(super) outer_references: OuterReferences,
+    pub(super) init_plans: InitPlans,
+    pub(super) shapes: ShapeCache,
     /// The estimated rows of each WITH query.
-    pub cte_rows: Vec<f64>,
-    pub working_rows: Vec<f64>,
-    /// A cache of bound indexes, by the table's first column id and the index's position.
-    pub shapes: RefCell<HashMap<(ColumnId, usize), Option<Arc<IndexShape>>>>,
-    /// The plans of subqueries without parameters, by their place in [`Columns::subqueries`].
-    pub init_plans: HashMap<usize, Arc<Plan>>,
+    cte_rows: Vec<f64>,
+    /// The estimated rows of the working table of each recursive query.
+    working_rows: Vec<f64>,
 }
 
 impl<'a> Planner<'a> {
+    pub fn new(catalog: &'a dyn CatalogView, columns: Columns) -> Planner<'a> {
+        Planner {
+            catalog,
+            columns,
+            settings: catalog.cost_settings(),
+            outer_references: OuterReferences::default(),
+            init_plans: InitPlans::default(),
+            shapes: ShapeCache::default(),
+            cte_rows: Vec::new(),
+            working_rows: Vec::new(),
+        }
+    }
+
+    /// Records the estimate of the next WITH query. They are planned in the order of their ids.
+    pub(super) fn record_cte(&mut self, plan: &Plan) {
+        self.cte_rows.push(plan.estimate.rows);
+    }
+
+    pub(super) fn cte_rows(&self, id: usize) -> f64 {
+        self.cte_rows.get(id).copied().unwrap_or(UNPLANNED_ROWS)
+    }
+
+    pub(super) fn working_rows(&self, id: usize) -> f64 {
+        self.working_rows.get(id).copied().unwrap_or(UNPLANNED_ROWS)
+    }
+
     pub fn statistics(&self, table: types::Oid) -> Option<Arc<Statistics>> {
         self.catalog.statistics(table)
     }
@@ -170,24 +200,24 @@ impl<'a> Planner<'a> {
                 Ok(self.leaf(operator, columns, rows, 0.01))
             }
             Logical::Cte { id, columns } => {
-                let rows = self.cte_rows.get(id).copied().unwrap_or(100.0);
+                let rows = self.cte_rows(id);
                 Ok(self.leaf(Operator::CteScan { id }, columns, rows, 0.02))
             }
             Logical::WorkingTable { id, columns } => {
-                let rows = self.working_rows.get(id).copied().unwrap_or(100.0);
+                let rows = self.working_rows(id);
                 Ok(self.leaf(Operator::WorkingTable { id }, columns, rows, 0.02))
             }
             Logical::Join(join) => joins::plan_join(self, *join, need),
             Logical::Filter { input, conditions } => self.plan_filter(*input, conditions, need),
             Logical::Barrier { input } => self.plan(*input, need),
-            Logical::Project { input, items } => self.project(*input, items, need),
-            Logical::ProjectSet { input, calls } => self.project_set(*input, calls, need),
-            Logical::Aggregate(aggregation) => self.aggregate(*aggregation, need),
+            Logical::Project { input, items } => plan_projection(self, *input, items, need),
+            Logical::ProjectSet { input, calls } => plan_project_set(self, *input, calls, need),
+            Logical::Aggregate(aggregation) => plan_aggregation(self, *aggregation, need),
             Logical::Window { input, partition, order, calls } => {
-                self.window(*input, (partition, order), calls, need)
+                windows::plan_window(self, *input, (partition, order), calls, need)
             }
-            Logical::Distinct { input, columns } => self.distinct(*input, columns, need),
-            Logical::DistinctOn { input, keys, .. } => self.distinct_on(*input, keys, need),
+            Logical::Distinct { input, columns } => plan_distinct(self, *input, columns, need),
+            Logical::DistinctOn { input, keys, .. } => plan_distinct_on(self, *input, keys, need),
             Logical::Sort { input, keys } => {
                 let mut inner = need.unordered().with(keys.iter().map(|key| &key.expression));
                 inner.order.clone_from(&keys);
@@ -195,8 +225,8 @@ impl<'a> Planner<'a> {
                 let input = self.plan(*input, &inner)?;
                 self.sorted(input, &keys)
             }
-            Logical::Limit(limit) => self.limit(*limit, need),
-            Logical::SetOperation(operation) => self.set_operation(*operation, need),
+            Logical::Limit(limit) => plan_limit(self, *limit, need),
+            Logical::SetOperation(operation) => plan_set_operation(self, *operation, need),
             Logical::Recursive(recursive) => self.recursive(*recursive),
             Logical::Lock { input, tables } => self.lock_rows(*input, tables, need),
         }
@@ -240,7 +270,7 @@ impl<'a> Planner<'a> {
         let start = self.plan(recursive.start, &Need::of(&recursive.start_columns))?;
         let start = self.project_to(start, &recursive.start_columns)?;
         while self.working_rows.len() <= recursive.id {
-            self.working_rows.push(100.0);
+            self.working_rows.push(UNPLANNED_ROWS);
         }
         self.working_rows[recursive.id] = start.plan.estimate.rows * 10.0;
         let step = self.plan(recursive.step, &Need::of(&recursive.step_columns))?;
@@ -333,16 +363,15 @@ impl<'a> Planner<'a> {
         if table.relation.is_virtual() {
             return self.virtual_table(table, &wanted);
         }
-        let mut accesses = self.accesses(&table, &[], &|id| wanted.has(id));
+        let mut accesses = access_paths(self, &table, &[], &|id| wanted.has(id));
         if need.limit.is_some() {
-            row_goal::keep_narrowest(&table, &mut accesses);
+            keep_narrowest(&table, &mut accesses);
         }
         let mut best: Option<(f64, Access)> = None;
         for access in accesses {
             let Estimate { total_cost, rows, .. } = access.estimate;
             let fraction = need.limit.map_or(1.0, |limit| limit / rows.max(1.0));
-            let total = self
-                .first_rows_of_access(&table, &access, &need.order, fraction)
+            let total = first_rows_of_access(self, &table, &access, &need.order, fraction)
                 .unwrap_or_else(|| total_cost + self.settings.sort_cost(rows));
             if best.as_ref().is_none_or(|known| total < known.0) {
                 best = Some((total, access));
@@ -508,8 +537,8 @@ impl<'a> Planner<'a> {
         let mut finished = presorted.keys.clone();
         self.finish_keys(&mut finished, &input.layout)?;
         let mut estimate = input.plan.estimate;
-        let groups = self.groups_of(&presorted.keys[..presorted.ready], estimate.rows);
-        let total = estimate.total_cost + self.sort_in_groups(estimate.rows, groups);
+        let groups = groups_of(self, &presorted.keys[..presorted.ready], estimate.rows);
+        let total = estimate.total_cost + sort_in_groups(&self.settings, estimate.rows, groups);
         estimate.startup_cost += (total - estimate.startup_cost) / groups;
         estimate.total_cost = total + estimate.rows * self.settings.cpu_operator;
         let layout = input.layout;

@@ -4,8 +4,8 @@
 //! A goal passes down the tree in [`super::physical::Need::limit`], scaled by what each node drops or multiplies. These
 //! estimates are made on the logical tree, so that a choice between plans does not have to build each of them.
 
-use super::access::Access;
-use super::cost::DISABLED;
+use super::access::{Access, access_paths};
+use super::cost::{DISABLED, Settings};
 use super::join_order::{lookup_cost, size};
 use super::order::{grouping_order, provided};
 use super::physical::Planner;
@@ -19,161 +19,164 @@ use crate::walk;
 /// The largest row goal of a cursor. A client waits only for the first rows, however many follow.
 const CURSOR_ROWS_MAX: f64 = 1_000.0;
 
-impl Planner<'_> {
-    pub(super) fn cursor_goal(&self, query: &Logical) -> Option<f64> {
-        let setting = self.catalog.planner_setting("cursor_tuple_fraction");
-        let fraction = setting.and_then(|text| text.parse().ok()).unwrap_or(0.1);
-        (fraction < 1.0).then(|| (size(self, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
-    }
+pub(super) fn cursor_goal(planner: &Planner<'_>, query: &Logical) -> Option<f64> {
+    let setting = planner.catalog.planner_setting("cursor_tuple_fraction");
+    let fraction = setting.and_then(|text| text.parse().ok()).unwrap_or(0.1);
+    (fraction < 1.0).then(|| (size(planner, query).0 * fraction).clamp(1.0, CURSOR_ROWS_MAX))
+}
 
-    /// The goal of the input of a node that yields one row for each group of these keys.
-    pub(super) fn goal_before_grouping<'e>(
-        &self,
-        goal: Option<f64>,
-        input: &Logical,
-        keys: impl Iterator<Item = &'e Expr>,
-    ) -> Option<f64> {
-        goal.map(|goal| {
-            let rows = size(self, input).0;
-            goal * rows / self.estimator(rows).groups(keys)
-        })
-    }
+/// The goal of the input of a node that yields one row for each group of these keys.
+pub(super) fn goal_before_grouping<'e>(
+    planner: &Planner<'_>,
+    goal: Option<f64>,
+    input: &Logical,
+    keys: impl Iterator<Item = &'e Expr>,
+) -> Option<f64> {
+    goal.map(|goal| {
+        let rows = size(planner, input).0;
+        goal * rows / planner.estimator(rows).groups(keys)
+    })
+}
 
-    pub(super) fn groups_of(&self, keys: &[SortKey], rows: f64) -> f64 {
-        self.estimator(rows).groups(keys.iter().map(|key| &key.expression))
-    }
+pub(super) fn groups_of(planner: &Planner<'_>, keys: &[SortKey], rows: f64) -> f64 {
+    planner.estimator(rows).groups(keys.iter().map(|key| &key.expression))
+}
 
-    /// The cost of an incremental sort. One group is a whole sort.
-    pub(super) fn sort_in_groups(&self, rows: f64, groups: f64) -> f64 {
-        let per_group = self.settings.sort_cost(rows / groups);
-        if self.settings.sort { per_group * groups } else { per_group }
-    }
+/// The cost of an incremental sort. One group is a whole sort.
+pub(super) fn sort_in_groups(settings: &Settings, rows: f64, groups: f64) -> f64 {
+    let per_group = settings.sort_cost(rows / groups);
+    if settings.sort { per_group * groups } else { per_group }
+}
 
-    /// The cost of this fraction of an access's rows in this order; `None` if all of them have to be sorted first.
-    pub(super) fn first_rows_of_access(
-        &self,
-        table: &Table,
-        access: &Access,
-        order: &[SortKey],
-        fraction: f64,
-    ) -> Option<f64> {
-        let not_null = |expr: &Expr| {
-            let attribute = as_column(expr).and_then(|id| id.checked_sub(table.first));
-            attribute.and_then(|at| table.relation.columns.get(at)).is_some_and(|own| own.not_null)
-        };
-        let constant = |expr: &Expr| is_fixed(expr, table);
-        let ready = provided(&access.order, order, &not_null, &constant);
-        let Estimate { startup_cost, mut total_cost, rows, .. } = access.estimate;
-        let mut fraction = fraction;
-        if ready < order.len() {
-            if order[..ready].iter().all(|key| constant(&key.expression)) {
-                return None;
-            }
-            let groups = self.groups_of(&order[..ready], rows);
-            total_cost += self.sort_in_groups(rows, groups);
-            fraction += 1.0 / groups;
-        }
-        Some(startup_cost + (total_cost - startup_cost) * fraction.min(1.0))
-    }
-
-    /// The cost of this fraction of a tree's rows in this order; `None` if the first row needs all of some input.
-    pub(super) fn first_rows_cost(
-        &self,
-        node: &Logical,
-        order: &[SortKey],
-        fraction: f64,
-    ) -> Option<f64> {
-        limits::check();
-        match node {
-            Logical::Table(table) if !table.relation.is_virtual() => {
-                let accesses = self.accesses(table, &[], &|_| true);
-                let cost = |access| self.first_rows_of_access(table, access, order, fraction);
-                accesses.iter().filter_map(cost).min_by(f64::total_cmp)
-            }
-            Logical::Filter { input, .. }
-            | Logical::Barrier { input }
-            | Logical::Lock { input, .. } => self.first_rows_cost(input, order, fraction),
-            Logical::Project { input, items } => {
-                let order = mapped(order, |key| substituted(key, items));
-                self.first_rows_cost(input, &order, fraction)
-            }
-            Logical::Join(join) => self.first_rows_of_join(join, order, fraction),
-            Logical::SetOperation(operation) => {
-                self.first_rows_of_union(operation, order, fraction)
-            }
-            Logical::Aggregate(aggregation) => {
-                let (order, serves) = input_order(self, aggregation, order)?;
-                let order: Vec<SortKey> = order.into_iter().map(|(_, key)| key).collect();
-                self.first_rows_cost(&aggregation.input, &order, fraction).filter(|_| serves)
-            }
-            Logical::Distinct { input, .. } => self.first_rows_cost(input, order, fraction),
-            Logical::DistinctOn { input, .. } => self.first_rows_cost(input, order, fraction),
-            Logical::Sort { input, keys } => {
-                let first = &order[..order.len().min(1)];
-                let serves = provided(keys, first, &|_| true, &|_| false) == first.len();
-                self.first_rows_cost(input, keys, fraction).filter(|_| serves)
-            }
-            Logical::Table(_)
-            | Logical::Values { .. }
-            | Logical::Function { .. }
-            | Logical::Cte { .. }
-            | Logical::WorkingTable { .. } => {
-                order.is_empty().then(|| size(self, node).1 * fraction.min(1.0))
-            }
-            Logical::ProjectSet { .. }
-            | Logical::Window { .. }
-            | Logical::Limit(_)
-            | Logical::Recursive(_) => None,
-        }
-    }
-
-    /// Assumes that the inner side can be searched by an index, unless reading all of it costs
-    /// less.
-    fn first_rows_of_join(&self, join: &Join, order: &[SortKey], fraction: f64) -> Option<f64> {
-        let driven_by = |outer: &Logical, inner: &Logical| {
-            let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| outer.makes(id));
-            let own = order.iter().take_while(|key| is_own(key)).count();
-            if own == 0 && !order.is_empty() {
-                return None;
-            }
-            let cost = self.first_rows_cost(outer, &order[..own], fraction)?;
-            let lookups = size(self, outer).0 * fraction.min(1.0) * lookup_cost(true, true, 1.0);
-            Some(cost + lookups.min(size(self, inner).1))
-        };
-        match join.kind {
-            JoinKind::Inner => {
-                driven_by(&join.left, &join.right).or_else(|| driven_by(&join.right, &join.left))
-            }
-            JoinKind::Left | JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
-                driven_by(&join.left, &join.right)
-            }
-            JoinKind::Right => driven_by(&join.right, &join.left),
-            JoinKind::Full => None,
-        }
-    }
-
-    /// The cost for a Merge Append. An input that lacks the order is sorted in full.
-    fn first_rows_of_union(
-        &self,
-        operation: &SetOperation,
-        order: &[SortKey],
-        fraction: f64,
-    ) -> Option<f64> {
-        if operation.kind != SetKind::Union || !operation.all {
+/// The cost of this fraction of an access's rows in this order; `None` if all of them have to be sorted first.
+pub(super) fn first_rows_of_access(
+    planner: &Planner<'_>,
+    table: &Table,
+    access: &Access,
+    order: &[SortKey],
+    fraction: f64,
+) -> Option<f64> {
+    let not_null = |expr: &Expr| {
+        let attribute = as_column(expr).and_then(|id| id.checked_sub(table.first));
+        attribute.and_then(|at| table.relation.columns.get(at)).is_some_and(|own| own.not_null)
+    };
+    let constant = |expr: &Expr| is_fixed(expr, table);
+    let ready = provided(&access.order, order, &not_null, &constant);
+    let Estimate { startup_cost, mut total_cost, rows, .. } = access.estimate;
+    let mut fraction = fraction;
+    if ready < order.len() {
+        if order[..ready].iter().all(|key| constant(&key.expression)) {
             return None;
         }
-        let (mut total, mut streams) = (0.0, false);
-        for (input, columns) in &operation.inputs {
-            let order = mapped(order, |key| renamed(key, &operation.columns, columns));
-            let cost = self.first_rows_cost(input, &order, fraction);
-            streams |= cost.is_some();
-            total += cost.unwrap_or_else(|| {
-                let (rows, cost) = size(self, input);
-                cost + self.settings.sort_cost(rows)
-            });
-        }
-        streams.then_some(total)
+        let groups = groups_of(planner, &order[..ready], rows);
+        total_cost += sort_in_groups(&planner.settings, rows, groups);
+        fraction += 1.0 / groups;
     }
+    Some(startup_cost + (total_cost - startup_cost) * fraction.min(1.0))
+}
+
+/// The cost of this fraction of a tree's rows in this order; `None` if the first row needs all of some input.
+pub(super) fn first_rows_cost(
+    planner: &Planner<'_>,
+    node: &Logical,
+    order: &[SortKey],
+    fraction: f64,
+) -> Option<f64> {
+    limits::check();
+    match node {
+        Logical::Table(table) if !table.relation.is_virtual() => {
+            let accesses = access_paths(planner, table, &[], &|_| true);
+            let cost = |access| first_rows_of_access(planner, table, access, order, fraction);
+            accesses.iter().filter_map(cost).min_by(f64::total_cmp)
+        }
+        Logical::Filter { input, .. }
+        | Logical::Barrier { input }
+        | Logical::Lock { input, .. } => first_rows_cost(planner, input, order, fraction),
+        Logical::Project { input, items } => {
+            let order = mapped(order, |key| substituted(key, items));
+            first_rows_cost(planner, input, &order, fraction)
+        }
+        Logical::Join(join) => first_rows_of_join(planner, join, order, fraction),
+        Logical::SetOperation(operation) => {
+            first_rows_of_union(planner, operation, order, fraction)
+        }
+        Logical::Aggregate(aggregation) => {
+            let (order, serves) = input_order(planner, aggregation, order)?;
+            let order: Vec<SortKey> = order.into_iter().map(|(_, key)| key).collect();
+            first_rows_cost(planner, &aggregation.input, &order, fraction).filter(|_| serves)
+        }
+        Logical::Distinct { input, .. } => first_rows_cost(planner, input, order, fraction),
+        Logical::DistinctOn { input, .. } => first_rows_cost(planner, input, order, fraction),
+        Logical::Sort { input, keys } => {
+            let first = &order[..order.len().min(1)];
+            let serves = provided(keys, first, &|_| true, &|_| false) == first.len();
+            first_rows_cost(planner, input, keys, fraction).filter(|_| serves)
+        }
+        Logical::Table(_)
+        | Logical::Values { .. }
+        | Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. } => {
+            order.is_empty().then(|| size(planner, node).1 * fraction.min(1.0))
+        }
+        Logical::ProjectSet { .. }
+        | Logical::Window { .. }
+        | Logical::Limit(_)
+        | Logical::Recursive(_) => None,
+    }
+}
+
+/// Assumes that the inner side can be searched by an index, unless reading all of it costs
+/// less.
+fn first_rows_of_join(
+    planner: &Planner<'_>,
+    join: &Join,
+    order: &[SortKey],
+    fraction: f64,
+) -> Option<f64> {
+    let driven_by = |outer: &Logical, inner: &Logical| {
+        let is_own = |key: &SortKey| walk::all_columns(&key.expression, &|id| outer.makes(id));
+        let own = order.iter().take_while(|key| is_own(key)).count();
+        if own == 0 && !order.is_empty() {
+            return None;
+        }
+        let cost = first_rows_cost(planner, outer, &order[..own], fraction)?;
+        let lookups = size(planner, outer).0 * fraction.min(1.0) * lookup_cost(true, true, 1.0);
+        Some(cost + lookups.min(size(planner, inner).1))
+    };
+    match join.kind {
+        JoinKind::Inner => {
+            driven_by(&join.left, &join.right).or_else(|| driven_by(&join.right, &join.left))
+        }
+        JoinKind::Left | JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+            driven_by(&join.left, &join.right)
+        }
+        JoinKind::Right => driven_by(&join.right, &join.left),
+        JoinKind::Full => None,
+    }
+}
+
+/// The cost for a Merge Append. An input that lacks the order is sorted in full.
+fn first_rows_of_union(
+    planner: &Planner<'_>,
+    operation: &SetOperation,
+    order: &[SortKey],
+    fraction: f64,
+) -> Option<f64> {
+    if operation.kind != SetKind::Union || !operation.all {
+        return None;
+    }
+    let (mut total, mut streams) = (0.0, false);
+    for (input, columns) in &operation.inputs {
+        let order = mapped(order, |key| renamed(key, &operation.columns, columns));
+        let cost = first_rows_cost(planner, input, &order, fraction);
+        streams |= cost.is_some();
+        total += cost.unwrap_or_else(|| {
+            let (rows, cost) = size(planner, input);
+            cost + planner.settings.sort_cost(rows)
+        });
+    }
+    streams.then_some(total)
 }
 
 /// Drops an access path if the same index can be searched by more conditions. The cost of the first

@@ -1,6 +1,7 @@
 //! Searches a table for each row of a join's other side by conditions that are not equalities: an OR over several
 //! indexes, a range, or an operator of an inverted index.
 
+use super::access::access_paths;
 use super::join_keys::{ParameterizedSide, RESTART_COST};
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison};
@@ -34,42 +35,42 @@ fn with_parameters(term: &Expr, table: &Table, slot: &mut dyn FnMut(&Expr) -> us
     term
 }
 
-impl Planner<'_> {
-    /// The cost of one search by these terms; `None` if no index uses any of them.
-    pub(super) fn search_cost(&self, table: &Table, terms: &[&Expr]) -> Option<f64> {
-        if terms.is_empty() || table.relation.is_virtual() {
-            return None;
-        }
-        let mut count = self.columns.exec_parameters;
-        let mut unused_slot = |_: &Expr| {
-            count += 1;
-            count
-        };
-        let mut searched = table.clone();
-        let own = table.filter.len();
-        searched
-            .filter
-            .extend(terms.iter().map(|term| with_parameters(term, table, &mut unused_slot)));
-        let is_joining = |used: &Expr| searched.filter[own..].iter().any(|t| walk::same(t, used));
-        let accesses = self.accesses(&searched, &[], &|_| true);
-        let searches = accesses.iter().filter(|access| access.consumed.iter().any(is_joining));
-        searches.map(|access| access.estimate.total_cost + RESTART_COST).min_by(f64::total_cmp)
+/// The cost of one search by these terms; `None` if no index uses any of them.
+pub(super) fn search_cost(planner: &Planner<'_>, table: &Table, terms: &[&Expr]) -> Option<f64> {
+    if terms.is_empty() || table.relation.is_virtual() {
+        return None;
     }
+    let mut count = planner.columns.exec_parameters;
+    let mut unused_slot = |_: &Expr| {
+        count += 1;
+        count
+    };
+    let mut searched = table.clone();
+    let own = table.filter.len();
+    searched.filter.extend(terms.iter().map(|term| with_parameters(term, table, &mut unused_slot)));
+    let is_joining = |used: &Expr| searched.filter[own..].iter().any(|t| walk::same(t, used));
+    let accesses = access_paths(planner, &searched, &[], &|_| true);
+    let searches = accesses.iter().filter(|access| access.consumed.iter().any(is_joining));
+    searches.map(|access| access.estimate.total_cost + RESTART_COST).min_by(f64::total_cmp)
+}
 
-    /// The table with the join's conditions in its scan, if an index can use them.
-    pub(super) fn searched(&mut self, table: &Table, on: &[Expr]) -> Option<ParameterizedSide> {
-        let (terms, others): (Vec<&Expr>, Vec<&Expr>) =
-            on.iter().partition(|term| is_search_term(term, table));
-        self.search_cost(table, &terms)?;
-        let (mut searched, mut parameters) = (table.clone(), Vec::new());
-        for term in terms {
-            searched.filter.push(with_parameters(term, table, &mut |column| {
-                let id = self.columns.slot();
-                parameters.push((id, column.clone()));
-                id
-            }));
-        }
-        let on = others.into_iter().cloned().collect();
-        Some(ParameterizedSide { right: Logical::Table(Box::new(searched)), parameters, on })
+/// The table with the join's conditions in its scan, if an index can use them.
+pub(super) fn parameterized_by_search(
+    planner: &mut Planner<'_>,
+    table: &Table,
+    on: &[Expr],
+) -> Option<ParameterizedSide> {
+    let (terms, others): (Vec<&Expr>, Vec<&Expr>) =
+        on.iter().partition(|term| is_search_term(term, table));
+    search_cost(planner, table, &terms)?;
+    let (mut searched, mut parameters) = (table.clone(), Vec::new());
+    for term in terms {
+        searched.filter.push(with_parameters(term, table, &mut |column| {
+            let id = planner.columns.slot();
+            parameters.push((id, column.clone()));
+            id
+        }));
     }
+    let on = others.into_iter().cloned().collect();
+    Some(ParameterizedSide { right: Logical::Table(Box::new(searched)), parameters, on })
 }

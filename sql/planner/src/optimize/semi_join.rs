@@ -2,10 +2,12 @@
 
 use types::SqlResult;
 
-use super::access::Access;
+use super::access::{Access, access_paths};
+use super::join_keys::cost_by_keys;
 use super::join_methods::{equal_sides, index_join, lookup, plan_pair, side_need};
 use super::join_order::{free_columns, joined_rows, lookup_cost, size};
 use super::physical::{Need, Physical, Planner};
+use super::row_goal::first_rows_cost;
 use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;
 use crate::families::Family;
@@ -34,8 +36,9 @@ pub fn plan(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult
         false => access.estimate.total_cost,
         true => access.estimate.total_cost.max(SCAN_COST_MIN),
     };
-    let alone = planner.accesses(table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
-    let alone = alone.chain(first_rows_cost(planner, &join, need)).fold(f64::INFINITY, f64::min);
+    let alone =
+        access_paths(planner, table, &[], &|id| table_need.has(id)).into_iter().map(cost_alone);
+    let alone = alone.chain(row_goal_cost(planner, &join, need)).fold(f64::INFINITY, f64::min);
     if size(planner, &join.right).0 * per_row >= alone {
         return plan_pair(planner, join, need);
     }
@@ -62,7 +65,7 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     let mut free = Vec::new();
     free_columns(&mut join.right, &mut free);
     let keys: Option<Vec<ColumnId>> = join.on.iter().map(|term| right_key(term, join)).collect();
-    let per_row = planner.cost_by_keys(&join.left, &join.on);
+    let per_row = cost_by_keys(planner, &join.left, &join.on);
     let (Some(mut keys), Some(per_row), true) = (keys, per_row, free.is_empty()) else { return };
     if size(planner, &join.right).0 * per_row < size(planner, &join.left).1 {
         keys.sort_unstable();
@@ -75,14 +78,14 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
 
 /// The cost of the row goal if the table is read in the wanted order, and each row looks up its
 /// match.
-fn first_rows_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
+fn row_goal_cost(planner: &Planner<'_>, join: &Join, need: &Need) -> Option<f64> {
     let (limit, Logical::Table(subquery)) = (need.limit?, &join.right) else { return None };
     lookup(planner, subquery, &join.left, &join.on, &Need::default())?;
     let sides = (size(planner, &join.left).0, size(planner, &join.right).0);
     let fraction =
         (limit / joined_rows(planner, join.kind, (&join.right, &join.on), sides)).min(1.0);
     let lookups = sides.0 * fraction * lookup_cost(false, true, 1.0);
-    Some(planner.first_rows_cost(&join.left, &need.order, fraction)? + lookups)
+    Some(first_rows_cost(planner, &join.left, &need.order, fraction)? + lookups)
 }
 
 /// The subquery's column in an equality, if values that DISTINCT keeps apart cannot match the same row, nor the reverse.

@@ -9,115 +9,113 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::{Operator, ProjectSetItem};
 use crate::{tree, walk};
 
-impl Planner<'_> {
-    pub(super) fn project(
-        &mut self,
-        input: Logical,
-        items: Vec<(ColumnId, Expr)>,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        // A volatile function is called for its effects even if its result is not used.
-        let items: Vec<(ColumnId, Expr)> = items
-            .into_iter()
-            .filter(|item| {
-                need.has(item.0)
-                    || tree::is_volatile_expression(&item.1, &mut self.columns.subqueries)
-            })
-            .collect();
-        let mut inner = need.clone();
-        inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
-        let passed = inner.columns.clone();
-        let mut inner = inner.with(items.iter().map(|item| &item.1));
-        // Rewrite the wanted order in terms of the input's columns.
-        for key in &mut inner.order {
-            key.expression = push::substituted(key.expression.clone(), &items);
+pub(super) fn plan_projection(
+    planner: &mut Planner<'_>,
+    input: Logical,
+    items: Vec<(ColumnId, Expr)>,
+    need: &Need,
+) -> SqlResult<Physical> {
+    // A volatile function is called for its effects even if its result is not used.
+    let items: Vec<(ColumnId, Expr)> = items
+        .into_iter()
+        .filter(|item| {
+            need.has(item.0)
+                || tree::is_volatile_expression(&item.1, &mut planner.columns.subqueries)
+        })
+        .collect();
+    let mut inner = need.clone();
+    inner.columns.retain(|id| items.iter().all(|item| item.0 != *id));
+    let passed = inner.columns.clone();
+    let mut inner = inner.with(items.iter().map(|item| &item.1));
+    // Rewrite the wanted order in terms of the input's columns.
+    for key in &mut inner.order {
+        key.expression = push::substituted(key.expression.clone(), &items);
+    }
+    let below = inner.columns.clone();
+    inner.keep_order_while(|key| {
+        walk::all_columns(&key.expression, &|id| below.binary_search(&id).is_ok())
+            && !walk::is_volatile(&key.expression)
+            && !walk::has_subplan(&key.expression)
+    });
+    let input = planner.plan(input, &inner)?;
+    if items.is_empty() {
+        return Ok(input);
+    }
+    let mut layout = Vec::with_capacity(passed.len() + items.len());
+    let mut expressions = Vec::with_capacity(passed.len() + items.len());
+    for id in passed {
+        if let Some(index) = input.layout.iter().position(|known| *known == id) {
+            layout.push(id);
+            expressions.push(Expr::Column { index, ty: planner.columns.facts[id].ty });
         }
-        let below = inner.columns.clone();
-        inner.keep_order_while(|key| {
-            walk::all_columns(&key.expression, &|id| below.binary_search(&id).is_ok())
-                && !walk::is_volatile(&key.expression)
-                && !walk::has_subplan(&key.expression)
+    }
+    let mut order: Vec<SortKey> = Vec::new();
+    for key in &input.order {
+        let renamed = items
+            .iter()
+            .find(|item| walk::same(&item.1, &key.expression))
+            .map(|item| planner.columns.column(item.0));
+        order.push(SortKey {
+            expression: renamed.unwrap_or_else(|| key.expression.clone()),
+            ..key.clone()
         });
-        let input = self.plan(input, &inner)?;
-        if items.is_empty() {
-            return Ok(input);
-        }
-        let mut layout = Vec::with_capacity(passed.len() + items.len());
-        let mut expressions = Vec::with_capacity(passed.len() + items.len());
-        for id in passed {
-            if let Some(index) = input.layout.iter().position(|known| *known == id) {
-                layout.push(id);
-                expressions.push(Expr::Column { index, ty: self.columns.facts[id].ty });
-            }
-        }
-        let mut order: Vec<SortKey> = Vec::new();
-        for key in &input.order {
-            let renamed = items
-                .iter()
-                .find(|item| walk::same(&item.1, &key.expression))
-                .map(|item| self.columns.column(item.0));
-            order.push(SortKey {
-                expression: renamed.unwrap_or_else(|| key.expression.clone()),
-                ..key.clone()
-            });
-        }
-        for (id, mut expr) in items {
-            self.finish(&mut expr, &input.layout)?;
-            layout.push(id);
-            expressions.push(expr);
-        }
-        let mut estimate = input.plan.estimate;
-        estimate.width = 0;
-        // A projection over a single row without columns becomes a one-row Values.
-        if let Operator::Values { rows } = &input.plan.operator
-            && input.layout.is_empty()
-            && rows.len() == 1
-        {
-            let operator = Operator::Values { rows: vec![expressions] };
-            return Ok(self.physical(operator, layout, estimate, order));
-        }
-        estimate.total_cost += estimate.rows * self.settings.cpu_operator;
-        let operator = Operator::Project { input: Box::new(input.plan), expressions };
-        Ok(self.physical(operator, layout, estimate, order))
     }
+    for (id, mut expr) in items {
+        planner.finish(&mut expr, &input.layout)?;
+        layout.push(id);
+        expressions.push(expr);
+    }
+    let mut estimate = input.plan.estimate;
+    estimate.width = 0;
+    // A projection over a single row without columns becomes a one-row Values.
+    if let Operator::Values { rows } = &input.plan.operator
+        && input.layout.is_empty()
+        && rows.len() == 1
+    {
+        let operator = Operator::Values { rows: vec![expressions] };
+        return Ok(planner.physical(operator, layout, estimate, order));
+    }
+    estimate.total_cost += estimate.rows * planner.settings.cpu_operator;
+    let operator = Operator::Project { input: Box::new(input.plan), expressions };
+    Ok(planner.physical(operator, layout, estimate, order))
+}
 
-    pub(super) fn project_set(
-        &mut self,
-        input: Logical,
-        calls: Vec<(ColumnId, crate::plan::SetCall)>,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        let mut inner = need.clone();
-        let is_passed = |id: ColumnId| calls.iter().all(|call| call.0 != id);
-        inner.columns.retain(|id| is_passed(*id));
-        inner.keep_order_while(|key| walk::all_columns(&key.expression, &is_passed));
-        let passed = inner.columns.clone();
-        let inner = inner.with(calls.iter().flat_map(|call| &call.1.arguments));
-        let input = self.plan(input, &inner)?;
-        let per_row = function_rows(calls.iter().map(|call| &call.1));
-        let mut layout = Vec::new();
-        let mut items = Vec::new();
-        for id in passed {
-            if let Some(index) = input.layout.iter().position(|known| *known == id) {
-                layout.push(id);
-                items.push(ProjectSetItem::Plain(Expr::Column {
-                    index,
-                    ty: self.columns.facts[id].ty,
-                }));
-            }
-        }
-        for (id, mut call) in calls {
-            for argument in &mut call.arguments {
-                self.finish(argument, &input.layout)?;
-            }
+pub(super) fn plan_project_set(
+    planner: &mut Planner<'_>,
+    input: Logical,
+    calls: Vec<(ColumnId, crate::plan::SetCall)>,
+    need: &Need,
+) -> SqlResult<Physical> {
+    let mut inner = need.clone();
+    let is_passed = |id: ColumnId| calls.iter().all(|call| call.0 != id);
+    inner.columns.retain(|id| is_passed(*id));
+    inner.keep_order_while(|key| walk::all_columns(&key.expression, &is_passed));
+    let passed = inner.columns.clone();
+    let inner = inner.with(calls.iter().flat_map(|call| &call.1.arguments));
+    let input = planner.plan(input, &inner)?;
+    let per_row = function_rows(calls.iter().map(|call| &call.1));
+    let mut layout = Vec::new();
+    let mut items = Vec::new();
+    for id in passed {
+        if let Some(index) = input.layout.iter().position(|known| *known == id) {
             layout.push(id);
-            items.push(ProjectSetItem::Set(call));
+            items.push(ProjectSetItem::Plain(Expr::Column {
+                index,
+                ty: planner.columns.facts[id].ty,
+            }));
         }
-        let mut estimate = input.plan.estimate;
-        estimate.rows *= per_row;
-        estimate.total_cost += estimate.rows * self.settings.cpu_row / 2.0;
-        estimate.width = 0;
-        let operator = Operator::ProjectSet { input: Box::new(input.plan), items };
-        Ok(self.physical(operator, layout, estimate, input.order))
     }
+    for (id, mut call) in calls {
+        for argument in &mut call.arguments {
+            planner.finish(argument, &input.layout)?;
+        }
+        layout.push(id);
+        items.push(ProjectSetItem::Set(call));
+    }
+    let mut estimate = input.plan.estimate;
+    estimate.rows *= per_row;
+    estimate.total_cost += estimate.rows * planner.settings.cpu_row / 2.0;
+    estimate.width = 0;
+    let operator = Operator::ProjectSet { input: Box::new(input.plan), items };
+    Ok(planner.physical(operator, layout, estimate, input.order))
 }
