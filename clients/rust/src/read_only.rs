@@ -194,7 +194,8 @@ fn is_pure_function(name: &ObjectName) -> bool {
 /// System views such as `pg_locks` and `sys.nodes` describe the node or cluster that is asked.
 fn is_user_relation(name: &ObjectName) -> bool {
     let is_system = |part: &String| part == "sys" || part.starts_with("pg_");
-    parts(name).is_some_and(|parts| !parts.iter().any(is_system))
+    // sqlparser reads `FROM ONLY t` as a table `only` with the alias `t`.
+    parts(name).is_some_and(|parts| parts != ["only"] && !parts.iter().any(is_system))
 }
 
 #[cfg(test)]

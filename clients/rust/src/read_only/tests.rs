@@ -50,6 +50,15 @@ fn writes_inside_queries_go_to_the_writer() {
 }
 
 #[test]
+fn system_views_go_to_the_writer() {
+    assert_writer(&[
+        "select * from pg_locks",
+        "select * from only pg_locks",
+        "select * from t join sys.nodes using (id)",
+    ]);
+}
+
+#[test]
 fn locking_clauses_go_to_the_writer() {
     assert_writer(&[
         "select * from t for update",
