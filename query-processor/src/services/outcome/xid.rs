@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use protocol::Timestamp;
+use protocol::{Timestamp, node_id};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ impl Xid {
     }
 
     pub fn is_from(self, node: u32) -> bool {
-        self.0 & NODE_MASK == i64::from(node) & NODE_MASK
+        self.0 & NODE_MASK == node_bits(node)
     }
 
     /// The upper half of the id becomes the UUID's first bytes, and the lower half its last.
@@ -47,6 +47,11 @@ impl Xid {
     }
 }
 
+/// A successor uses its predecessor's bits, because its own could be those of another live node.
+fn node_bits(node: u32) -> i64 {
+    i64::from(node_id::original(node)) & NODE_MASK
+}
+
 /// Allocates the increasing ids of one node.
 #[derive(Default)]
 pub struct XidAllocator {
@@ -59,7 +64,7 @@ impl XidAllocator {
             Xid::first_at(now).0.saturating_add(STEP - 1) / STEP * STEP,
             Ordering::Relaxed,
         );
-        let origin = (epoch.cast_signed() & EPOCH_MASK) << NODE_BITS | i64::from(node) & NODE_MASK;
+        let origin = (epoch.cast_signed() & EPOCH_MASK) << NODE_BITS | node_bits(node);
         Xid(self.next.fetch_add(STEP, Ordering::Relaxed) | origin)
     }
 }
@@ -79,6 +84,13 @@ mod tests {
         assert!(!ids.contains(&XidAllocator::default().next(NOW, 4, 1)));
         let successor = XidAllocator::default();
         assert!((0..8).all(|_| !ids.contains(&successor.next(NOW, 3, 2))));
+    }
+
+    #[test]
+    fn successor_ids_do_not_collide_with_other_nodes() {
+        let first_xid = |node| XidAllocator::default().next(NOW, node, 1);
+        assert!(first_xid(1_000_003).is_from(1_000_003));
+        assert!((4..4096).all(|node| first_xid(node) != first_xid(1_000_003)));
     }
 
     #[test]
