@@ -52,13 +52,13 @@ pub struct Credentials {
     pub store: Arc<CertificateStore>,
     folder: PathBuf,
     renewal: Option<Renewal>,
-    /// Held during file I/O, so the status routes must not take it.
+    /// This mutex is held during file I/O, so the HTTP status handlers must not lock it.
     watch: Mutex<Watch>,
     in_use: Mutex<Loaded>,
 }
 
 impl Credentials {
-    /// `None` without TLS.
+    /// Loads the node's certificates and revocations. Returns `None` if the node runs without TLS.
     pub fn open(
         source: &CertificateSource,
         security: &Security,
@@ -108,7 +108,8 @@ impl Credentials {
             }
     }
 
-    /// A node whose certificate was revoked issues no new one until it is restarted.
+    /// The renewal configuration, or `None` if this node's certificate is revoked. Such a node must
+    /// not issue itself a new certificate until it is restarted.
     fn own_renewal(&self) -> Option<&Renewal> {
         self.renewal.as_ref().filter(|_| !self.is_revoked())
     }
@@ -150,8 +151,9 @@ impl Credentials {
         Ok(())
     }
 
-    /// After an operator changes the files, open connections are replaced, so that the old
-    /// certificate can be revoked. An automatic renewal keeps them.
+    /// Loads the certificate files. If an operator has installed a new certificate (`is_changed`),
+    /// open connections are replaced, so that the old certificate can be revoked. After an
+    /// automatic renewal, open connections are kept.
     fn load_certificates(&self, is_changed: bool) -> Result<(), Exit> {
         let (chain, presented) = (Chain::read(&self.folder)?, CertifiedKeyPem::read(&self.folder)?);
         if let Some(reason) =
@@ -224,7 +226,7 @@ pub async fn keep_current(source: &CertificateSource, security: &Security) -> In
     let mut credentials: Option<Credentials> = None;
     loop {
         match &credentials {
-            // An error is ignored here, and reported by the start once the wait ends.
+            // An error is ignored here. Node startup reports it once the wait has ended.
             None => credentials = Credentials::open(source, security).ok().flatten(),
             Some(open) => {
                 if open.is_outdated() {

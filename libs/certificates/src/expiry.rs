@@ -35,7 +35,8 @@ impl Chain {
         Ok(Chain { own, intermediates, authorities, signer })
     }
 
-    /// Without a known signer, any of the CAs may be the one that clients rely on.
+    /// The intermediate certificates and the CA that signed the chain. If the signer is unknown,
+    /// all trusted CAs are included, because clients may rely on any of them.
     fn issuers(&self) -> impl Iterator<Item = &CertificateInfo> {
         let signers = self.signer.map_or(0..self.authorities.len(), |index| index..index + 1);
         self.intermediates.iter().chain(&self.authorities[signers])
@@ -74,8 +75,8 @@ pub fn renewal_advice(own: &CertificateInfo) -> String {
     format!("{}: renew it with quorate cert rotate", describe(own))
 }
 
-/// Whether `authority` signed the chain, even if that has expired. Verifies signatures, because
-/// successive CAs have the same name.
+/// Whether `authority` signed the certificate `own`, even if `own` has expired. Signatures are
+/// verified because comparing names is not enough: successive CAs have the same name.
 fn is_signed_by(
     own: &CertificateInfo,
     intermediates: &[CertificateInfo],

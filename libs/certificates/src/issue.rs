@@ -187,7 +187,8 @@ impl Authority {
         write_private(&file, self.certificates.as_bytes())
     }
 
-    /// A certificate revocation list in PEM format. Entries are never removed, so their count numbers the lists.
+    /// Signs a certificate revocation list and returns it in PEM format. Entries are never removed,
+    /// so the number of entries serves as the increasing CRL number.
     pub fn sign_revocations(&self, revoked_certs: Vec<RevokedCertParams>) -> Result<String, Exit> {
         let this_update = date_time_ymd(1970, 1, 1) + now().saturating_sub(BACKDATED);
         let params = CertificateRevocationListParams {

@@ -19,8 +19,8 @@ const OWN_DAYS: u32 = 36_500;
 /// The common name of a certificate that a node issues for itself.
 pub const OWN_SUBJECT: &str = "quorate node";
 
-/// Generates a CA and a node certificate for `host`, unless there is a certificate. One that was generated earlier is
-/// reissued if it lacks the host.
+/// Generates a CA and a node certificate for `host`, unless the folder already has a certificate.
+/// An existing certificate that the node generated itself is reissued if it does not name `host`.
 pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
     let request = |mut names: Vec<String>| {
         let host = host.trim_matches(['[', ']']);
@@ -68,8 +68,8 @@ pub fn names(hosts: &[String], node: u64) -> Vec<String> {
     names
 }
 
-/// The contents of `node.crt` and `node.key`. They are cached, so that new rules and revocations
-/// apply while the files are unusable.
+/// The contents of `node.crt` and `node.key`. They are cached, so that changed access rules and
+/// revocations can be applied even while these two files are unreadable or invalid.
 #[derive(Clone)]
 pub struct CertifiedKeyPem {
     file: PathBuf,

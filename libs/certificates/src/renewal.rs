@@ -22,8 +22,8 @@ use crate::own::OWN_SUBJECT;
 use crate::revocation::{Revoked, next_serial};
 
 pub const DEFAULT_LIFETIME: Duration = DAY.saturating_mul(365);
-/// In the CA's directory, holds the time of the last `quorate cert rotate`. A node keeps a copy of
-/// the last one that it has acted on.
+/// A file in the CA's directory that holds the time of the last `quorate cert rotate`. Each node
+/// keeps a copy of the last version of this file that it has acted on.
 pub const ROTATION_FILE: &str = "ca.rotated";
 
 /// Asks the nodes that use this directory for new certificates.
@@ -31,8 +31,9 @@ pub fn request_rotation(ca_directory: &Path) -> Result<(), Exit> {
     write_private(&ca_directory.join(ROTATION_FILE), format!("{}\n", now().as_nanos()).as_bytes())
 }
 
-/// Replaces a file. If no new file can be created, as on a full disk, overwrites the old one, whose
-/// block has room. A crash can tear that write, but the next start issues another certificate.
+/// Replaces a file atomically. If no new file can be created, as on a full disk, the old file is
+/// overwritten in place, which needs no new disk block. A crash can tear that write, but the node
+/// issues another certificate at its next start.
 fn replace(path: &Path, bytes: &[u8]) -> Result<(), Exit> {
     let overwrite = || {
         let mut file = File::options().write(true).open(path)?;

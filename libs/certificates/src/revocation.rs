@@ -126,7 +126,8 @@ pub fn revoke(directory: &Path, certificate: &Path, wanted: Kind) -> Result<(), 
             copy_list(directory, file.parent().unwrap_or(directory))?;
         }
         if kind == wanted && id_in(&file, kind).is_ok_and(|found| found == id) {
-            // `rotate` must not renew it, and `create-client` or `create-node` may replace it.
+            // Rename the revoked certificate, so that `rotate` does not renew it and
+            // `create-client` or `create-node` can create a replacement.
             std::fs::rename(&file, file.with_extension("revoked"))
                 .map_err(|error| from_io(&file, "rename", &error))?;
         }

@@ -11,8 +11,8 @@ use crate::route::Route;
 pub const MAX_ATTEMPTS: u32 = 3;
 /// Status queries sent before the outcome is reported as unknown.
 pub const MAX_STATUS_QUERIES: u32 = 3;
-/// The first timeout; each later one doubles. It is longer than a vote is valid, so most
-/// transactions have ended before they are sent again.
+/// The first timeout; each later one is twice as long. It exceeds the time for which a vote is
+/// valid, so most transactions have ended before their request is sent again.
 pub const FIRST_TIMEOUT_NANOS: u64 = 2_000_000_000;
 
 /// An input of the coordinator.
@@ -126,8 +126,9 @@ impl Coordinator {
     fn on_reply(&mut self, attempts: u32, outcome: Outcome, actions: &mut Vec<Action>) {
         match outcome {
             Outcome::Unknown { .. } => self.query_status(1, actions),
-            // Another copy of the request may still be in transit and succeed. Or the refusal comes
-            // from a successor, which cannot know what its predecessor did with an earlier copy.
+            // After a retry, this refusal does not prove an abort. Another copy of the request may
+            // still be in transit and succeed. Or the refusal may come from a new leader, which
+            // cannot know what the previous leader did with an earlier copy.
             Outcome::Refused(refusal) if attempts > 1 && !is_final(&refusal) => {
                 self.refusal = Some(refusal);
                 self.query_status(1, actions);
@@ -246,8 +247,9 @@ mod tests {
         assert!(matches!(&done[..], [Action::Done(Outcome::Refused(_))]));
     }
 
-    /// A successor whose floor is above the snapshot cannot know whether its predecessor committed
-    /// the transaction.
+    /// A new leader has no conflict history below its floor timestamp. If the transaction's
+    /// snapshot is below that floor, the new leader cannot know whether the previous leader
+    /// committed it.
     ///
     /// Checks: A1
     #[test]
@@ -267,7 +269,7 @@ mod tests {
 
     /// Checks: A1
     #[test]
-    fn unknown_stays_unknown_unless_a_status_query_resolves_it() {
+    fn unknown_reply_is_the_outcome_unless_a_status_query_resolves_it() {
         let (mut lost, _) = started();
         step(&mut lost, Event::Reply(unknown()));
         let done = step(&mut lost, Event::Status(ShardStatus::Unknown));

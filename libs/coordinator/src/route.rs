@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn unchecked_writes_have_a_route_and_empty_requests_none() {
+    fn route_exists_for_unchecked_writes_but_not_for_empty_requests() {
         let map = ShardMap::new(4);
         let mut unchecked = request(&[key(&map, 3, 0)]);
         unchecked.writes[0].class = None;

@@ -207,7 +207,8 @@ impl<'a> RowView<'a> {
         Some(u32::from_le_bytes(self.values.get(end..)?.try_into().ok()?))
     }
 
-    /// The encoded row after its header.
+    /// The three parts of the encoded row after its header: the null bitmap, the offsets and the
+    /// values.
     pub fn parts(&self) -> [&'a [u8]; 3] {
         [self.bitmap, self.offsets, self.values]
     }

@@ -16,8 +16,8 @@ use crate::kind::Kind;
 use crate::reader::{put_varint, take, take_array, take_byte, take_length, take_varint, text};
 use crate::spill::{read_nested, write_datum};
 
-/// The first byte of a `numeric`: a mantissa of up to 128 bits follows, or PostgreSQL's binary
-/// form.
+/// The tag byte of an encoded `numeric`. `SMALL_NUMBER` is followed by a mantissa of up to 128
+/// bits, and `LARGE_NUMBER` by PostgreSQL's binary form.
 const SMALL_NUMBER: u8 = 0;
 const LARGE_NUMBER: u8 = 1;
 

@@ -198,7 +198,7 @@ proptest! {
 }
 
 #[test]
-fn formats_are_stable() {
+fn encodings_match_golden_bytes() {
     let key = |value: Datum, column: KeyColumn| {
         let mut out = Vec::new();
         encode_key(&[value], &[column], &mut out).expect("fits");

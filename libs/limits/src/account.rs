@@ -11,13 +11,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::allocator::thread_bytes;
 use crate::{Exceeded, Retained, ticker};
 
-/// Work is long once it has seen this many ticks, that is, at least one whole period.
+/// Work counts as long-running after this many ticks. Two ticks guarantee that at least one whole
+/// tick period has passed.
 const LONG_TICKS: u64 = 2;
-/// Work on this much memory is expected to become long.
+/// Work that allocates this many bytes is expected to run long, so it unblocks a shared thread
+/// without waiting for `LONG_TICKS`.
 const LONG_BYTES: usize = 4 << 20;
 
-/// The session behind an [`Account`]. Its methods are called from any check, so they must not take a lock that a
-/// statement may hold.
+/// The session that owns an [`Account`]. Any call of `limits::check` may call these methods, so
+/// they must not take a lock that a statement may hold.
 pub trait Supervisor: Send + Sync {
     /// Fails if the statement was cancelled or has timed out.
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>>;
@@ -27,7 +29,8 @@ pub trait Supervisor: Send + Sync {
     fn unblock_thread(&self);
 }
 
-/// Whether other connections wait for the current thread.
+/// Whether the current thread also serves other connections (`Shared`), which wait while a
+/// statement runs, or only this statement (`Dedicated`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ThreadKind {
     Shared,
@@ -51,7 +54,8 @@ struct Attachment {
 
 thread_local! {
     static ATTACHED: RefCell<Option<Attachment>> = const { RefCell::new(None) };
-    /// The value of [`thread_bytes`] up to which allocations are accounted for.
+    /// The value of [`thread_bytes`] when this thread's allocations were last added to an account.
+    /// Anything above it has not been charged yet.
     static SETTLED: Cell<isize> = const { Cell::new(0) };
 }
 
@@ -60,7 +64,8 @@ impl Account {
         Account::with_retained(supervisor, Retained::default())
     }
 
-    /// For a session that may outlive this account.
+    /// Creates an account that uses an existing `retained`, for a session that may outlive the
+    /// account.
     pub fn with_retained(supervisor: Arc<dyn Supervisor>, retained: Retained) -> Arc<Account> {
         ticker::start();
         Arc::new(Account { charged: AtomicUsize::new(0), supervisor, retained })
@@ -137,7 +142,8 @@ pub fn release(bytes: usize) {
     SETTLED.set(SETTLED.get().wrapping_add_unsigned(bytes));
 }
 
-/// Runs `work`, which must contain no check, without charging the statement for what it allocates or frees.
+/// Runs `work` without charging the statement for what it allocates or frees. `work` must not call
+/// `limits::check`.
 #[inline]
 pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     let before = thread_bytes();
@@ -146,14 +152,16 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Starts a new charge for work without a session, such as a step of a job.
+/// If the thread has no account, as in a step of a background job, restarts its memory charge at
+/// zero.
 pub(crate) fn start_unattached_work() {
     if ATTACHED.with_borrow(Option::is_none) {
         SETTLED.set(thread_bytes());
     }
 }
 
-/// Consults the supervisor if the work is long, and returns the statement's charge.
+/// Returns the bytes charged to the statement. Long-running work is also polled for cancellation,
+/// and long-running or large work moves the other connections off a shared thread.
 pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
     let since = |mark: isize| usize::try_from(thread_bytes().wrapping_sub(mark)).unwrap_or(0);
     ATTACHED.with_borrow(|attached| {

@@ -14,7 +14,9 @@ static HEAP_BYTES: AtomicIsize = AtomicIsize::new(0);
 struct Counter {
     published: Cell<isize>,
     pending: Cell<isize>,
-    /// Zero until [`FlushOnExit`] is registered and again after it ran, so that no bytes are lost with the thread.
+    /// `pending` is published when its magnitude exceeds this. It is zero before [`FlushOnExit`] is
+    /// registered and after it has run, so that no unpublished bytes are lost when the thread
+    /// exits.
     batch: Cell<usize>,
 }
 
@@ -46,7 +48,8 @@ impl Counter {
     }
 }
 
-// A debug build calls this crate's optimized copy instead of inlining an unoptimized one.
+// Not inlined in debug builds: this crate is always optimized, but a copy inlined into an
+// unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 fn count(bytes: isize) {

@@ -7,8 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use crate::allocator::Mapped;
 use crate::{Budget, account, node_bytes, ticker};
 
-/// Stack size of threads that run statements. Checked recursion may use half of it. The other half is for recursion that
-/// cannot check, such as dropping a tree of bounded height.
+/// The stack size of threads that run statements. Recursion that calls [`check`] may use half of
+/// it. The other half is for recursion that cannot call it, such as dropping a tree of bounded
+/// height.
 pub const STACK_BYTES: usize = 32 << 20;
 
 /// With less stack than this, work moves to a new stack.
@@ -52,7 +53,8 @@ pub(crate) fn request_slow_path() {
 }
 
 /// Unwinds to the nearest [`catch`] if the statement is too deep, too large, cancelled or timed out.
-// A debug build calls this crate's optimized copy instead of inlining an unoptimized one.
+// Not inlined in debug builds: this crate is always optimized, but a copy inlined into an
+// unoptimized caller would not be.
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 pub fn check() {
@@ -140,8 +142,8 @@ pub fn catch<T, E: From<Exceeded>>(work: impl FnOnce() -> Result<T, E>) -> Resul
     })
 }
 
-/// As [`catch`], on a new stack if much of this one is used. The new stack is charged to the statement. For recursion
-/// that has a depth limit of its own.
+/// Like [`catch`], but runs `work` on a new stack if little of the current stack is left. The new
+/// stack is charged to the statement. Use it only for recursion that enforces its own depth limit.
 pub fn with_stack<T, E: From<Exceeded>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     catch(|| {
         if stack_position().saturating_sub(STACK_FLOOR.get()) >= MINIMUM_STACK_BYTES {

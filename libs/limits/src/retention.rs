@@ -27,7 +27,8 @@ impl Drop for Entered {
 }
 
 impl Retained {
-    /// Runs work that has no account, such as a step of a job, on behalf of this owner.
+    /// Runs `work` so that the values that it retains belong to this owner. This is for work
+    /// without an account, such as a step of a background job.
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = Entered(ENTERED.replace(Some(self.clone())));
         work()

@@ -83,13 +83,14 @@ pub struct Handle {
     client: Arc<Client>,
     owner: Owner,
     sequence: AtomicU64,
-    /// Where the owner may have locks, each with the last sequence number that was sent there.
+    /// The nodes at which the owner may have locks, each with the last sequence number sent to it.
     targets: Mutex<Vec<(Target, u64)>>,
     /// The most recent background request. Each one waits for its predecessor.
     background: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Guards a request. If it is dropped before its response, it may have reached any node, so releases must go to all.
+/// Tracks a lock request in flight. If the request is dropped before its response arrives, it may
+/// have reached any node, so later releases must be sent to all nodes.
 struct InFlight<'a>(Option<(&'a Handle, u64)>);
 
 impl Drop for InFlight<'_> {
@@ -147,7 +148,8 @@ impl Handle {
         });
     }
 
-    /// Releases locks in the background. A range that starts at zero ends a transaction.
+    /// Releases, in the background, the locks requested with these sequence numbers. A range that
+    /// starts at zero marks the end of a transaction.
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
         let handle = Arc::clone(self);
         self.run_in_background(async move {
@@ -164,7 +166,8 @@ impl Handle {
         });
     }
 
-    /// Runs `work` after the earlier background requests. If it needs no RPC and no wait, it is finished on return.
+    /// Runs `work` after the earlier background requests. Work that needs no RPC and no wait
+    /// completes before this function returns.
     fn run_in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut background = self.background.lock();
         let previous = background.take();

@@ -5,8 +5,8 @@
 //! | cycle | resolution |
 //! | --- | --- |
 //! | two holders of a table lock ask for a stronger mode | the second to ask fails, whatever its `deadlock_timeout` |
-//! | every member waits for a holder | the first whose `deadlock_timeout` expires after the cycle has closed fails |
-//! | some members wait only for earlier waiters | counted from that same member, the last of these overtakes |
+//! | every member waits for a holder | the victim is the first member whose `deadlock_timeout` expires after the cycle has formed |
+//! | some members wait only for earlier waiters | no victim: the last such member, counting from the one in the row above, moves ahead in its queue |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,11 +14,14 @@ use crate::message::{Entry, Waiting};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is no cycle, or no `deadlock_timeout` that would reveal it has expired.
+    /// There is no cycle, or the `deadlock_timeout` of the waiter that would detect it has not
+    /// expired yet.
     NoCycle,
-    /// A cycle depends on the order of queues, and ends if this process overtakes.
+    /// A cycle exists only because of the order of wait queues. It is resolved if this process
+    /// moves ahead of the earlier waiters in its queue.
     Overtake { process_id: i32 },
-    /// The process ids in the order in which they wait for each other, starting with the waiter that asked.
+    /// `cycle` lists process ids, each of which waits for the next. It starts with the waiter that
+    /// ran the check.
     Deadlock { cycle: Vec<i32>, victim: i32 },
 }
 
@@ -53,7 +56,8 @@ pub fn check(
     overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
 }
 
-/// The member whose `deadlock_timeout` reveals the cycle, and when it expires.
+/// The member of the cycle whose deadlock check would detect it, and the time of that check. This
+/// is the first check after the cycle formed, or the earliest check if all came before.
 fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
     let closed_at = members().map(|(_, wait)| wait.since).max()?;
@@ -61,7 +65,8 @@ fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
     checks.min_by_key(|(member, check_at)| (*check_at < closed_at, *check_at, *member))
 }
 
-/// Of two members that both hold the table that they wait for, the one that asked later.
+/// If the cycle consists of two sessions that are upgrading their locks on the same table, returns
+/// the one that asked later.
 fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
     let [one, other] = *cycle else { return None };
     let ((entry, wait), (other_entry, other_wait)) = (waits.get(&one)?, waits.get(&other)?);
@@ -69,7 +74,8 @@ fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
     (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
 }
 
-/// The last member that waits for the next one only because of its place in a queue.
+/// The last member of the cycle that waits for the next member only because it is queued behind it.
+/// Members are counted from the one that `first_to_check` returns.
 fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
     let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
     if !cycle.iter().any(is_due) {
@@ -149,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_choose_the_first_to_check_after_the_cycle_closed() {
+    fn deadlock_victim_is_first_waiter_to_time_out_after_cycle_forms() {
         let entries = [
             waits(1, 0, &[2], &[]),
             waits(2, 15, &[3], &[]),
@@ -198,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn members_in_two_queues_choose_the_same_overtaker() {
+    fn cycle_through_two_queues_moves_the_same_waiter_ahead_for_all_members() {
         let entries = [
             waits(1, 0, &[3], &[]),
             waits(2, 1, &[4], &[]),

@@ -1,7 +1,8 @@
-//! The shards whose row locks this node has handed to another, and the handling of later requests for them.
+//! Tracks *departed* shards: those whose row locks this node has handed to the next leader.
 //!
-//! From the moment that a shard's locks are copied, requests for its keys are rejected. Releases still apply here, because the
-//! transfer may fail, and are forwarded to the successor, because their sender may not know of it yet.
+//! Once a shard's locks are copied, this node rejects lock requests for its keys. It still applies
+//! releases, because the transfer may fail. It also forwards them to the next leader, because their
+//! sender may not know of the transfer yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +16,8 @@ use crate::message::Owner;
 struct Departure {
     map: ShardMap,
     to: u32,
-    /// The owners in the copy that may still have locks there, with their highest sequence numbers.
+    /// The owners whose locks were copied to node `to` and may still be held there, each with its
+    /// highest sequence number.
     owners: BTreeMap<Owner, u64>,
     /// This node has stopped leading the shard.
     is_complete: bool,
@@ -34,12 +36,12 @@ impl Departures {
         self.0.get_mut(&shard).map(|departure| departure.is_complete = true).is_some()
     }
 
-    /// The transfer has failed, or the shard's locks have come back.
+    /// Forgets the departure, because the transfer has failed or the shard's locks have come back.
     pub fn cancel(&mut self, shard: ShardId) {
         self.0.remove(&shard);
     }
 
-    /// Serves the shards again that this node has won back in an election.
+    /// Resumes serving the departed shards whose leadership this node has won back in an election.
     pub fn reopen(&mut self, leads: impl Fn(ShardId) -> bool) {
         self.0.retain(|shard, departure| !(departure.is_complete && leads(*shard)));
     }
@@ -48,7 +50,8 @@ impl Departures {
         self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
     }
 
-    /// The shards and successors to which a release must be forwarded.
+    /// Returns the departed shards, each with its next leader, to which this release must be
+    /// forwarded.
     pub fn forward(&mut self, owner: Owner, sequences: &Range<u64>) -> Vec<(ShardId, u32)> {
         let mut successors = Vec::new();
         for (shard, departure) in &mut self.0 {

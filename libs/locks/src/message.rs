@@ -26,22 +26,27 @@ pub enum Wait {
     /// Skip the key and continue with the next.
     Skip,
     Queue,
-    /// As `Queue`, ignoring earlier waiters. It ends a deadlock that only the order of a queue causes.
+    /// Like `Queue`, but ignores earlier waiters. This resolves a deadlock that is caused only by
+    /// the order of a queue.
     Overtake,
-    /// As `Queue`, but as `No` if the wait would close a cycle in this table.
+    /// Waits like `Queue`, unless waiting would create a deadlock in this lock table. In that case
+    /// it stops like `No`.
     Optional,
 }
 
-/// Asks for locks in the order of the keys. Repeating it changes nothing and keeps the place in a queue.
+/// A request to lock `keys`, in order. Repeating the request is harmless and keeps the owner's
+/// place in a wait queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acquire {
     pub owner: Owner,
-    /// Rises with each request of the owner. Locks are released by these numbers.
+    /// Increases with each request of the owner. A release selects locks by a range of these
+    /// numbers.
     pub sequence: u64,
     pub mode: Mode,
     pub keys: Vec<Bytes>,
     pub wait: Wait,
-    /// The start of the wait and its first deadlock check, in microseconds since 2000-01-01 UTC.
+    /// When the wait began. `check_at` is when its first deadlock check is due. Both are in
+    /// microseconds since 2000-01-01 UTC.
     pub since: i64,
     pub check_at: i64,
 }
@@ -50,7 +55,8 @@ pub struct Acquire {
 pub struct Grant {
     /// How many leading keys were granted or skipped.
     pub granted: usize,
-    /// At or after the commits of all earlier holders of these keys that this table knows of.
+    /// An upper bound on the commit timestamps of the earlier holders of these keys, as far as this
+    /// lock table knows them. A read at this timestamp sees their writes.
     pub horizon: Timestamp,
     pub status: Status,
 }
@@ -75,7 +81,9 @@ impl Grant {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Acquire(Acquire),
-    /// Ends the locks and the wait with these sequence numbers. `horizon` is at or after the commit made under them.
+    /// Releases the owner's locks, and cancels its wait, if their sequence numbers are in
+    /// `sequences`. `horizon` is an upper bound on the timestamp of any commit made under these
+    /// locks.
     Release {
         owner: Owner,
         sequences: Range<u64>,
@@ -91,7 +99,8 @@ pub enum Request {
         shard: ShardId,
         rows: RowLocks,
     },
-    /// A release that reached the previous leader. Sent only after an `Import`.
+    /// A release that the shard's previous leader received and passes on. Sent only after an
+    /// `Import`.
     Forwarded {
         owner: Owner,
         sequences: Range<u64>,

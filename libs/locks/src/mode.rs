@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// PostgreSQL's row and table lock modes, and two more that stand for its waits on uncommitted index entries.
+/// PostgreSQL's row and table lock modes, plus `Probe` and `KeyWrite`. These two reproduce how
+/// PostgreSQL waits for uncommitted index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
     /// Waits until no transaction is inserting or deleting the key. It is not held afterwards.
@@ -23,7 +24,8 @@ pub enum Mode {
     AccessExclusive,
 }
 
-/// Row `n` and column `n` stand for the `n`th mode.
+/// The conflict matrix: an `x` in row `i` and column `j` means that the `i`th and `j`th variants of
+/// `Mode` conflict.
 #[rustfmt::skip]
 const CONFLICTS: [u16; 14] = [
     row(b".....x........"),

@@ -29,7 +29,8 @@ use crate::server::Server;
 const LEADER_POLL: Duration = Duration::from_millis(10);
 const LEADER_POLLS: u32 = 100;
 
-/// The cluster as a node sees it. While it cannot reach other lock tables, it names only itself.
+/// A node's view of the cluster. While the node cannot reach other lock tables, the methods report
+/// it as the only node.
 pub trait Network: Send + Sync {
     fn own_node(&self) -> u32;
 
@@ -49,7 +50,8 @@ pub enum Target {
     /// The nodes that the request concerns: by key for [`Request::Acquire`], otherwise all nodes.
     Cluster,
     Node(u32),
-    /// A node that was asked for row locks, and the present leaders of their shards. Shard `n` is bit `n % 64`.
+    /// `node`, which was asked for row locks, and also the current leaders of the shards of those
+    /// locks. `shards` is a bit set in which shard `n` is bit `n % 64`.
     Leader {
         node: u32,
         shards: u64,
@@ -128,7 +130,8 @@ impl NodeRouter {
         }
     }
 
-    /// Locks follow the leader of their shard, and the node that granted them may have stopped since.
+    /// Sends `request` to `node` and to the current leaders of `shards`. Row locks move with their
+    /// shard's leadership, and the node that granted them may have stopped since.
     async fn send_to_leaders(&self, node: u32, shards: u64, request: Request) {
         let mut nodes = self.leaders(shards);
         if !nodes.contains(&node) {
@@ -176,7 +179,7 @@ impl NodeRouter {
         Response::Entries(entries)
     }
 
-    /// `None` if the locks have moved.
+    /// Sends a lock request to `node`. Returns `None` if the locks have moved to another leader.
     async fn ask(&self, node: u32, request: Acquire) -> Option<Grant> {
         match self.send(node, Request::Acquire(request)).await {
             Some(Response::Grant(grant)) => Some(grant),
@@ -197,7 +200,7 @@ impl NodeRouter {
             targets.push(Target::Node(node));
             return self.ask(node, request).await.unwrap_or(Grant::UNAVAILABLE);
         }
-        // Some requests are never repeated by their senders, so a transfer must not fail them.
+        // Retry here during a leader transfer, because some senders never repeat a failed request.
         for _ in 0..LEADER_POLLS {
             match self.acquire_rows(&request, targets).await {
                 Some(grant) => return grant,
@@ -207,7 +210,8 @@ impl NodeRouter {
         Grant::UNAVAILABLE
     }
 
-    /// `None` while a shard is between leaders.
+    /// Acquires row locks at the leaders of the keys' shards. Returns `None` if a shard is changing
+    /// its leader.
     async fn acquire_rows(&self, request: &Acquire, targets: &mut Vec<Target>) -> Option<Grant> {
         let map = self.network.shards();
         let mut parts: BTreeMap<u32, (u64, Vec<Bytes>)> = BTreeMap::new();
@@ -215,7 +219,8 @@ impl NodeRouter {
         for key in &request.keys {
             let shard = map.shard_of(key);
             let leader = self.network.leader(shard)?;
-            // A request that may wait keeps the order of its keys. The requester asks again for the rest.
+            // A request that may wait must lock its keys in order, so stop at the first key with a
+            // different leader. The requester asks again for the remaining keys.
             if keeps_order && !parts.is_empty() && !parts.contains_key(&leader) {
                 break;
             }

@@ -20,7 +20,8 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// A queued request is answered after this long, and must be repeated.
 pub const POLL: Duration = Duration::from_millis(250);
 const MAXIMUM_BYTES: usize = 256 << 20;
-/// The limit on the locks copied for one shard, counted as for [`MAXIMUM_BYTES`]. It has room for the most locks that a transaction can hold.
+/// The maximum size of the locks copied for one shard, measured in the same way as
+/// [`MAXIMUM_BYTES`]. It is large enough for the most locks that one transaction can hold.
 const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
 pub struct Server(Mutex<State>);
@@ -45,7 +46,8 @@ impl State {
     fn wake(&mut self) {
         for owner in self.table.take_woken() {
             if let Some((_, waker)) = self.wakers.remove(&owner) {
-                // If the request was abandoned, its owner releases the lock or its lease expires.
+                // The send fails if the request was abandoned. The lock is then freed when its
+                // owner releases it or its lease expires.
                 let _ = waker.send(());
             }
         }
@@ -91,7 +93,9 @@ impl Server {
         owners.into_iter().for_each(|owner| state.table.renew(owner));
     }
 
-    /// Returns the departed shards in which the owner may have such locks too, with their successors.
+    /// Releases the owner's locks with these sequence numbers. Returns the shards, each with its
+    /// next leader, to which such locks may have been handed over, so that the caller can forward
+    /// the release.
     pub(crate) fn release(
         &self,
         owner: Owner,
@@ -108,7 +112,8 @@ impl Server {
         successors
     }
 
-    /// Waits at most once, so that the requester sees its progress. `None` if a key's shard has departed.
+    /// Acquires locks, waiting for at most one key, so that the requester sees each step of
+    /// progress. Returns `None` if the locks of a key's shard were handed to the next leader.
     pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
         let (first, woken) = {
             let mut state = self.0.lock();
@@ -120,7 +125,8 @@ impl Server {
             state.wakers.insert(request.owner, (request.sequence, waker));
             (grant, woken)
         };
-        // Progress is reported at once, because `lock_timeout` counts for each key.
+        // If some keys were granted, reply without waiting, because `lock_timeout` applies to each
+        // key separately.
         if first.granted > 0 || !matches!(tokio::time::timeout(POLL, woken).await, Ok(Ok(()))) {
             return Some(first);
         }

@@ -41,7 +41,7 @@ pub fn untyped(code: u32, body: &[u8]) -> Vec<u8> {
 
 pub fn startup(version: u32, parameters: &[(&str, &str)]) -> io::Result<Vec<u8>> {
     let mut packet = encode(|buffer| codec::startup_message(parameters.iter().copied(), buffer))?;
-    // The codec always writes version 3.0.
+    // The codec always writes protocol version 3.0, so overwrite it with the requested version.
     packet[4..8].copy_from_slice(&version.to_be_bytes());
     Ok(packet)
 }

@@ -109,7 +109,8 @@ fn read_roots(path: &Path) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-/// At every level, the server must prove that it holds the certificate's private key.
+/// Verifies the server's certificate. At every verification level, the server must prove that it
+/// holds the certificate's private key.
 #[derive(Debug)]
 struct Verifier {
     /// `None` accepts any certificate.
@@ -129,7 +130,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let Some(web_pki) = &self.web_pki else { return Ok(ServerCertVerified::assertion()) };
         match web_pki.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
-            // The name is compared last, so this error implies a valid chain.
+            // rustls checks the host name last, so this error implies that the chain is valid.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if self.ignores_name => Ok(ServerCertVerified::assertion()),

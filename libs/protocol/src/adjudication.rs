@@ -66,13 +66,14 @@ pub trait TimestampCloser: Send + Sync {
     ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>>;
 }
 
-/// A closed timestamp that a leader sends unasked, without waiting for its appends. It takes effect
-/// once position `after` *and* all commits up to `in_flight_up_to` are delivered.
+/// A closed timestamp that a leader sends without a request, and without waiting for its appends in
+/// flight. The receiver may use it only once the entry at `closed.after` *and* all commits up to
+/// `in_flight_up_to` have been delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PushedClosedTimestamp {
     pub closed: ClosedTimestamp,
-    /// The last timestamp issued at or below `up_to` that may not be durable yet; zero if there is
-    /// none.
+    /// The highest commit timestamp at or below `closed.up_to` whose append may not be durable yet;
+    /// zero if there is none.
     pub in_flight_up_to: Timestamp,
 }
 

@@ -19,7 +19,7 @@ pub struct Position(pub u64);
 pub enum JournalEntry {
     /// Transactions in ascending `tau_commit`, all above the journal's earlier commits.
     Transactions(Vec<DecidedTransaction>),
-    /// Allows votes and closed timestamps up to this timestamp
+    /// Raises the ceiling: the highest timestamp that the leader may close or promise in a vote
     /// (`docs/internals/commit-protocol.md`).
     Ceiling(Timestamp),
 }
@@ -57,8 +57,9 @@ pub trait Journal: Send + Sync {
 
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>>;
 
-    /// Waits until this node is the leader and all earlier entries are delivered, or held back by
-    /// the sink. The result determines the adjudicator's floor.
+    /// Waits until this node is the leader, and all entries of earlier terms have been delivered or
+    /// are delayed only by the sink's back-pressure. The adjudicator derives its floor (the oldest
+    /// snapshot that it accepts) from the result.
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>>;
 }
 
@@ -79,8 +80,9 @@ pub struct Leadership {
 pub trait JournalSink: Send + Sync {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>);
 
-    /// `Some` while the sink holds too much of this journal; the future resolves when it has room again. Until then
-    /// committed entries stay in the log. Appends and elections do not wait for the sink.
+    /// Returns a future if the sink has buffered too many of this journal's entries. The future
+    /// resolves when the sink has room again; until then, committed entries stay in the log.
+    /// Appends and elections do not wait for the sink.
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
         let _ = journal;
         None

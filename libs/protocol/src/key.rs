@@ -21,9 +21,9 @@ pub const FIRST_USER_TABLE: u32 = 1_000;
 /// descriptor. The upper half of the id identifies the node incarnation that allocated it, so that
 /// the rows can be found after that node crashes.
 pub const FIRST_TEMPORARY_TABLE: u32 = 0x8000_0000;
-/// Ids from this on are tables with a home region, whose one shard owns all their keys. The home is
-/// in the [`HOME_BITS`] above the lower 24 bits, so changing the home rewrites the table under a
-/// new id.
+/// Ids from this on are tables with a home region. That region's shard owns all keys of the table.
+/// The region is encoded in the [`HOME_BITS`] above the id's lower 24 bits, so changing a table's
+/// home region rewrites the table under a new id.
 pub const FIRST_HOMED_TABLE: u32 = 0x4000_0000;
 /// Ids from this up to [`FIRST_HOMED_TABLE`] are tables that are sharded by their whole keys; see
 /// [`ShardMap`].
@@ -68,8 +68,8 @@ pub fn homed_table(home: u32, number: u32) -> Option<TableId> {
     fits.then_some(TableId(FIRST_HOMED_TABLE | home << NUMBER_BITS | number))
 }
 
-/// The id of a table that is sharded by its whole keys. A number that is too large for that range
-/// is used unchanged.
+/// The id for table `number` in the id range of tables that are sharded by their whole keys. A
+/// number that is too large for that range is used as the id unchanged.
 pub fn spread_table(number: u32) -> TableId {
     TableId(if number < FIRST_SPREAD_TABLE { FIRST_SPREAD_TABLE | number } else { number })
 }
@@ -126,7 +126,8 @@ pub struct ShardMap {
 /// byte and eight bytes, so the stripe ends 12 bits before the end of an 8-byte integer.
 pub const STRIPE_BITS: u32 = 60;
 
-/// Equal for all keys of a stripe. Stored data is placed by it, so it must never change.
+/// A hash that is equal for all keys of a stripe. It decides where data is stored, so it must never
+/// change.
 pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
     if is_spread(table) {
         return whole_key_hash(key);
@@ -136,7 +137,8 @@ pub(crate) fn stripe_hash(table: TableId, key: &[u8]) -> u64 {
     let mut window = [0u8; 9];
     let taken = columns.len().min(window.len());
     window[..taken].copy_from_slice(&columns[..taken]);
-    // Nine bytes, less the low twelve bits: the tag byte and the upper 52 bits of an integer.
+    // Hash the first nine bytes without their lowest 12 bits. For an integer column, that is the
+    // tag byte and the upper 52 bits of the value.
     let tag = u64::from(window[0]);
     let rest = u64::from_be_bytes(window[1..].try_into().expect("eight bytes")) >> 12;
     let index = u64::from(key.get(5).copied().unwrap_or_default());

@@ -24,7 +24,7 @@ const FIRST_STEP: Threshold = Threshold::new(16, 1..=4);
 /// end a page earlier.
 const FIRST_ROWS: Threshold = Threshold::new(64, 1..=4);
 const MAXIMUM_ROWS: Threshold = Threshold::new(16_384, 4..=64);
-/// A visit returns after examining this many rows, whether or not they pass the filter.
+/// `ScanCursor::visit` returns after examining this many rows, whether or not they pass the filter.
 const LOOKED_AT_MAX: Threshold = Threshold::new(10_000, 1..=16);
 
 /// The serializable form of a [`ReadError`].
@@ -272,7 +272,8 @@ impl<S: PageSource> ScanCursor for PagedCursor<S> {
         if self.request.direction == Direction::Descending {
             scans.reverse();
         }
-        // Rows that are already fetched precede all others.
+        // The rows that were already fetched come first in scan order, so they go to the first
+        // part.
         scans[0].page.rows = self.page.rows;
         let boxed = |scan| -> Box<dyn ScanCursor> { Box::new(scan) };
         Ok(scans.into_iter().map(boxed).collect())

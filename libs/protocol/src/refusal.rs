@@ -38,7 +38,7 @@ pub enum Refusal {
 impl Refusal {
     pub const NOT_LEADER: Refusal = Refusal::Unavailable { reason: Unavailability::NotLeader };
 
-    /// `Unavailable`, for a reason that only people read.
+    /// Builds an `Unavailable` refusal with a free-form reason, which no code interprets.
     pub fn unavailable(reason: impl Into<String>) -> Refusal {
         Refusal::Unavailable { reason: Unavailability::Other(reason.into()) }
     }

@@ -52,13 +52,15 @@ pub trait RowFilter: Send + Sync {
     }
 }
 
-/// Compares a stored column with constants, and holds if any comparison does. NULL fails it.
+/// Compares a stored column with each of `values`. A row passes if any comparison has an accepted
+/// result. A NULL column never passes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnTest {
     /// Position in the stored row.
     pub column: usize,
     pub type_oid: u32,
-    /// Whether the column may be less than, equal to and greater than a constant.
+    /// Which comparison results pass, in this order: the column is less than, equal to, or greater
+    /// than the constant.
     pub accepted: [bool; 3],
     /// In the format of `encoding::write_datum`.
     pub values: Vec<Vec<u8>>,
@@ -196,21 +198,23 @@ pub trait ReadStorage: Send + Sync {
         self.watermark()
     }
 
-    /// An upper bound on the last applied change to the state of a large transaction (the primary
-    /// index of [`crate::key::STAGED_TABLE`]). It rises before the watermark does.
+    /// An upper bound on the commit timestamp of the last applied change to the state of a large
+    /// transaction (the primary index of [`crate::key::STAGED_TABLE`]). It is updated before the
+    /// watermark passes that commit.
     fn staged_changed_at(&self) -> Timestamp {
         self.changed_at()
     }
 
-    /// An upper bound on the last applied write to the lock log
-    /// ([`crate::key::SystemIndex::LockLog`]). It rises before the watermark does.
+    /// An upper bound on the commit timestamp of the last applied write to the lock log
+    /// ([`crate::key::SystemIndex::LockLog`]). It is updated before the watermark passes that
+    /// commit.
     fn locks_logged_at(&self) -> Timestamp {
         Timestamp::MAX
     }
 
-    /// The keys that have a version after `before` and up to `after` that differs from their value
-    /// at `before`, in request order. For remote rows, only the values at the two timestamps are
-    /// compared.
+    /// The keys that changed in the interval `(before, after]`, in request order. A key has changed
+    /// if any version in the interval differs from its value at `before`. For remote rows, only the
+    /// values at the two timestamps are compared.
     fn changed_keys(
         &self,
         keys: &[Bytes],

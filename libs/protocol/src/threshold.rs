@@ -1,9 +1,9 @@
 //! Sizes and times at which the server switches strategy, and the test mode that makes them tiny.
 //!
-//! A [`Threshold`] says when to spill, to commit ahead, to end a batch or to evict. No query result
-//! may depend on its value, so a limit that causes an error is not a threshold. After
-//! [`make_tiny`], each threshold has a small value that the seed determines, and ordinary tests
-//! with a few rows take the code paths of large data.
+//! A [`Threshold`] says when to spill, to write a bulk load's rows before its COMMIT, to end a
+//! batch or to evict. No query result may depend on its value, so a limit that causes an error is
+//! not a threshold. After [`make_tiny`], each threshold has a small value that the seed determines,
+//! and ordinary tests with a few rows take the code paths of large data.
 
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -14,15 +14,18 @@ use std::time::Duration;
 /// Zero unless thresholds are tiny.
 static SEED: AtomicU64 = AtomicU64::new(0);
 
-/// See [`Threshold::after`].
+/// In test mode, a threshold grows to the units handled so far divided by this. See
+/// [`Threshold::after`].
 const GROWTH_DIVISOR: usize = 8;
 
-/// Applies to the whole process, and must be called before any threshold is read.
+/// Turns on the test mode in which all thresholds are tiny. It applies to the whole process, and
+/// must be called before any threshold is read.
 pub fn make_tiny(seed: NonZeroU64) {
     SEED.store(seed.get(), Ordering::Relaxed);
 }
 
-/// As [`Threshold::after`], for a size that has passed through [`Threshold::cap`].
+/// In test mode, grows `capped`, a result of [`Threshold::cap`], with the `done` units handled so
+/// far, as [`Threshold::after`] does. Otherwise returns `capped` unchanged.
 pub fn grown(capped: usize, done: usize) -> usize {
     match SEED.load(Ordering::Relaxed) {
         0 => capped,
@@ -54,7 +57,8 @@ impl Threshold {
         Threshold { normal, least, most, salt }
     }
 
-    /// For a size that an option sets. [`Threshold::cap`] applies it.
+    /// A threshold that has no limit outside test mode. Use it with [`Threshold::cap`] to shrink a
+    /// configured size in tests.
     #[track_caller]
     pub const fn unlimited(tiny: RangeInclusive<usize>) -> Threshold {
         Threshold::new(usize::MAX, tiny)
@@ -65,8 +69,9 @@ impl Threshold {
         self.after(0)
     }
 
-    /// The value for an operation that has handled `done` units. A tiny value grows with them, so that a large operation
-    /// makes only logarithmically many commits or files.
+    /// The threshold for an operation that has handled `done` units so far. In test mode the value
+    /// grows with `done`, so that a large operation makes only logarithmically many commits or
+    /// files.
     #[inline]
     pub fn after(&self, done: usize) -> usize {
         match SEED.load(Ordering::Relaxed) {

@@ -34,8 +34,8 @@ pub struct Write {
     pub key: Bytes,
     /// `None` deletes.
     pub value: Option<Bytes>,
-    /// `None` skips the conflict check, as for an entry of a non-unique index, which its row's key
-    /// covers.
+    /// `None` skips the conflict check. For example, an entry of a non-unique index needs none,
+    /// because the key of its row is checked.
     pub class: Option<ConflictClass>,
 }
 
@@ -73,13 +73,14 @@ pub struct RangeCheck {
     pub end: Bytes,
 }
 
-/// The part of an index in which an exclusion check found no conflicting row.
+/// The part of an index in which the check of an exclusion constraint found no conflicting row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// No conflicting entry is below this.
+    /// The lowest key that a conflicting index entry could have.
     pub floor: Bytes,
-    /// Starts at `floor`, or at the *neighbour*: the indexed values of an entry that rules out
-    /// conflicts below itself.
+    /// The keys in which other transactions must not add entries. The range starts at `floor`, or
+    /// at the indexed values of the new row's *neighbour*: the nearest existing entry, which rules
+    /// out conflicts below itself.
     pub range: RangeCheck,
 }
 
@@ -106,7 +107,8 @@ impl SchemaUse {
         }
     }
 
-    /// Whether every shard must take part, because every shard holds a copy of the definition's version.
+    /// Whether every shard must take part in the commit. That is so for a change of the definition,
+    /// because each shard tracks the definition's version itself.
     pub fn concerns_all_shards(self) -> bool {
         !matches!(self, SchemaUse::Rows(_))
     }

@@ -19,7 +19,7 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first release, which stores no cluster version.
     pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The first version that is stored and finalized.
+    /// The first version that a cluster stores, and that an upgrade activates by finalization.
     pub const V2: ClusterVersion = ClusterVersion(2);
     /// The formats and messages that release 0.3.0 adds.
     pub const V3: ClusterVersion = ClusterVersion(3);

@@ -12,12 +12,14 @@ use tokio::sync::futures::Notified;
 use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
-/// As many ranges as fit into a positive `i32`, with room above them for background workers.
+/// The number of per-node ranges of process ids. It is the most that fit into a positive `i32`
+/// while leaving ids above them for background workers.
 const PROCESS_ID_RANGES: u32 = 2_146;
 
 /// The process ids of a node's clients: 3,000,000 to 3,999,999 on node 3.
 pub fn process_ids(node: u32) -> Range<i32> {
-    // A successor takes over the range of its predecessor, which no other node has.
+    // A node that rejoined under a successor id reuses the range of its original id, which no other
+    // node has.
     let node = protocol::node_id::original(node);
     let range = (node.saturating_sub(1) % PROCESS_ID_RANGES + 1).cast_signed();
     range * PROCESS_IDS_PER_NODE..(range + 1) * PROCESS_IDS_PER_NODE
@@ -36,12 +38,13 @@ pub enum StopReason {
     Terminate = 2,
     /// The node is draining: the session fails with 57P01 at its next transaction boundary.
     Drain = 1,
-    /// The cluster is no longer the primary, and the session listens or has advisory locks: 57P01 at once.
+    /// The cluster is no longer the primary, and the session has run LISTEN or holds advisory
+    /// locks: the session fails with 57P01 immediately.
     Demotion = 3,
 }
 
 impl StopReason {
-    /// Whether it also ends a running statement and an open transaction.
+    /// Whether this reason also ends a running statement and an open transaction.
     pub fn is_immediate(self) -> bool {
         match self {
             StopReason::Terminate | StopReason::Demotion => true,
@@ -74,7 +77,8 @@ impl SessionHandle {
         &self.key
     }
 
-    /// Owns the session's row shapes, also while it moves between the query processors of one process.
+    /// The owner of the session's anonymous record types (`functions::record_shapes`). It keeps
+    /// them alive while the session moves between the query processors of one process.
     pub fn retained(&self) -> &Retained {
         &self.retained
     }

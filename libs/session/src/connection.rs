@@ -25,7 +25,8 @@ const KEPT_BUFFER_BYTES: usize = 64 << 10;
 pub const FLUSH_BYTES: usize = 64 << 10;
 /// The buffer space reserved for a read from the socket.
 const READ_BYTES: usize = 16 << 10;
-/// The time and the number of reads for which `close` discards the client's remaining input.
+/// `close` reads and discards the client's remaining input for at most this long, and for at most
+/// `LINGER_READS` reads.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_READS: usize = 64;
 
@@ -173,7 +174,8 @@ impl ClientConnection {
         }
     }
 
-    /// Sends output and, if `reads`, reads input, whichever is possible first. Cancel-safe.
+    /// Sends the buffered output and, if `reads` is set, also reads input. Returns as soon as
+    /// either completes. Cancel-safe.
     pub async fn exchange(&mut self, reads: bool) -> io::Result<Exchanged> {
         poll_fn(|context| {
             if (!self.output.is_empty() || self.is_unflushed)

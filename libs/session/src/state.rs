@@ -81,7 +81,8 @@ pub struct LastStatement {
 pub struct HeldCursor {
     pub statement: PreparedStatement,
     pub formats: Vec<i16>,
-    /// The tables whose row keys follow the visible columns.
+    /// The tables whose row keys are stored after the visible columns of each row, for `WHERE
+    /// CURRENT OF`.
     pub tables: Vec<Oid>,
     pub scrolls: bool,
     /// Microseconds since 2000-01-01 UTC.

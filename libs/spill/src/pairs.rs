@@ -16,7 +16,8 @@ use crate::run::{LENGTH_BYTES, Run, RunReader, RunWriter, decode_length, encode_
 /// The read buffer of each run in a merge.
 const READ_BYTES: Threshold = Threshold::new(32 << 10, 8..=256);
 const WRITE_BYTES: usize = 256 << 10;
-/// High, because all runs share one file and cost only their read buffers.
+/// The most runs that are merged at once. It can be high, because all runs share one file and each
+/// costs only its read buffer.
 const FAN_IN: Threshold = Threshold::new(1_024, 2..=8);
 
 #[inline]

@@ -149,7 +149,8 @@ impl RunReader {
         &self.buffer[self.record.end..]
     }
 
-    /// Discards the current record, and extends a shorter lookahead to at least `wanted` bytes.
+    /// Discards the current record, and reads until the buffer holds at least `wanted` bytes. The
+    /// lookahead must be shorter than `wanted`.
     fn refill(&mut self, wanted: usize) -> SqlResult<()> {
         self.buffer.drain(..self.record.end);
         self.record = 0..0;

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 /// The HTTP route of the document.
 pub const PATH: &str = "/api/v1/topology";
-/// The header of an endpoint's polls: its id, its epoch, and the cluster that gets its writers or `-`, separated by spaces.
+/// The HTTP header that a `quorate endpoint` proxy sends when it polls the document. The value has
+/// three parts, separated by spaces: the proxy's id, the epoch that it knows, and the cluster to
+/// which it routes writers (`-` for none).
 pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

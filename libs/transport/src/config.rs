@@ -101,7 +101,8 @@ pub struct TransportConfig {
     /// An idle connection is pinged after this time, and closed after three such periods without
     /// input.
     pub keep_alive: Duration,
-    /// Where relaying is allowed, a dialer pings after this much silence and tries another path after three times it.
+    /// If relaying is allowed, the dialer pings a connection that has been silent for this long.
+    /// After three such intervals of silence, it tries another path to the peer.
     pub probe_interval: Duration,
     /// A connection is closed if a write makes no progress for this long.
     pub write_timeout: Duration,
@@ -150,8 +151,8 @@ impl DecommissionedNodes {
         self.known.write().insert(node);
     }
 
-    /// Whether all known ids that share the node's certificate are decommissioned. Otherwise a
-    /// removed node could connect again by claiming a successor id.
+    /// Whether all known node ids that share this node's certificate are decommissioned. Without
+    /// this check, a removed node could connect again by claiming a successor id.
     pub(crate) fn covers_certificate_of(&self, node: u64) -> bool {
         let shares_certificate = |other: &u64| certified_id(*other) == certified_id(node);
         let (removed, known) = (self.nodes.read(), self.known.read());

@@ -62,8 +62,8 @@ fn presence_after(error: &std::io::Error) -> Presence {
     if is_absent { Presence::Absent } else { Presence::Unknown(reason) }
 }
 
-/// Tries each address of the host. One refused connection counts as absent, because the other
-/// addresses may be of a family that this machine cannot use.
+/// Tries each IP address of the host. If none connects, a single refused connection is enough to
+/// report `Absent`, because the other addresses may be of a family that this machine cannot use.
 async fn connect(address: &str) -> Result<TcpStream, Presence> {
     let found = lookup_host(address).await.map_err(|error| presence_after(&error))?;
     let mut presence = Presence::Unknown("the name has no address".to_owned());

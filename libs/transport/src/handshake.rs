@@ -326,7 +326,8 @@ async fn receive_hello(
         let reason = format!("node {} was taken out of the cluster", hello.from);
         reply = HelloReply::Rejected { code: RejectCode::Decommissioned, reason };
     }
-    // Not `Decommissioned`, which ends the dialer: this node may be just about to learn of the successor.
+    // Reject with `Certificate`, because `Decommissioned` would make the dialer shut down. The
+    // dialer may be a valid successor of the removed node that this node has not learned of yet.
     if matches!(reply, HelloReply::Accepted { .. })
         && !hello.is_from_non_member()
         && config.decommissioned.covers_certificate_of(hello.from)

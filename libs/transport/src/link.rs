@@ -183,8 +183,8 @@ impl Link {
         self.pending.lock().is_empty() && self.streams.lock().is_empty()
     }
 
-    /// A counter that rises whenever data arrives. The peer's pings do not count, because it also
-    /// sends them when it receives nothing from this node.
+    /// A counter that rises whenever data arrives. Pings from the peer do not count, because the
+    /// peer sends them even when nothing from this node reaches it.
     pub fn activity(&self) -> u64 {
         self.activity.load(Ordering::Relaxed)
     }
@@ -356,8 +356,9 @@ impl Link {
                 }
             }
             if !buffer.is_empty() && silences == 0 {
-                // Part of a long frame has arrived. Pings and pongs are queued behind it, so count
-                // it as a pong and answer it like a ping.
+                // Part of a long frame has arrived, and the peer's pings and pongs are queued
+                // behind it. So count the partial frame as activity, and send a pong to show the
+                // peer that this node is receiving.
                 self.activity.fetch_add(1, Ordering::Relaxed);
                 if progress_reported.elapsed() >= self.timeouts.probe_interval {
                     progress_reported = Instant::now();

@@ -126,8 +126,8 @@ pub async fn call_before_join_over(
 /// Whether the node at `address` belongs to a cluster other than the one in `config`; `None` if it
 /// is unreachable or has no cluster.
 pub async fn is_foreign(config: &TransportConfig, address: &str) -> Option<bool> {
-    // No node has id 0, so any member rejects this hello. It checks the cluster id first, so the
-    // code shows whether the clusters differ.
+    // No node has id 0, so any member rejects this hello. A member checks the cluster id first, so
+    // the reject code shows whether the clusters differ.
     match handshake::dial(config, None, address, 0, Class::Control).await {
         Err(DialError::Rejected { code: RejectCode::NoCluster, .. }) => None,
         Err(DialError::Rejected { code, .. }) => Some(code == RejectCode::Cluster),
@@ -221,7 +221,8 @@ impl Network {
         peer.connection_error()
     }
 
-    /// Bypasses cut links through other nodes while `allowed` returns true. Only the first call counts.
+    /// Allows connections to be relayed through other nodes when a direct link is down, as long as
+    /// `allowed` returns true. Calls after the first are ignored.
     pub fn relay_when(&self, allowed: impl Fn() -> bool + Send + Sync + 'static) {
         let _ = self.inner.may_relay.set(Box::new(allowed));
     }

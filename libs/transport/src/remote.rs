@@ -28,7 +28,7 @@ impl Drop for Open {
 }
 
 impl RemoteLink {
-    /// Connects to whichever node is at the address. Of the configuration's identity only the node id is used.
+    /// Connects to whichever node is at `address`. The cluster id in `config` is ignored.
     pub async fn connect(
         config: &TransportConfig,
         address: &str,

@@ -141,7 +141,8 @@ impl Charset {
             let byte = [0x80 + index as u8];
             let encoding = match byte[0] {
                 ..0xA0 if matches!(self.codec(), Iso(_)) => return Some(char::from(byte[0])),
-                // WHATWG has Belarusian letters here; RFC 2319 has the box drawing of KOI8-R.
+                // At these two bytes, WHATWG's KOI8-U has Belarusian letters. Follow RFC 2319
+                // instead, which has the same box-drawing characters as KOI8-R.
                 0xAE | 0xBE if encoding == whatwg::KOI8_U => whatwg::KOI8_R,
                 _ => encoding,
             };

@@ -60,7 +60,8 @@ pub struct ErrorFields {
     pub column: Option<String>,
     pub data_type: Option<String>,
     pub constraint: Option<String>,
-    /// PostgreSQL's name for the reporting function, where drivers recognize an error by it.
+    /// The name of the function that reports this error in PostgreSQL. It is set for the errors
+    /// that drivers recognize by this field.
     pub routine: Option<&'static str>,
 }
 

@@ -77,8 +77,8 @@ pub struct Formats {
     pub date_order: DateOrder,
     pub interval_format: IntervalFormat,
     pub bytea_format: ByteaFormat,
-    /// From 1 up, floats print in the shortest exact form. From 0 down, they are rounded as before
-    /// PostgreSQL 12.
+    /// With a value of 1 or more, floats print in the shortest exact form. With 0 or less, they are
+    /// rounded as they were before PostgreSQL 12.
     pub extra_float_digits: i32,
     /// The zone as named by `TimeZone`: an IANA name or a POSIX form.
     pub time_zone: String,
@@ -91,7 +91,7 @@ pub struct Formats {
 }
 
 impl Formats {
-    /// Fails with 0A000 unless the built-in formats are those that the setting asks for.
+    /// Fails with 0A000 if `setting` names an unsupported locale.
     pub fn require_locale(&self, setting: LocaleSetting) -> SqlResult<()> {
         if !self.unsupported_locales.contains(&setting) {
             return Ok(());

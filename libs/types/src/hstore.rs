@@ -52,7 +52,9 @@ impl Hstore {
         self.0.iter().flat_map(|(key, value)| [Some(key.as_str()), value.as_deref()])
     }
 
-    /// All keys and values joined, a zero, the number of pairs, and for each string twice its length, or 1 for NULL.
+    /// A key whose byte order is PostgreSQL's order of `hstore` values. It consists of all keys and
+    /// values concatenated, a zero byte, the number of pairs, and one number per string: twice its
+    /// length, or 1 for NULL.
     pub fn sort_key(&self) -> Vec<u8> {
         let mut key: Vec<u8> = self.strings().flatten().flat_map(str::bytes).checked().collect();
         key.push(0);

@@ -111,7 +111,7 @@ pub struct RegexFlags {
     pub dot_all: bool,
     pub multi_line: bool,
     pub quote: bool,
-    /// Allowed only together with `quote`, which cancels it.
+    /// The `x` flag. It is accepted only together with `quote`, and then has no effect.
     pub expanded: bool,
 }
 

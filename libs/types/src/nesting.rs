@@ -76,8 +76,8 @@ impl Json {
     }
 }
 
-/// Every function that wraps a document clones it first, so the depth check here bounds all
-/// documents.
+/// Cloning checks the nesting depth. Every function that nests one JSON document inside another
+/// clones it first, so this check bounds the depth of all documents.
 impl Clone for Json {
     fn clone(&self) -> Json {
         self.clone_at(0)

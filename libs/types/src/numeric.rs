@@ -87,7 +87,7 @@ fn division_by_zero() -> SqlError {
     SqlError::new(sqlstate::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// Raises a computed scale to 0 and to each of `at_least`, then caps it at [`MAX_DISPLAY_SCALE`].
+/// The largest of `scale`, 0 and the values in `at_least`, but at most [`MAX_DISPLAY_SCALE`].
 fn clamp_scale(scale: i32, at_least: &[i32]) -> i32 {
     let scale = at_least.iter().fold(scale.max(0), |scale, &other| scale.max(other));
     scale.min(MAX_DISPLAY_SCALE)

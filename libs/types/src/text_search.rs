@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_match_vectors() {
+    fn tsquery_matches_tsvector() {
         let document = Vector::parse("'cat':3 'fat':2A 'rat':5B").expect("a vector");
         for (text, expected) in [
             ("cat & rat", true),

@@ -1,11 +1,13 @@
 //! `tid`, the type of the system column `ctid`.
 //!
-//! Inside the server a row's `ctid` is its storage key, held in a [`Datum::Bytea`], so comparisons are exact. Clients expect
-//! `(block,offset)`, 48 bits, and get a *handle*: a hash of the key. A value read from a client is a *literal* until the
-//! executor resolves it to a key. Two keys can have the same handle, so that takes a scan, unless [`SentHandles`] knows that
-//! the session was sent the handle for one key only.
+//! Inside the server a row's `ctid` is its storage key, held in a [`Datum::Bytea`], so comparisons
+//! are exact. Clients expect a 48-bit `(block,offset)`, so they get a *handle*: a hash of the key.
+//! A value read from a client is a *literal* until the executor resolves it to a key. Two keys can
+//! have the same handle, so resolving a literal takes a table scan, unless [`SentHandles`] knows
+//! that the session was sent the handle for one key only.
 //!
-//! Literals below the range of handles sort before every key, and the others after every key.
+//! Literals below the range of handles sort before every key, and all other literals after every
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -14,9 +16,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{Datum, SqlError, SqlResult, sqlstate};
 
-/// Block numbers of handles. Tools that split a table by block use the numbers at both ends as open bounds.
+/// The block numbers that handles use. Very low and very high numbers are left out, because tools
+/// that split a table by block number use them to mean "no bound".
 const HANDLE_BLOCKS: Range<u64> = 0x1000_0000..0xF000_0000;
-/// Prefixes of literals. No row key begins with either.
+/// The prefixes of `tid` literals that sort before (`LOW`) and after (`HIGH`) all row keys. No row
+/// key begins with either prefix.
 const LOW: [u8; 6] = [0; 6];
 const HIGH: [u8; 6] = [0xFF; 6];
 /// The size of each of the cache's two generations.
@@ -86,7 +90,8 @@ impl SentHandles {
         }
     }
 
-    /// The 48 bits that a client gets for a value.
+    /// The 48-bit `(block,offset)` to send to the client for `value`. For a row key this is its
+    /// handle, which is also recorded in the cache.
     pub(crate) fn external(&self, value: &Arc<[u8]>) -> u64 {
         literal_position(value).unwrap_or_else(|| {
             let handle = handle(value);
@@ -131,7 +136,8 @@ fn literal_position(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(rest.try_into().ok()?))
 }
 
-/// The handle in a literal that may stand for a row.
+/// If `value` is a literal within the range of handles, and so may identify a row, returns that
+/// handle.
 pub fn unresolved(value: &Datum) -> Option<u64> {
     let Datum::Bytea(value) = value else { return None };
     literal_position(value).filter(|position| HANDLE_BLOCKS.contains(&(position >> 16)))

@@ -45,7 +45,7 @@ pub fn parse_size(text: &str) -> Result<u64, ParseError> {
         _ => format!("{number}{unit}"),
     };
     match binary.parse().map_err(|_| ParseError::Size)? {
-        // bytesize saturates.
+        // `bytesize` returns `u64::MAX` on overflow.
         ByteSize(u64::MAX) => Err(ParseError::OutOfRange),
         ByteSize(bytes) => Ok(bytes),
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_spellings_keep_their_exact_value() {
+    fn durations_and_sizes_of_earlier_releases_parse_to_the_same_values() {
         let units = [
             ("ms", 0.001),
             ("", 1.0),

@@ -53,7 +53,7 @@ const LOCALES: &str = include_str!("collation_locales.txt");
 pub struct IcuCollation {
     pub oid: Oid,
     pub name: String,
-    /// BCP 47.
+    /// The locale, as a BCP 47 language tag.
     pub locale: &'static str,
 }
 
@@ -272,7 +272,7 @@ pub static TSQUERY_KEY: FunctionDef = internal(
     oid::BYTEA,
     FunctionBody::Scalar(crate::bodies::text_search::tsquery_key),
 );
-/// `min` and `max` of keys.
+/// The `min` and `max` aggregates over sort keys.
 pub static MINIMUM: FunctionDef = extreme(9_992, "min", &aggregates::MINIMUM);
 pub static MAXIMUM: FunctionDef = extreme(9_993, "max", &aggregates::MAXIMUM);
 

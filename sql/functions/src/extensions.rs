@@ -1,6 +1,6 @@
-//! Maps built-in objects to the extensions that provide them in PostgreSQL. Quorate has them all
-//! built in, but users and dumps qualify them with the extension's schema, which is the only place
-//! where other servers have them.
+//! Maps built-in objects to the extensions that provide them in PostgreSQL. Quorate has all these
+//! objects built in. The mapping is needed because users and dumps qualify them with the
+//! extension's schema, as PostgreSQL requires.
 
 use types::{Oid, oid};
 

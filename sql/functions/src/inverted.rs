@@ -278,7 +278,8 @@ fn trigram_entry(letters: [char; 3]) -> Vec<u8> {
 }
 
 fn trigram_query(operator: &str, text: &str) -> EntryQuery {
-    // The lower case of `Σ` depends on whether it ends a word, which a pattern leaves open.
+    // The lower case of `Σ` depends on whether it ends a word. A pattern does not determine that,
+    // so the index cannot narrow the scan.
     if text.contains('Σ') {
         return EntryQuery::All;
     }

@@ -38,8 +38,8 @@ fn write() -> RwLockWriteGuard<'static, Shapes> {
     SHAPES.write().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps a shape in [`SHAPES`]. Dropping it takes the write lock, so it must not be dropped under
-/// that lock.
+/// Keeps a shape in [`SHAPES`]. Dropping a registration takes the write lock of `SHAPES`, so it
+/// must not be dropped while that lock is held.
 struct Registration {
     number: i32,
     shape: Shape,
@@ -70,7 +70,8 @@ impl Shapes {
         if let Some(known) = self.find(&shape) {
             return known;
         }
-        // Memory runs out long before the numbers do.
+        // This loop always finds a free number, because memory would run out long before all
+        // numbers are in use.
         let number = loop {
             let number = self.next_number;
             self.next_number = if number == LAST_NUMBER { 0 } else { number + 1 };

@@ -178,7 +178,7 @@ struct Candidate {
     definition: FunctionRef,
     sources: Vec<ArgumentSource>,
     declared: Vec<Oid>,
-    /// The first packed argument.
+    /// The index of the first argument that is packed into the variadic array.
     packed_from: Option<usize>,
 }
 
@@ -350,7 +350,8 @@ fn insert_candidate(types: &dyn TypeCatalog, found: &mut Vec<Candidate>, candida
     }
 }
 
-/// A function call whose name is a type and whose one argument can be cast to it is a cast.
+/// If the call is a cast written as a function, such as `int4('42')`, returns the target type. The
+/// call must have a type's name and one argument that can be cast to that type.
 fn coercion_target(types: &dyn TypeCatalog, call: &Call<'_>) -> Option<Oid> {
     let [source] = call.arguments else { return None };
     if !call.names.is_empty() || call.variadic {

@@ -12,7 +12,8 @@ pub struct CallFrame {
     line: AtomicU32,
     /// The current statement's name in CONTEXT, such as `assignment`.
     activity: Mutex<&'static str>,
-    /// Identifies `activity` by address, so that an unchanged activity takes no lock.
+    /// Identifies the current `activity` string by its address, so that setting the same activity
+    /// again does not take the mutex.
     activity_address: AtomicUsize,
     caller: Option<Arc<CallFrame>>,
 }

@@ -193,8 +193,9 @@ impl Interpreter<'_> {
             && self.host.element_type(ty.oid) != 0
     }
 
-    /// Assigns an element in place. [`Interpreter::is_element_of`] must hold, and `parts` must be
-    /// borrowed from the running block.
+    /// Assigns an array element in place. [`Interpreter::is_element_of`] must be true. `parts` must
+    /// be borrowed from the running block, because prepared expressions are cached by the address
+    /// of their text.
     pub(crate) fn assign_in_place(
         &mut self,
         index: usize,

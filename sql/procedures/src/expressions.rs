@@ -12,8 +12,9 @@ use crate::interpreter::Interpreter;
 use crate::tree::Part;
 use crate::variables::Slot;
 
-/// A cache keyed by the address of the expression's text in the body, which also determines the
-/// variables in scope. `None` marks an expression that must run as a statement.
+/// Prepared expressions, keyed by the address of their text in the function body. The address
+/// identifies one place in the body, and so also the variables in scope. `None` marks an expression
+/// that must run as a statement.
 #[derive(Default)]
 pub(crate) struct PreparedExpressions<'a>(RefCell<BTreeMap<usize, Option<Prepared<'a>>>>);
 
@@ -21,7 +22,8 @@ struct Prepared<'a> {
     expression: Box<dyn Expression + 'a>,
     result_type: SqlType,
     inputs: Vec<Input>,
-    /// NULL between evaluations.
+    /// A reusable buffer for the input values, indexed by binding. All entries are NULL between
+    /// evaluations.
     values: Vec<Datum>,
     /// The variable that receives the result, unless that variable is a record or NOT NULL.
     target: Option<usize>,
@@ -39,7 +41,8 @@ struct Input {
 }
 
 impl<'a> Interpreter<'a> {
-    /// As [`Interpreter::evaluate`]. `text` must be borrowed from the running block.
+    /// Like [`Interpreter::evaluate`], but caches the prepared expression. `text` must be borrowed
+    /// from the running block, because its address is the cache key.
     pub(crate) fn evaluate_in_body(&self, text: &str) -> SqlResult<(Datum, SqlType)> {
         let address = text.as_ptr().addr();
         let mut known = self.prepared.0.borrow_mut();

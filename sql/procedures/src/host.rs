@@ -71,7 +71,8 @@ pub trait Expression {
     /// `values` holds each input at the position of its binding.
     fn evaluate(&self, values: &[Datum]) -> SqlResult<Datum>;
 
-    /// If it is `array_append(a, x)` or `a || x` for a binding `a`: the position of `a`, and `x` as an expression.
+    /// If this expression is `array_append(a, x)` or `a || x` for a binding `a`, returns the
+    /// position of `a`, and `x` as an expression.
     fn as_append(&self) -> Option<(usize, Box<dyn Expression>)>;
 }
 

@@ -511,7 +511,8 @@ impl<'a> Interpreter<'a> {
         self.found = rows > 0;
     }
 
-    /// Runs one iteration of a loop. `Some` ends the loop.
+    /// Runs one iteration of a loop. Returns `None` if the loop continues, and otherwise the
+    /// control flow with which it ends.
     pub(crate) fn run_iteration(
         &mut self,
         label: Option<&String>,

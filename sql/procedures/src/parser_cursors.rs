@@ -23,7 +23,7 @@ const STACKED_ITEMS: [&str; 10] = [
 ];
 
 impl Parser<'_> {
-    /// `SCROLL`, `NO SCROLL` or neither.
+    /// Parses an optional `SCROLL` or `NO SCROLL`. Returns false only for `NO SCROLL`.
     fn scrolls(&mut self) -> Parse<bool> {
         if self.accept("no") {
             self.expect("scroll")?;

@@ -102,7 +102,8 @@ impl Interpreter<'_> {
             return Err(error(sqlstate::SYNTAX_ERROR, "query does not return tuples"));
         }
         let result = self.signature.result.oid;
-        // `None`: the query's only column is the result. Otherwise its columns are the result's fields.
+        // `width` is `None` if the query's only column is the result value. Otherwise it is the
+        // number of result fields, each of which comes from one column.
         let width = match (&self.signature.fields, rows.columns.as_slice()) {
             (_, [(_, only)]) if only.oid == result => None,
             (Some(fields), _) => Some(fields.len()),

@@ -303,7 +303,8 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    /// FOREACH: several targets take the fields of a composite element.
+    /// Assigns one FOREACH element to the loop's targets. With several targets, the element must be
+    /// composite, and each target receives one field.
     pub(crate) fn assign_element(
         &mut self,
         targets: &[Vec<String>],

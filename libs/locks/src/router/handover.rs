@@ -1,6 +1,7 @@
-//! Moves a shard's row locks to the successor in a planned leader transfer.
+//! Moves a shard's row locks to the next leader in a planned leader transfer.
 //!
-//! A lost message loses locks or leaves them to their lease, as a crash does. COMMIT still validates every key.
+//! If a message is lost, locks are either lost or held until their lease expires, as after a crash.
+//! This is safe because COMMIT still validates every key.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,12 +22,13 @@ pub struct Departing {
     router: Arc<NodeRouter>,
     shard: ShardId,
     to: u32,
-    /// The owners in the copy, each with its highest sequence number.
+    /// The owners whose locks were copied to the next leader, each with its highest sequence
+    /// number.
     owners: BTreeMap<Owner, u64>,
 }
 
 impl Departing {
-    /// The part of the copy that belongs to the sessions with these process ids.
+    /// The copied locks that belong to the sessions with these process ids.
     pub fn locks_of(&self, process_ids: Range<i32>) -> CopiedLocks {
         let mut owners = self.owners.clone();
         owners.retain(|owner, _| process_ids.contains(&owner.process_id));
@@ -60,7 +62,8 @@ impl Drop for Departing {
         let (shard, leader) = (self.shard, network.leader(self.shard));
         let stays = leader == Some(network.own_node());
         server.end_departure(network.shards(), shard, stays);
-        // An unused copy would show waits that have ended, and so deadlocks that do not exist.
+        // If the intended node did not become the leader, clear its copy of the locks. The stale
+        // copy would show waits that have ended, and so cause false deadlocks.
         if leader.is_some_and(|leader| leader != self.to)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -127,7 +130,8 @@ impl NodeRouter {
     async fn forward(&self, successors: Vec<(ShardId, u32)>, request: Request) {
         let mut nodes = Vec::new();
         for (shard, node) in successors {
-            // The release must not overtake the copy. The wait ends with an error, when the sender is dropped.
+            // Wait until the locks have been copied, so that the release does not arrive before
+            // them. The channel signals this by closing, so the error is expected.
             let copy = self.copies.lock().get(&shard).cloned();
             if let Some(mut sent) = copy {
                 let _ = sent.changed().await;

@@ -1,4 +1,8 @@
-//! The last commit under a released lock, by a hash of its key. A collision gives a horizon that is later than necessary.
+//! Tracks each key's *horizon*: an upper bound on the commit timestamps of the earlier holders of
+//! its lock.
+//!
+//! Horizons are stored by a hash of the key. A collision only gives a horizon that is later than
+//! necessary.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -28,13 +32,14 @@ impl Horizons {
         hasher.finish() as usize % self.0.len()
     }
 
-    /// Covers the earlier holders whose modes may conflict with `mode`.
+    /// An upper bound on the commit timestamps of the earlier holders of `key` whose modes may
+    /// conflict with `mode`.
     pub fn of(&self, key: &[u8], mode: Mode) -> Timestamp {
         let bucket = self.0[self.position(key)];
         if mode.is_weak() { bucket.strong } else { bucket.any }
     }
 
-    /// Covers the earlier holders of all keys.
+    /// An upper bound on the commit timestamps of the earlier holders of all keys.
     pub fn latest(&self) -> Timestamp {
         self.0.iter().map(|bucket| bucket.any).max().unwrap_or_default()
     }

@@ -107,7 +107,7 @@ impl OwnerLocks {
 #[derive(Clone, Debug)]
 pub struct LockTable {
     locks: HashMap<Bytes, Lock>,
-    /// Their time is counted in `ticks`.
+    /// Lease expiry times are values of `ticks`.
     leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
     /// Owners whose wait has ended.
@@ -150,7 +150,8 @@ impl LockTable {
         self.held_bytes
     }
 
-    /// The owners whose wait has ended since the last call. Each learns how by repeating its request.
+    /// Returns the owners whose wait has ended since the last call. Each must repeat its request to
+    /// learn whether it got the lock.
     pub fn take_woken(&mut self) -> Vec<Owner> {
         std::mem::take(&mut self.woken)
     }
@@ -231,7 +232,8 @@ impl LockTable {
             Some(known) => *known = waiter,
             None => return lock.queue.push(waiter),
         }
-        // The new mode may be weaker than the one that others queued behind.
+        // The owner's request replaced its earlier one. If the new mode is weaker, the waiters
+        // behind it may no longer be blocked.
         self.grant_waiters(key.clone());
     }
 
@@ -309,7 +311,8 @@ impl LockTable {
         self.leases.renew(owner, self.lease_end());
     }
 
-    /// Ends the leases that have run out, whose owners may have committed at any time up to `now`, and returns these owners.
+    /// Advances the tick count, releases the locks of expired leases, and returns their owners.
+    /// `now` is recorded as the latest time at which these owners may have committed.
     ///
     /// Leases count ticks rather than time, so that a pause of this node expires none of them.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Owner> {

@@ -14,7 +14,7 @@ use crate::message::Owner;
 pub struct RowLocks {
     /// In key order.
     keys: Vec<(Bytes, Lock)>,
-    /// At or after the commits of all earlier holders.
+    /// An upper bound on the commit timestamps of all earlier holders of these locks.
     horizon: Timestamp,
 }
 
@@ -123,11 +123,13 @@ impl LockTable {
         for (key, waiter) in waits {
             let Claim { owner, sequence, .. } = waiter.claim;
             let lease = self.leases.get_or_insert(owner);
-            // An owner has one wait. If it is not the one here, the owner repeats its request and queues again.
+            // An owner waits for at most one key. If it already waits in this table, skip the
+            // imported wait: the owner will repeat its request and queue again.
             if lease.waiting.is_none() {
                 lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
                 self.locks.entry(key.clone()).or_default().queue.push(waiter);
-                // The holder may have been left out.
+                // The export may have omitted the holder because of its size limit, so the lock may
+                // be free.
                 self.grant_waiters(key);
             }
         }

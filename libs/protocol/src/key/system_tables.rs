@@ -58,27 +58,32 @@ pub enum SystemIndex {
     /// The outcome of each `pg_current_xact_id()`. The primary index is storage's own list of
     /// commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
-    /// Each table's counter for new index numbers. The first release never reads it.
+    /// Each table's counter for new index numbers. Nodes of the first release never read this
+    /// index.
     IndexIdCounters = index_of(SEQUENCE_TABLE, 100),
     /// A version stamp for each relation's statistics.
     StatisticsStamps = index_of(STATISTICS_TABLE, 2),
     /// The cluster-wide settings. Their row sorts after the node rows.
     ClusterSettings = index_of(NODE_TABLE, 2),
-    /// The leases of table locks, per database. The first release never reads it.
+    /// The leases of table locks, per database. Nodes of the first release never read this index.
     TableLockLeases = index_of(LOCK_TABLE, 100),
-    /// The locks of recent commits. A commit writes to the bare prefix. Storage appends the commit
-    /// timestamp and the transaction id to the key, and removes the row with the versions of that
-    /// time.
+    /// The lock log, which records the locks of recent commits. A commit writes to the key that is
+    /// just this index's prefix, and storage appends the commit timestamp and the transaction id.
+    /// The row is garbage collected together with the row versions of that timestamp.
     LockLog = index_of(LOCK_TABLE, 101),
-    /// Keys on which garbage collection conflicts with a commit of the same rows.
+    /// One key per key prefix. Both the job that deletes the prefix's rows as garbage and the
+    /// transaction that bulk-loaded those rows lock it, so that they cannot both commit.
     Reclaim = index_of(LOCK_TABLE, 102),
     /// The ids of the primary's commits that a standby has applied.
     StandbyOutcomes = index_of(REPLICATION_TABLE, 2),
-    /// The descriptors that a commit replaces, for the export of lost commits.
+    /// The descriptors that a commit replaces. They are needed to export the commits that were lost
+    /// in a failover.
     PreviousDefinitions = index_of(REPLICATION_TABLE, 0x20),
-    /// Marks the tables that a commit truncates, for the same export.
+    /// Marks the tables that a commit truncates, for the export of commits that were lost in a
+    /// failover.
     TruncatedMarkers = index_of(REPLICATION_TABLE, 0x21),
-    /// Marks when a transaction first committed rows ahead, for the same export.
+    /// Marks when a bulk load wrote its first rows to the journal, ahead of its own COMMIT. Used
+    /// for the export of commits that were lost in a failover.
     LoadedSinceMarkers = index_of(REPLICATION_TABLE, 0x22),
     /// The last cluster state for which events were recorded.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),

@@ -15,9 +15,11 @@ use super::{Clock, machine_time};
 
 /// A clock that is ahead of the wall clock runs slow by one part in this many, until the wall clock has caught up.
 const CATCH_UP_DIVISOR: u64 = 1_024;
-/// The anchor is rewritten in steps of this size, so that most readings do not write it.
+/// `SystemClock::anchor` is updated only in steps of at least this size, so that most clock
+/// readings need no write to it.
 const ANCHOR_STEP_NANOS: u64 = 10_000;
-/// Suspending and resuming runs the raw counter for longer than this, so readings closer together span no suspend.
+/// Readings that are closer together than this skip the check for a system suspend. Suspending and
+/// resuming always advances the raw counter by more than this.
 const SUSPEND_CHECK_NANOS: i64 = 200_000;
 
 /// The serialized state from which another process on this machine follows a clock.
@@ -35,8 +37,8 @@ pub fn counter_nanos() -> i64 {
     let raw = read(ClockId::MonotonicRaw);
     if (raw - CHECKED_AT.get()).abs() >= SUSPEND_CHECK_NANOS {
         CHECKED_AT.set(raw);
-        // In this order of reads the difference never overestimates the suspended time, so the
-        // maximum is the best estimate.
+        // `Boottime` is read before `Monotonic`, so their difference never overestimates the time
+        // spent suspended. The largest difference seen is therefore the best estimate.
         SUSPENDED.fetch_max(read(ClockId::Boottime) - read(ClockId::Monotonic), Ordering::Relaxed);
     }
     raw + SUSPENDED.load(Ordering::Relaxed)
@@ -58,7 +60,7 @@ pub struct Calibration {
     pub latest_offset: i64,
     /// How fast each bound widens, in parts per million.
     pub drift_ppm: i64,
-    /// The counter value at which [`Clock::is_synchronized`] ends.
+    /// The counter value from which [`Clock::is_synchronized`] returns false.
     pub expires: i64,
     /// See [`Clock::ahead_of_wall`].
     pub ahead_of_wall: i64,
@@ -84,7 +86,8 @@ impl Calibration {
 #[derive(Debug, Default)]
 pub struct SystemClock {
     error_nanos: u64,
-    /// Before calibration: the largest difference seen between the wall clock and the slow counter.
+    /// Before calibration, the time is `slow_counter_nanos` plus this offset. It is the largest
+    /// difference seen between the wall clock and that counter.
     anchor: AtomicU64,
     is_calibrated: AtomicBool,
     calibration: RwLock<Calibration>,
@@ -98,7 +101,7 @@ impl SystemClock {
         SystemClock { error_nanos, ..SystemClock::default() }
     }
 
-    /// Makes an uncalibrated clock count on from `time`, if that is in its future.
+    /// Moves an uncalibrated clock forward to `time`. Does nothing if the clock is already later.
     pub fn advance_to(&self, time: Timestamp) {
         self.anchor.fetch_max(time.0.saturating_sub(slow_counter_nanos()), Ordering::Relaxed);
     }
@@ -155,7 +158,8 @@ impl Clock for SystemClock {
                 ClockReading { earliest: now.minus_nanos(error), latest: now.plus_nanos(error) }
             }
         };
-        // Every thread raises `latest` before `earliest`. Loaded last, it is never the smaller of the two.
+        // Every thread raises `latest` before `earliest`, and loads `latest` last. So the result
+        // always has `earliest <= latest`.
         self.latest.fetch_max(latest.0, Ordering::Relaxed);
         let earliest = self.earliest.fetch_max(earliest.0, Ordering::AcqRel).max(earliest.0);
         let latest = self.latest.load(Ordering::Relaxed);

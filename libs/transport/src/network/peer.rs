@@ -30,13 +30,14 @@ use crate::service::Caller;
 
 /// How long a replaced connection is kept for its requests and streams.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// The drain limit of a relayed journal connection. Its streams never end, and commits are slower
-/// until they are reopened.
+/// The drain limit of a relayed journal connection. It is short because journal streams never end
+/// by themselves, and commits are slower until the streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
 /// Probe intervals without an answer after which another path is tried.
 const SILENT_PROBES: u32 = 3;
-/// Probe intervals before a relayed connection returns to the direct path, which may be flapping.
+/// A relayed connection is used for at least this many probe intervals before the direct path is
+/// tried again, because the direct path may be flapping.
 const RELAYED_PROBES_MIN: u32 = 10;
 
 /// How a connection reaches its node.
@@ -176,7 +177,8 @@ impl Dialer {
         }
     }
 
-    /// Uses a connection and its successors until one closes; returns the reason.
+    /// Serves calls on a connection, and on each connection that replaces it, until one closes.
+    /// Returns the reason that it closed.
     async fn serve(
         &self,
         dialed: Dialed,
@@ -192,7 +194,8 @@ impl Dialer {
             };
             let rotated = async {
                 changed(certificates).await;
-                // One at a time: the peer closes the oldest of too many connections.
+                // Let the previous connection finish draining first. If this node has too many
+                // connections open, the peer closes the oldest.
                 if let Some(draining) = draining.take() {
                     let _ = draining.await;
                 }
@@ -227,7 +230,8 @@ impl Dialer {
         link
     }
 
-    /// Resolves when `link` does not answer although a new connection to the same node does.
+    /// Returns a new connection to the same node once `link` has stopped responding and the new
+    /// connection has completed its handshake.
     async fn replace_if_silent(&self, link: &Link) -> Dialed {
         loop {
             let activity = self.until_silent(link).await;

@@ -54,7 +54,7 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let config = TransportConfig {
-            // Keep-alive never fires: only probes can notice the cut.
+            // The keep-alive period outlasts the test, so only probes can detect the broken link.
             keep_alive: LIMIT * 2,
             probe_interval: Duration::from_millis(150),
             ..config(node, Security::Tls(authority.store(node).0))

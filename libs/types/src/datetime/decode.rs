@@ -85,10 +85,10 @@ fn keyword(word: &str) -> Option<Keyword> {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Year {
-    /// One or two digits: 1970 to 2069.
+    /// A year written with one or two digits, which stands for 1970 to 2069.
     Short(i32),
     Full(i32),
-    /// Computed; 0 is 1 BC.
+    /// A year that was computed rather than written, in astronomical numbering: 0 is 1 BC.
     Astronomical(i32),
 }
 

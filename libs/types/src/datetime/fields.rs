@@ -40,7 +40,8 @@ fn written_year(year: i32) -> i32 {
 
 fn date_part(unit: Unit, date: i32) -> Option<Numeric> {
     let (year, month, day) = date_fields(date);
-    // Centuries and millennia count from year 1; those before it count from −1.
+    // There is no century or millennium 0: they count up from 1 for AD years, and down from −1 for
+    // BC years.
     let period = |length: i32| {
         if year > 0 { (year + length - 1) / length } else { -((length - 1 - (year - 1)) / length) }
     };

@@ -27,7 +27,8 @@ pub(super) enum Token<'a> {
     Signed(i32, &'a str),
 }
 
-/// `text` is in lower case. `continues` decides whether a word and the byte after it start a compound.
+/// Splits `text`, which must be in lower case, into tokens. `continues` decides whether a word and
+/// the byte after it start a `Token::Compound`.
 pub(super) fn tokens(
     text: &str,
     continues: fn(&str, u8) -> bool,

@@ -63,7 +63,8 @@ pub fn parse_integer(text: &str, low: i64, high: i64, type_name: &str) -> SqlRes
             return Err(invalid_syntax(type_name, text));
         };
         after_digit = true;
-        // Saturates far beyond every integer type; the syntax is still checked to the end.
+        // Cap the value far above every integer type instead of failing here, so that the syntax of
+        // the remaining text is still checked.
         value = (value * i128::from(radix) + i128::from(digit)).min(1 << 100);
     }
     if bytes.is_empty() || !after_digit {

@@ -94,7 +94,8 @@ impl<'a> Parser<'a> {
         }
         let token = &self.text[self.position..end];
         let first = token.bytes().next().unwrap_or(b' ');
-        // An invalid token is reported as invalid, whatever was expected.
+        // A token that is not valid JSON gets its own message, which does not mention what was
+        // expected.
         let known = matches!(first, b'{' | b'}' | b'[' | b']' | b',' | b':' | b'"' | b'-')
             || first.is_ascii_digit()
             || matches!(token, "true" | "false" | "null");

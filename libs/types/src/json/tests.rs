@@ -23,7 +23,7 @@ fn jsonb_prints_as_postgresql() {
 }
 
 #[test]
-fn errors_carry_detail_and_context() {
+fn json_syntax_errors_carry_detail_and_context() {
     for (text, detail, context) in [
         ("", "The input string ended unexpectedly.", "JSON data, line 1: "),
         ("{", "The input string ended unexpectedly.", "JSON data, line 1: {"),

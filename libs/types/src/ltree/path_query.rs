@@ -56,7 +56,8 @@ impl<'a> PathQuery<'a> {
         reader.finish().map(|()| PathQuery(levels))
     }
 
-    /// Takes time proportional to levels times labels.
+    /// Whether `path` matches. The time is proportional to the pattern's levels times the path's
+    /// labels.
     pub fn matches(&self, path: &str) -> bool {
         let labels: Vec<&str> = labels(path).collect();
         // Every number of leading labels that the levels so far can match, in ascending order.

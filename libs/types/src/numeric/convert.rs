@@ -97,7 +97,8 @@ impl Numeric {
             && mantissa.unsigned_abs() < 1 << 53
             && scale <= 22
         {
-            // Both are exact, so one division rounds correctly.
+            // The mantissa and the power of ten are both exact in an `f64`, so a single division
+            // gives the correctly rounded result.
             return mantissa as f64 / 10_f64.powi(scale.into());
         }
         // Rust's parser accepts "NaN", "Infinity" and every decimal number.

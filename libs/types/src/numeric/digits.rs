@@ -214,7 +214,8 @@ impl Digits {
             limits::check();
             let left = u64::from(left);
             for (right_index, &right) in other.groups.iter().enumerate() {
-                // At most 2^31 products below 10^8 each: no overflow of 64 bits.
+                // Each sum adds at most 2^31 products, each below 10^8, so it cannot overflow 64
+                // bits.
                 sums[left_index + right_index + 1] += left * u64::from(right);
             }
         }

@@ -6,7 +6,7 @@ use super::{Form, MIN_SIGNIFICANT_DIGITS, Numeric, clamp_scale, division_by_zero
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// Decimal digits in a factor of two.
+/// The number of decimal digits per binary digit.
 pub(super) const LOG10_2: f64 = std::f64::consts::LOG10_2;
 
 fn check_argument(value: &Numeric) -> SqlResult<()> {
@@ -102,7 +102,8 @@ pub(super) fn natural_logarithm(value: &Digits, scale: i32) -> Digits {
     let mut reduced = value.clone();
     let mut roots = 0;
     let mut factor = Digits::from_mantissa(2, 0);
-    // A root halves the exponent: at most about 20 rounds for the largest number.
+    // Each square root halves the exponent, so even the largest number needs only about 20
+    // iterations.
     while reduced.compare(&low).is_le() || reduced.compare(&high).is_ge() {
         limits::check();
         let root_scale = (scale - reduced.weight * GROUP_DIGITS / 2 + 8).max(0);

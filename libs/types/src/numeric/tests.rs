@@ -191,7 +191,7 @@ fn order_and_hash_ignore_trailing_zeros() {
 }
 
 #[test]
-fn modifiers_limit_precision() {
+fn numeric_type_modifier_limits_precision() {
     let fit = |text: &str, precision, scale| {
         number(text).apply_modifier(numeric_modifier(precision, scale)).map(|v| v.to_string())
     };

@@ -8,7 +8,7 @@ use super::{Form, MAX_SCALE, Numeric, overflow};
 use crate::error::{SqlError, SqlResult};
 use crate::sqlstate;
 
-/// Exponents beyond this overflow whatever the digits are.
+/// A number with a larger exponent overflows, regardless of its digits.
 const MAX_EXPONENT: i64 = 1 << 29;
 
 fn syntax_error(text: &str) -> SqlError {
@@ -124,7 +124,7 @@ fn decimal(bytes: &[u8], negative: bool, text: &str) -> SqlResult<Numeric> {
     assemble(&digits, scale, negative)
 }
 
-/// `±digits / 10^scale`; a negative scale is zeros to append.
+/// Builds the number `±digits / 10^scale`. A negative `scale` appends that many zeros.
 fn assemble(digits: &[u8], scale: i64, negative: bool) -> SqlResult<Numeric> {
     if scale > i64::from(MAX_SCALE) {
         return Err(overflow());

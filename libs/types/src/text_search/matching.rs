@@ -6,7 +6,7 @@ use super::vector::Vector;
 /// The ascending positions of an operand in a document; `None` if it occurs at unknown positions.
 pub type Lookup<'a> = &'a dyn Fn(&Operand) -> Option<Vec<i32>>;
 
-/// `@@`. A lexeme without positions has every weight.
+/// The `@@` operator. A lexeme without positions matches regardless of the weights in the query.
 pub fn matches(vector: &Vector, query: &Query) -> bool {
     holds(query, &|operand| {
         let mut at = Vec::new();

@@ -8,7 +8,8 @@ use crate::bodies::arithmetic::float_overflow;
 use crate::context::EvalContext;
 use crate::definition::Accumulator;
 
-/// A product keeps 16,383 digits after the point, so the square of a value with more than this many is rounded.
+/// The largest scale whose square is exact, since a product keeps only 16,383 digits after the
+/// point.
 const EXACT_SQUARE_SCALE: u16 = 8_191;
 /// The most digits that a quotient has after the point.
 const QUOTIENT_SCALE: i32 = 1_000;

@@ -53,7 +53,8 @@ pub(crate) fn to_text(_: &dyn EvalContext, value: &Datum) -> SqlResult<Datum> {
     }
 }
 
-/// The casts from `character`, which drops trailing blanks, and from `boolean` and `inet`.
+/// Casts `character`, `boolean` or `inet` to `citext`. The cast from `character` drops trailing
+/// blanks.
 pub(crate) fn citext(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     match &arguments[0] {
         Datum::Text(text) => Ok(Datum::Citext(text.trim_end_matches(' ').into())),

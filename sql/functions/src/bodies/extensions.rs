@@ -271,7 +271,7 @@ fn similarity_of(left: &str, right: &str) -> f32 {
     if all == 0 { 0.0 } else { shared as f32 / all as f32 }
 }
 
-/// The greatest similarity of the first text with a run of trigrams of the second.
+/// The greatest similarity between `left` and any contiguous sequence of trigrams of `right`.
 fn word_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
     let lower = lower_words(right);
@@ -307,7 +307,7 @@ fn word_similarity_of(left: &str, right: &str) -> f32 {
     best
 }
 
-/// The greatest similarity of the first text with a run of whole words of the second.
+/// The greatest similarity between `left` and any contiguous sequence of whole words of `right`.
 fn strict_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
     let words: Vec<_> =

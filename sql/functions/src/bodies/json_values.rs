@@ -74,8 +74,9 @@ pub(super) fn steps(arguments: &[Datum], position: usize) -> SqlResult<Option<Ve
     Ok(Some(steps))
 }
 
-/// The path argument of an update. A NULL step is an error if the document reaches that step;
-/// otherwise the result is `None` and the document stays unchanged.
+/// Reads the path argument of a function that modifies `value`. A NULL path element is an error if
+/// the elements before it lead to an object or array. Otherwise a NULL gives `None`, and the caller
+/// leaves the document unchanged.
 fn edited_path(value: &Json, arguments: &[Datum], scalar: &str) -> SqlResult<Option<Vec<String>>> {
     let path = array(arguments, 1)?;
     if path.dimensions.len() > 1 {

@@ -292,7 +292,8 @@ fn sine_of_degrees(angle: f64) -> f64 {
     if angle > 90.0 {
         angle = 180.0 - angle;
     }
-    // Sines up to 30 degrees and cosines up to 60 are scaled so that both ends are exact.
+    // `small_sine` and `small_cosine` scale their results to be exact at 0 degrees, and at 30 and
+    // 60 degrees respectively.
     let sine = if angle <= 30.0 { small_sine(angle) } else { small_cosine(90.0 - angle) };
     sign * sine
 }

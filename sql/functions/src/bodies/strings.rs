@@ -447,7 +447,8 @@ pub(crate) fn to_hex64(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Da
     Ok(Datum::text(format!("{:x}", integer(&arguments[0])?)))
 }
 
-/// The length coercion `varchar(n)`, `character(n)`; (value, modifier, is-explicit).
+/// The length coercion to `varchar(n)`. The arguments are the value, the type modifier, and whether
+/// the cast is explicit.
 pub(crate) fn varchar(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let explicit = crate::bodies::arguments::boolean(arguments, 2)?;
     types::io::apply_modifier(oid::VARCHAR, arguments[0].clone(), int4(arguments, 1)?, explicit)

@@ -37,7 +37,8 @@ system_functions! {
     pg_is_in_recovery(c, a) => {
         Ok(Datum::Bool(c.setting("in_hot_standby")?.as_deref() == Some("on")))
     };
-    // Monitoring queries call it for each row of the empty replication views.
+    // This function always fails. It exists because monitoring queries call it for each row of the
+    // replication views, which are empty here.
     pg_current_wal_lsn(c, a) => {
         let message = "WAL locations are not supported: each journal has its own log";
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
@@ -133,7 +134,8 @@ system_functions! {
         if type_oid == 0 {
             return Ok(Datum::text("-"));
         }
-        // In a column definition, `character` and `bit` would mean a length of one.
+        // Without a length, print `bpchar` and `"bit"`, because `character` and `bit` would mean a
+        // length of one in a column definition.
         if modifier == -1 && !a[1].is_null() {
             let element = types::builtin::element_of(type_oid);
             let name = [(oid::BPCHAR, "bpchar"), (oid::BIT, "\"bit\"")]

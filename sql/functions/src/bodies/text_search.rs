@@ -123,8 +123,8 @@ fn plain(text: &str) -> Operand {
     Operand { word: text.to_owned(), weights: 0, prefix: false }
 }
 
-/// Converts plain text to a query. Empty text and text with only stop words differ, because they
-/// raise different notices.
+/// Converts plain text to a query. Empty text is handled separately from text that has only stop
+/// words, because the two raise different notices.
 fn plain_query(configuration: &Configuration, text: &str, join: Join) -> Query {
     if text.is_empty() { Query::Empty } else { lexized_query(configuration, &plain(text), join) }
 }

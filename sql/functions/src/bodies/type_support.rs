@@ -138,7 +138,7 @@ fn moments<const N: usize>(arguments: &[Datum], position: usize) -> SqlResult<[f
         .ok_or_else(|| invalid_parameter(format!("expected {N}-element float8 array")))
 }
 
-/// The pairwise update of Chan, Golub and LeVeque.
+/// Merges two aggregate states with the pairwise formula of Chan, Golub and LeVeque.
 fn merged<const N: usize>(left: [f64; N], right: [f64; N]) -> SqlResult<Datum> {
     let mut sums: Vec<f64> = left.iter().zip(right).map(|(left, right)| left + right).collect();
     let (weight, count) = (left[0] * right[0], sums[0]);

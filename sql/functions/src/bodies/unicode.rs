@@ -10,7 +10,8 @@ use crate::context::EvalContext;
 use crate::input_output::input;
 
 fn normalized(value: &str, form: &str) -> SqlResult<String> {
-    // Each run of combining marks is sorted in one step that cannot be cancelled.
+    // Normalization sorts each run of combining marks in one step that cannot be cancelled, so the
+    // length of a run is limited.
     const MAXIMUM_MARKS: usize = 1 << 20;
     let is_base = |next| {
         limits::check();

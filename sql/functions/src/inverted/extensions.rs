@@ -7,7 +7,8 @@ use types::ltree::labels;
 
 use super::{CUT_ENTRY_BYTES, EntryQuery};
 
-/// For a deeper path, `@>` does not look up each ancestor and matches every row instead.
+/// If the argument of `@>` has more labels than this, the entry query matches every row instead of
+/// looking up each ancestor.
 const MAXIMUM_ANCESTORS: usize = 256;
 
 fn key_entry(key: &str) -> Vec<u8> {

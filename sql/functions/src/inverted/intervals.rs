@@ -89,7 +89,8 @@ pub(super) fn entry(value: &Datum) -> Vec<u8> {
     at_level(length_bits.div_ceil(LEVEL_BITS), start)
 }
 
-/// Apart from empty ranges, every supported operator implies that the closed intervals overlap.
+/// The entry query for a range or network operator. Except for empty ranges, every supported
+/// operator implies that the two closed intervals overlap, so the query searches for overlaps.
 pub(super) fn query(operator: &str, argument: &Datum) -> EntryQuery {
     let empty = EntryQuery::Entry(vec![EMPTY]);
     match (operator, interval(argument)) {

@@ -150,7 +150,8 @@ impl<'a> Writer<'a> {
             self.out.push('0');
             self.in_number = true;
         } else {
-            // Past a float's significant digits this writes a NUL, at which `run` cuts the output.
+            // Past a float's significant digits there is no digit left, so a NUL is written. `run`
+            // truncates the output at that NUL.
             let digit = self.digits.get(self.next).copied().unwrap_or(0);
             if digit == b'.' {
                 if !self.point_is_last() || self.template.unfilled {

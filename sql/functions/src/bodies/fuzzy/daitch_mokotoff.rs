@@ -66,7 +66,8 @@ fn next_sound(rest: &mut &str) -> Option<&'static [Digits]> {
 #[derive(Default, PartialEq)]
 struct Branch {
     code: String,
-    /// The last digit. It is not repeated unless an uncoded sound comes in between.
+    /// The last digit that was coded. The same digit is not appended again unless a sound without a
+    /// code comes in between.
     last: Option<char>,
     /// Whether the last sound was coded as preceding a vowel. The next sound must agree.
     expects_vowel: Option<bool>,

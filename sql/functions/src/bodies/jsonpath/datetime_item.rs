@@ -85,8 +85,8 @@ impl DatetimeItem {
         }
     }
 
-    /// Returns `None` if a date is compared with a time. Comparing values with and without a time
-    /// zone requires `zones`.
+    /// Returns `None` if a date is compared with a time. Comparing a value that has a time zone
+    /// with one that has none is an error unless `zones` is true.
     pub(super) fn compare(
         &self,
         other: &DatetimeItem,

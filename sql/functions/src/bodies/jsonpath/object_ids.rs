@@ -7,7 +7,8 @@ use std::collections::HashMap;
 
 use types::json::Json;
 
-/// Objects outside the document get multiples of this, which exceed any offset.
+/// Objects that are not part of the document get multiples of this as their ids, which cannot
+/// collide with any offset.
 const OUTSIDE_STEP: i64 = 10_000_000_000;
 const WORD_BYTES: usize = 4;
 

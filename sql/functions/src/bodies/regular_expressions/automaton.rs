@@ -87,7 +87,8 @@ fn holds(assertion: Assertion, before: Neighbor, after: Neighbor) -> bool {
 struct Compiler {
     program: Vec<Instruction>,
     scan: Scan,
-    /// The constraints of a group do not apply where it is referenced.
+    /// Whether a group's body is being compiled in place of a back reference. Its assertions and
+    /// lookarounds do not apply there.
     in_reference: bool,
 }
 
@@ -158,7 +159,8 @@ impl Compiler {
     }
 }
 
-/// The instructions reached by the last character, and the kind of that character.
+/// A DFA state: the NFA instructions that are active after the last character, and the class of
+/// that character.
 type State = (Rc<[u32]>, Neighbor);
 
 #[derive(Default)]
@@ -287,8 +289,8 @@ impl Automaton {
 }
 
 impl Input<'_> {
-    /// Scans from `from` to `limit` and calls `found` wherever a match ends, until it returns false.
-    /// Returns the position before which all attempts had failed.
+    /// Scans from `from` to `limit`, and calls `found` at each position where a match ends, until
+    /// `found` returns false. Returns a position before which no match starts.
     pub fn scan(
         self,
         node: &Node,

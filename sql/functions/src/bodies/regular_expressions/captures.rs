@@ -10,7 +10,7 @@ use super::tree::{Kind, Node, Preference, Quantifier, UNBOUNDED};
 use crate::bodies::strings::lower_char;
 
 pub(super) type Span = Range<usize>;
-/// For a repetition `x{m,n}`, identified by its address, the node `x{m-1,n-1}`.
+/// A cache that maps the address of a repetition node `x{m,n}` to the node `x{m-1,n-1}`.
 pub(super) type Prefixes = RefCell<HashMap<*const Node, Rc<Node>>>;
 
 pub(super) struct Captures<'a> {
@@ -44,8 +44,8 @@ impl Captures<'_> {
         last == Some(span.end)
     }
 
-    /// Sets the groups of `node`, whose automaton must accept `span`. Only a back reference can
-    /// make this fail, and then all its groups are unset.
+    /// Sets the capture groups of `node`, whose automaton must accept `span`. Returns false only if
+    /// a back reference does not match; all groups of `node` are then unset.
     pub fn assign(&mut self, node: &Node, span: Span) -> bool {
         limits::check();
         if node.is_plain() {

@@ -61,7 +61,8 @@ pub(super) fn class_named(name: &str) -> Option<Class> {
 
 /// The character of `[.name.]`: itself, or a name from POSIX's portable character set.
 pub(super) fn collating_element(name: &str) -> Option<u32> {
-    /// Runs of consecutive codes. A slash separates synonyms.
+    /// Each entry is a character code, and the names of the consecutive characters that start at
+    /// that code. A slash separates synonyms.
     const NAMES: [(u32, &str); 4] = [
         (0x07, "alert backspace tab newline vertical-tab form-feed carriage-return"),
         (

@@ -58,7 +58,8 @@ pub(super) enum Kind {
     Set(Rc<CharacterSet>),
     Assertion(Assertion),
     Lookaround(Lookaround),
-    /// Parts without groups, whose boundaries do not matter.
+    /// A concatenation without capture groups, so the boundaries between its parts need not be
+    /// found.
     Sequence(Vec<Rc<Node>>),
     /// A concatenation in which the greediness of the left part decides the boundary.
     Pair([Rc<Node>; 2]),

@@ -81,7 +81,9 @@ impl Language {
 
     fn is_stop_word(&self, word: &str) -> bool {
         let load = || {
-            // The library's lists and PostgreSQL's both come from Snowball. These words are in only one of them.
+            // The stop word lists of the `stop_words` crate and of PostgreSQL both come from
+            // Snowball. Each word below is in only one of the two, so toggling these words gives
+            // PostgreSQL's list.
             let differences = match self.code {
                 "en" => return ENGLISH_STOP_WORDS.split(' ').collect(),
                 "de" => "dass unse unsem unsen unses unsere unserem unseren unseres",

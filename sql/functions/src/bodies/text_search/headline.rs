@@ -162,8 +162,8 @@ fn is_bad_end(word: &Word<'_>, options: &Options) -> bool {
         && word.operands.is_empty()
 }
 
-/// Sets of positions such that a cover must contain one position from each set. `None` if the
-/// document does not match.
+/// Returns sets of word positions. Any run of words that satisfies the query must contain a
+/// position from each set. Returns `None` if the document does not match.
 fn required(query: &Query, lookup: Lookup<'_>) -> Option<Vec<MatchPositions>> {
     limits::check();
     match query {
