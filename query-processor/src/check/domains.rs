@@ -23,8 +23,8 @@ pub struct DomainCheck {
     bound: HashMap<(Oid, String), Expr>,
 }
 
-/// The constraints that a value fails, by their name in the report: the kind of violation, or an
-/// evaluation error.
+/// Maps each constraint that a value fails, by its name in the report, to the kind of violation or
+/// to the error from evaluating the constraint.
 type Failures = HashMap<String, SqlResult<ProblemKind>>;
 
 impl DomainCheck {

@@ -44,7 +44,7 @@ enum EntryStatus {
     Stale(String),
     Orphan(String),
     /// The row is unreadable or the index expression fails on it. The row scan has already reported
-    /// it.
+    /// that problem.
     Unknown,
 }
 

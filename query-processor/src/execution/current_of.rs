@@ -1,9 +1,10 @@
 //! `WHERE CURRENT OF`: tracks the current row of each cursor.
 //!
-//! The cursor's query gets a hidden column with the row key of each table. A query whose rows are not table rows, such as an
-//! aggregate, is left as it is and is not updatable.
+//! The cursor's query gets a hidden column with the row key of each table. A query whose rows are
+//! not table rows, such as an aggregate, is left as it is and is not updatable.
 //!
-//! Under READ COMMITTED the statement's snapshot is later than the cursor's, and the key may belong to another row by then.
+//! Under READ COMMITTED, the UPDATE or DELETE has a later snapshot than the cursor. By then the
+//! cursor's row may have been deleted and its key reused by another row.
 
 use bytes::Bytes;
 use catalog::RelationKind;
@@ -188,10 +189,12 @@ pub fn current_row(
     Ok((!is_deleted).then_some(key))
 }
 
-/// Whether the stored row at `start` was deleted by `end`, even if its key is in use again.
+/// Whether the row stored under `key` at time `start` was deleted by time `end`, even if the key is
+/// in use again.
 ///
-/// Storage does not list versions, so this bisects the interval. Rows carry their transaction's stamp, so a part with equal
-/// values at both ends has no deletion.
+/// Storage cannot list a key's versions, so this bisects the interval. Each stored value includes a
+/// stamp of the transaction that wrote it, so a subinterval with equal values at both ends contains
+/// no deletion.
 fn was_deleted(
     storage: &dyn ReadStorage,
     key: &[u8],

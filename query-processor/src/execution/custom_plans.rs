@@ -16,8 +16,8 @@ use crate::execution::environment::StatementEnvironment;
 
 /// Custom plans that are made before they are compared with the generic one.
 const TRIALS: u64 = 5;
-/// The estimated cost of planning, in the planner's unit, is this times one more than the number of
-/// relations.
+/// The estimated cost of planning a statement is `PLANNING_COST * (relations + 1)`, in the
+/// planner's cost unit.
 const PLANNING_COST: f64 = 2.5;
 
 /// A plan that is valid for all parameter values, with statistics about the custom plans tried

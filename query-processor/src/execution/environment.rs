@@ -175,7 +175,8 @@ impl StatementEnvironment {
 
     /// Commits the buffered rows of fresh tables ahead of the transaction, if there are enough.
     pub fn flush_bulk(&self) -> SqlResult<()> {
-        // A cursor's query may continue after a later savepoint.
+        // A cursor's query never commits rows ahead: it may resume after a later savepoint, and a
+        // rollback to that savepoint could not undo them.
         if !self.modes.may_flush() || self.view().is_some() {
             return Ok(());
         }
@@ -213,7 +214,8 @@ impl StatementEnvironment {
 
     /// The DETAIL of a conflict: the table's name, and the key's values if the user may read them.
     pub fn describe_key(&self, table: TableId, key: &[u8]) -> Option<String> {
-        // The error may reach the client from a function that runs as another role.
+        // Check the privileges of the session's current user, not of the statement's role. A
+        // function may run as its owner, but its error still reaches the client.
         describe_key(&self.catalog, self.session.current_user().0, table, key, &self.formats)
     }
 
@@ -254,7 +256,8 @@ pub fn describe_key(
         return Some(errors::table_detail("the catalog", None));
     }
     let relation = catalog.relation_of_table(table);
-    // A schema conflict names a lock id.
+    // For a schema conflict, `table` is a lock id derived from the relation's OID, not a storage
+    // id.
     let relation =
         relation.or_else(|| catalog.relation(crate::services::commit::relation_of(table)))?;
     let schema = catalog.schema(relation.schema)?;

@@ -1,7 +1,9 @@
-//! Reads the literals of a prepared statement as they were read when it was prepared.
+//! Makes each new plan of a prepared statement parse its literals as they were parsed when the
+//! statement was prepared.
 //!
-//! PostgreSQL keeps the analyzed statement. Here each new plan starts from the syntax tree, so it must not follow later
-//! values of `TimeZone`, `DateStyle`, `IntervalStyle` and `array_nulls`, or the clock.
+//! PostgreSQL keeps the analyzed statement, with its literals already parsed. Here each new plan
+//! starts from the syntax tree, so parsing must ignore later changes of `TimeZone`, `DateStyle`,
+//! `IntervalStyle`, `array_nulls` and the clock.
 
 use std::sync::Arc;
 

@@ -25,7 +25,8 @@ use crate::execution::routines::session_requests;
 use crate::services::Services;
 use crate::transaction::Transaction;
 
-/// Whether a running statement may use relations of the present catalog. Pinned unless known otherwise.
+/// Tracks whether the transaction's catalog may be replaced. The catalog is *pinned* while a
+/// running statement may use its relations, which is assumed by default.
 #[derive(Default)]
 pub struct CatalogPin {
     is_free: AtomicBool,
@@ -89,7 +90,8 @@ pub fn catch_up(
         let checked = transaction.lock_horizon.beyond(snapshot);
         let since = checked.unwrap_or(snapshot);
         if services.storage.catalog_changed_at() > since {
-            // Roles may have changed even if the database's own objects have not, so the snapshot stays.
+            // The catalog has changed. Continue if this database's own objects are the same, but do
+            // not move the snapshot, because roles may have changed.
             let schema_at = |tau| services.own_descriptors(catalog.database, tau);
             if schema_at(since)? != schema_at(horizon)? {
                 return Ok(false);

@@ -45,7 +45,8 @@ pub struct Prepared {
     /// Plan for a fast start, as for a cursor.
     pub is_cursor: bool,
     plan: Mutex<Option<CachedPlan>>,
-    /// A new Parse might infer other parameter types than the plan has, or read other constants.
+    /// Set if parsing the same text again might infer different parameter types or give its
+    /// literals different values. The statement then cannot be reused for a new Parse message.
     differs_from_new: AtomicBool,
     generic_plans: AtomicI64,
     custom_plans: AtomicI64,

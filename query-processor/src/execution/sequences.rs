@@ -126,8 +126,8 @@ pub fn set_sequence_value(
             newest_definition(&environment.services, &environment.catalog, oid, definition)?,
         );
         services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
-        // Wait for the other nodes to apply the new epoch: their open transactions take no new
-        // snapshot that would.
+        // Wait until the other nodes have applied the sequence's new epoch. A transaction that is
+        // already open there takes no new snapshot, so nothing else would make it see the `setval`.
         ask_cluster(environment, Request::CatchUp(services.storage.changed_at())).map(drop)
     })
 }

@@ -320,7 +320,8 @@ impl SessionCell {
     /// Sets a validated parameter. A rollback undoes it; with `local`, so does a commit.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
         let mut inner = self.inner.lock();
-        // A new default does not change the open transaction, so SHOW must not follow it.
+        // Changing a `default_transaction_*` setting does not affect the open transaction. Fix the
+        // matching `transaction_*` setting at its current value, so that SHOW still reports it.
         if let Some(mode) = mode_defaulted_by(name) {
             let current = inner.settings.get(mode).map(str::to_owned);
             inner.set(Assignment::Setting(mode.to_owned(), current), true);
@@ -334,7 +335,9 @@ impl SessionCell {
         self.inner.lock().settings.put(name, value)
     }
 
-    /// Ends a function's SET clause that began at `mark`. A SET LOCAL of the same name ends with it, and a plain SET stays.
+    /// Restores the setting `name` when a function with a SET clause returns. `mark` is the
+    /// position in the undo log at the function's start. A SET LOCAL of that setting inside the
+    /// function is undone too, but a plain SET stays in effect.
     pub fn restore_setting(&self, name: &str, before: Option<String>, mark: usize) {
         let mut inner = self.inner.lock();
         let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);

@@ -219,7 +219,8 @@ impl SystemContext for StatementEnvironment {
         let wanted = advisory_request(self, request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
-            // The lock's holder may be queued for the hot keys that this transaction holds.
+            // Release this transaction's hot-key permits before waiting. The advisory lock's holder
+            // may be queued for one of them, which would be a deadlock.
             self.transaction.locks.release_permits();
         }
         let (taken, held) = with_waiter(self, |waiter| {

@@ -66,7 +66,8 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         let message = format!("transaction ID {} is in the future", xid.0);
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
-    // Past the age limit it cannot commit, even if its session has not noticed that the client is gone.
+    // A transaction past the age limit cannot commit, so it does not count as in progress, even if
+    // its session has not noticed that the client is gone.
     let age_limit = u64::try_from(services.config.transaction_age.as_nanos()).unwrap_or(u64::MAX);
     let running = Request::Sessions(SessionFilter::Transaction(xid.0));
     if services.node.is_standby()
@@ -92,8 +93,8 @@ async fn abort_unless_decided(services: &Services, xid: Xid) -> SqlResult<Status
         Err(error) if error.sqlstate() == sqlstate::READ_ONLY_SQL_TRANSACTION => {
             return Ok(Status::InProgress);
         }
-        // Only the abort has an unknown outcome. 08007 would suggest that the caller's transaction
-        // has.
+        // The unknown outcome is that of the internal commit that records the abort. Returning
+        // 08007 would wrongly suggest that the outcome of the caller's own transaction is unknown.
         Err(error) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {
             return Err(errors::no_fresh_snapshot());
         }

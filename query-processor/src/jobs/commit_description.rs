@@ -302,7 +302,8 @@ impl Commits {
         }
         let mut last = None;
         if !changes.is_empty() {
-            // A database that the commit creates or drops lacks a catalog before or after it.
+            // Chooses the database in which to replay the DDL. One that this commit creates or
+            // drops is unusable, because it has no catalog before or after the commit.
             let is_usable = |database: &Oid| {
                 *database != BOOTSTRAP_DATABASE
                     && before.contains_key(database)

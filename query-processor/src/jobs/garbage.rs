@@ -36,8 +36,8 @@ use crate::services::{Services, reclaim_key, temporary_tables};
 const POLL: Duration = Duration::from_secs(1);
 /// The minimum delay before a deletion. It takes a heartbeat to learn the snapshots of other nodes.
 const HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
-/// The maximum delay, in milliseconds. Historical reads need no delay, because they see old
-/// versions of the deleted rows.
+/// The maximum delay before a deletion, in milliseconds. Historical reads do not require a longer
+/// delay, because they see old versions of the deleted rows.
 const DELAY: Threshold = Threshold::new(60_000, 5_000..=6_000);
 /// Keys removed by one transaction.
 const BATCH_KEYS: Threshold = Threshold::new(5_000, 4..=64);
@@ -47,8 +47,8 @@ const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 128..=4_096);
 struct GarbageRange {
     prefix: Vec<u8>,
     since: Instant,
-    /// The watermark when the collector first saw the prefix. A transaction that wrote the rows has
-    /// an older snapshot.
+    /// The watermark when the collector first saw the prefix. Any transaction that wrote these rows
+    /// has an older snapshot, so the deletion waits until no older snapshot remains.
     seen_at: Option<Timestamp>,
 }
 

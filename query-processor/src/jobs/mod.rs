@@ -109,7 +109,8 @@ impl Worker {
 
     /// Whether a worker on another node has claimed the job and has not stalled.
     fn is_running_elsewhere(&mut self, job: &Job) -> bool {
-        // A claim by this node belongs to this worker or to a process that has exited.
+        // A job claimed by this node is not running elsewhere: either this worker claimed it, or an
+        // earlier process of the node that has exited.
         if job.worker.is_none_or(|worker| worker.node == self.name.node) {
             return false;
         }

@@ -138,8 +138,9 @@ impl<'a> Rewrite<'a> {
                 "this node cannot track row changes for a table rewrite",
             )
         })?;
-        // The watch misses commits that storage has already applied, and those may be ahead of this
-        // node's clock.
+        // The watch does not report commits that storage has already applied, so the copy's
+        // snapshot must include them. Their timestamps may be ahead of this node's clock, hence the
+        // watermark as a lower bound.
         let copied_until = services.fresh_snapshot(services.storage.watermark()).await?;
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =

@@ -15,8 +15,8 @@ use crate::services::staged::state::State;
 use crate::services::staged::steps::{finish, lease_end};
 
 const POLL: Duration = Duration::from_secs(1);
-/// A lease that ends this much later than a fresh lease was written with a wrong clock, and counts
-/// as expired.
+/// A lease whose expiry is this far beyond that of a newly granted lease must have been written by
+/// a node with a wrong clock. It counts as expired.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions from before this node's restart. Must be called before the first session

@@ -1,8 +1,9 @@
-//! Sorts the entries of `hnsw` indexes that were created without centres into lists: see [`generations`].
+//! Assigns the entries of an `hnsw` index to lists, if the index was created without trained
+//! centroids: see [`generations`].
 //!
 //! Every step is one small transaction that writes the index's state row, so the jobs of several
-//! nodes cannot interleave. It checks that the rows it moves are unchanged, and takes no locks that
-//! could abort a writer or DDL.
+//! nodes cannot interleave. A step checks that the rows it moves are unchanged, and takes no locks
+//! that could abort a writer or DDL.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -220,8 +221,9 @@ impl<'a> Step<'a> {
             suffixes.iter().map(|suffix| self.codec.row_key_from_suffix(suffix)).collect();
         let rows = self.environment.multi_get(&keys)?;
         for (((entry, suffix), key), row) in entries.iter().zip(suffixes).zip(keys).zip(rows) {
-            // The row must be unchanged only for a move from the pending list: a concurrent writer
-            // puts its new entry there, and the move would delete it.
+            // Only a move from the pending list requires the row to be unchanged. A concurrent
+            // writer of the row puts its new entry in the pending list, and the move would delete
+            // that entry.
             if !state.has_previous {
                 if progress.contended.contains(&key) {
                     continue;

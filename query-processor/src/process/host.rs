@@ -95,7 +95,7 @@ impl SessionSource for ProcessSet {
                 stream.set_read_timeout(timeout).and_then(|()| RpcSocket::new(stream).receive());
             let Ok(Some(answer)) = answer else { continue };
             let shown: Activities = postcard::from_bytes(&answer).unwrap_or_default();
-            // A process may still list a session that has moved to another one.
+            // A process may still list a session that has moved to another process.
             let own = shown.into_iter().filter(|one| child.sessions.contains_key(&one.process_id));
             sessions.extend(own.map(|one| (one.process_id, one)));
         }
@@ -119,7 +119,8 @@ pub struct Child {
     pub processes: Arc<ProcessSet>,
     pub control: ControlSocket,
     pub sessions: DashMap<i32, SessionHandle>,
-    /// By the session's process id. An entry is removed when the session is idle.
+    /// The last commit of each session, by process id. An entry is removed when the session is
+    /// idle.
     pub attempts: DashMap<i32, Attempt>,
     /// Pins of historical snapshots, by numbers that the child chooses.
     pub pins: DashMap<u64, protocol::storage::SnapshotPin>,

@@ -79,7 +79,8 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
     }
 }
 
-/// Within this account, [`check_thread`] is [`check_requester`].
+/// Creates a resource account for the thread that serves `socket`. While the account is active,
+/// [`check_thread`] detects interrupts by calling [`check_requester`].
 pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
     Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
 }

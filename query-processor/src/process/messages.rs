@@ -31,8 +31,8 @@ const NUMBER: u32 = 10;
 /// The longest message. It has room for a commit of the largest row, or a read of several.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
 const _: () = assert!(MAXIMUM_MOVED_CURSOR_BYTES <= MAXIMUM_MESSAGE_BYTES / 4 * 3);
-/// The start of a process's first message, in every version. The process's protocol and its
-/// binary's version follow.
+/// The prefix of a process's first message, which is the same in every release. It is followed by
+/// the process's protocol identifier and the version of its binary.
 pub const HELLO: &str = "quorate query processor";
 
 /// The identifier on which both sides must agree: [`NUMBER`], and a checksum over samples of
@@ -252,7 +252,8 @@ pub enum Request {
     Locks,
     /// `Vec<i32>`
     Blockers { process_id: i32 },
-    /// `Result<ValueRange, WireError>`: one to `wanted` values. `left_over` is returned first.
+    /// `Result<ValueRange, WireError>`: one to `wanted` values. The node first takes back the
+    /// unused values in `left_over`.
     NextValues {
         sequence: Oid,
         name: String,

@@ -213,7 +213,8 @@ async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io
 }
 
 impl Relay {
-    /// The node owns the socket and writes notifications, so it follows these settings itself.
+    /// Applies the session's client encoding and TCP keepalive settings. The node needs them
+    /// because it owns the client's socket and writes notifications to it.
     fn apply_settings(&mut self) {
         let settings =
             Settings::new(self.state.settings.clone(), self.state.reset_settings.clone())

@@ -97,12 +97,13 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
-    /// The node learns of a reader from its [`AsyncRequest::Reach`] request.
+    /// Sends no request: the node learns that a transaction needs a fresh snapshot from the
+    /// [`AsyncRequest::Reach`] request that follows.
     fn reader_begins(&self) -> Timestamp {
         self.rpc.known.floor()
     }
 
-    /// Every response carries the node's calibration.
+    /// Sends an empty request, because every response carries the node's clock calibration.
     fn refresh_clock(&self) -> BoxFuture<()> {
         let rpc = Arc::clone(&self.rpc);
         Box::pin(async move {

@@ -46,7 +46,8 @@ impl RemoteLocks {
     }
 }
 
-/// Errors of releases are ignored: if the node is unreachable, the locks have ended with it.
+/// Errors from releasing a lock are ignored: an unreachable node has exited, and its locks are
+/// gone.
 impl LockService for RemoteLocks {
     fn obtain(
         &self,
@@ -80,7 +81,7 @@ impl LockService for RemoteLocks {
         shown(&self.rpc)
     }
 
-    /// The node fences a commit when it receives it.
+    /// Does nothing: the node adds the advisory lock lease checks when it receives the commit.
     fn fence(&self, _: &Services, _: i32, _: &mut CommitRequest) -> Result<bool, Refusal> {
         Ok(false)
     }

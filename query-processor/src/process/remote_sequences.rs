@@ -29,7 +29,8 @@ struct Run {
     size: i64,
     generation: u64,
     taken_at: Instant,
-    /// The last commit known before the request. Any later one may be a `setval`.
+    /// The timestamp of the last commit known when the values were fetched. Any later commit may be
+    /// a `setval`, so the values are used only while this is unchanged.
     changed_at: Timestamp,
 }
 
@@ -113,7 +114,7 @@ impl SequenceAllocator for RemoteSequences {
 
     fn forget(&self, sequence: Oid) {
         self.runs.remove(&sequence);
-        // If the node is unreachable, its block has ended with it.
+        // The error is ignored: an unreachable node has exited, and its block of values is gone.
         let _ = self.rpc.call::<()>(&Request::ForgetSequence { sequence });
     }
 
@@ -131,7 +132,8 @@ impl SequenceAllocator for RemoteSequences {
     }
 
     fn ordered_values(&self, _: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
-        // The wait lasts a round trip between nodes, so other sessions leave this worker thread.
+        // This call blocks for a round trip between nodes, so let the runtime move other sessions
+        // off this worker thread.
         tokio::task::block_in_place(|| {
             self.requests.call(&self.rpc, &Request::OrderedValues(request))
         })

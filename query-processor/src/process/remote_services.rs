@@ -60,7 +60,7 @@ impl Broadcast for RemoteNode {
     }
 }
 
-/// The node records a commit when it receives it.
+/// `commit_submitted` has nothing to do here: the node records a commit when it receives it.
 impl Monitor for RemoteNode {
     fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
         self.rpc.call(&Request::Sessions).unwrap_or_default()
@@ -137,7 +137,7 @@ impl NotificationService for RemoteNode {
 
     fn refused(&self, _: &Bytes) {}
 
-    /// The node has delivered them before it acknowledged the commit.
+    /// Does nothing: the node delivers a commit's notifications before it acknowledges the commit.
     fn deliver(self: Arc<Self>, _: Arc<Services>) -> BoxFuture<SqlResult<()>> {
         Box::pin(std::future::ready(Ok(())))
     }

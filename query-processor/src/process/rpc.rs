@@ -145,7 +145,7 @@ pub struct KnownProgress {
     is_standby: AtomicBool,
     commits_are_paused: AtomicBool,
     cluster_version: ActiveVersion,
-    /// The highest floor for which a commit was rejected.
+    /// The oldest snapshot that the adjudicators still accept, as learned from `Refusal::TooOld`.
     floor: AtomicU64,
     pub clock: Arc<SystemClock>,
 }

@@ -166,9 +166,9 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     let listens = !in_transaction && mailbox.listens();
     tokio::select! {
         biased;
-        // Input is the common case, so it is polled first. A client that always has input
-        // cannot starve the other branches: signals are checked here, and the rest before the
-        // next wait.
+        // Input is the common case, so it is polled first. A client that always has input cannot
+        // starve the other branches: this branch checks for signals itself, and notifications and
+        // timeouts are checked before the next wait.
         read = session.client.read_more() => match read {
             Ok(true) => {
                 // A cancel request that arrived while no statement was running is ignored.

@@ -27,8 +27,9 @@ pub struct Claim {
     pub write: Option<Option<Bytes>>,
 }
 
-/// Whether two concurrent transactions cannot both have these classes on a key. Unlike an adjudicator, the callers cannot
-/// order a writer after a reader, so that is a conflict too.
+/// Whether two concurrent transactions conflict if they have these classes on the same key. A read
+/// and a write always conflict here: an adjudicator could order the writer after the reader, but
+/// the callers of this function cannot.
 pub fn classes_conflict(one: ConflictClass, other: ConflictClass) -> bool {
     match (one, other) {
         (Exclusive, _) | (_, Exclusive) => true,
@@ -58,7 +59,7 @@ impl Claim {
         claims
     }
 
-    /// For two claims on the same key.
+    /// Whether this claim conflicts with `other`, which must be on the same key.
     pub fn conflicts_with(&self, other: &Claim) -> bool {
         self.write.is_some() && other.write.is_some()
             || self.class.zip(other.class).is_some_and(|(one, other)| classes_conflict(one, other))

@@ -39,14 +39,16 @@ impl Services {
         Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message))
     }
 
-    /// Ends a session that has become a listener by a transaction that began on the primary and ended on a standby.
+    /// Ends the session if the cluster is now a standby. This covers a LISTEN in a transaction that
+    /// began while the cluster was the primary and ended after its demotion.
     pub(crate) fn check_listener_role(&self, process_id: i32) {
         if self.node.is_standby() {
             self.registry.stop_by_process(process_id, StopReason::Demotion);
         }
     }
 
-    /// Ends a session that asks a former primary for an advisory lock: its client may have chosen the cluster for its role.
+    /// Ends a session that requests an advisory lock after the cluster was demoted during the
+    /// session. Its client may have connected to this cluster because it was the primary.
     pub(crate) fn check_lock_role(&self, process_id: i32) -> SqlResult<()> {
         if !(self.node.is_standby() && self.registry.has_seen_demotion(process_id)) {
             return Ok(());

@@ -27,12 +27,13 @@ const DESCRIPTION_BYTES: usize = 1_000;
 /// Events deleted in one transaction.
 const EXPIRY_BATCH: usize = 1_000;
 
-/// The two parts of the log. They are limited separately, so that a migration does not push out an outage.
+/// The two parts of the event log. Each has its own size limit, so that the many DDL events of a
+/// migration do not evict the record of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Log {
-    /// DDL and roles. Backups and standbys have it.
+    /// Events about DDL and roles. They are included in backups and replicated to standbys.
     Definitions,
-    /// Nodes, journals and disks. Each cluster has its own.
+    /// Events about nodes, journals and disks. They are local to each cluster.
     Cluster,
 }
 

@@ -20,7 +20,8 @@ use crate::services::commit::CommitFailure;
 use crate::services::commit::acknowledgement::Acknowledgement;
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// An interrupt that merely races with a healthy commit must not hide its outcome.
+/// How long an interrupted COMMIT still waits for its outcome, so that a cancel that races with a
+/// healthy commit does not turn it into 08007.
 const COMMIT_GRACE: Duration = Duration::from_millis(600);
 
 /// Awaits `future` until `check` fails.
@@ -73,7 +74,7 @@ pub fn check_thread() -> SqlResult<()> {
     });
     match checked {
         Err(interrupt @ Exceeded::Interrupted(_)) => Err(interrupt.into()),
-        // Waiting takes neither memory nor stack.
+        // Memory and stack limits are ignored here, because waiting uses neither.
         Ok(()) | Err(_) => Ok(()),
     }
 }

@@ -167,7 +167,8 @@ impl Services {
         self.node.cluster_version() >= version
     }
 
-    /// Refuses a feature that has no form that nodes older than `version` understand.
+    /// Fails with 55000 unless the cluster version is at least `version`. Used for features that
+    /// older nodes cannot understand.
     pub fn require_version(&self, version: ClusterVersion, feature: &str) -> SqlResult<()> {
         if self.allows(version) {
             return Ok(());
@@ -214,8 +215,8 @@ impl Services {
     }
 }
 
-/// The key that is locked while the rows under a prefix are deleted as garbage, and by the transaction that has
-/// committed them ahead.
+/// The key that makes garbage collection of the prefix `rows` conflict with the transaction that
+/// committed those rows ahead. Both lock it when they commit.
 pub(crate) fn reclaim_key(rows: &[u8]) -> Bytes {
     [&SystemIndex::Reclaim.prefix()[..], rows].concat().into()
 }

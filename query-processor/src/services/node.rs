@@ -21,7 +21,8 @@ pub struct ProcessorConfig {
     pub version_retention: Duration,
     /// How long a large commit may make no progress before any node finishes it.
     pub staged_commit_lease: Duration,
-    /// How long a table lock lease lasts after a renewal. Other nodes ignore one of 20 seconds or more.
+    /// How long a table lock lease lasts after a renewal. Other nodes ignore a lease of 20 seconds
+    /// or more, because they attribute it to a wrong clock.
     pub table_lock_lease: Duration,
     /// How long the node's lease on its advisory locks lasts after a renewal.
     pub advisory_lock_lease: Duration,
@@ -89,7 +90,8 @@ pub trait NodeView: Send + Sync {
         false
     }
 
-    /// Whether the cluster is not the primary of its global database, as far as the node knows. Commits are checked anyway.
+    /// Whether the cluster is not the primary of its global database, as far as the node knows. A
+    /// stale answer is safe, because the role is checked again at commit.
     fn is_standby(&self) -> bool {
         false
     }
@@ -104,13 +106,15 @@ pub trait NodeView: Send + Sync {
         1
     }
 
-    /// Announces a transaction that needs a fresh snapshot, so that the node requests closed timestamps ahead of the next
-    /// one. Returns the floor: a transaction with an older snapshot could not commit.
+    /// Tells the node that a transaction needs a fresh snapshot, so that it requests closed
+    /// timestamps in advance for the next such transaction. Returns the oldest snapshot with which
+    /// a transaction could still commit.
     fn reader_begins(&self) -> Timestamp {
         Timestamp::ZERO
     }
 
-    /// Brings the calibration of the clock up to date, where it is a copy of the node's.
+    /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
+    /// in the node itself.
     fn refresh_clock(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
     }
@@ -125,9 +129,11 @@ pub struct TransactionLimits {
     pub written_bytes: usize,
     /// Memory for writes and locks, above which they spill.
     pub memory_bytes: usize,
-    /// Set for the transactions of clients from cluster version 2 on. Others must fit one journal entry.
+    /// Whether the transaction may spill its writes to disk. True for client transactions from
+    /// cluster version 2 on. All other transactions must fit in one journal entry.
     pub may_spill: bool,
-    /// Ranges remembered under SERIALIZABLE; above it the whole table counts as read.
+    /// The most read ranges recorded under SERIALIZABLE. Beyond this limit, their whole tables
+    /// count as read.
     pub ranges: usize,
 }
 

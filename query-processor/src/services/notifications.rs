@@ -352,7 +352,8 @@ impl Notifications {
                 let own = &self;
                 if own.listeners.is_empty() {
                     own.polls.store(false, Ordering::SeqCst);
-                    // A session may have started to listen in between, and relied on this task.
+                    // Check again: a session may have started to listen before `polls` was cleared,
+                    // and then relies on this task.
                     if own.listeners.is_empty() || own.polls.swap(true, Ordering::SeqCst) {
                         return;
                     }
@@ -390,7 +391,7 @@ impl Notifications {
                 pump.handled.insert(key);
                 continue;
             };
-            // A commit's status is retained for longer than its row stays in the window.
+            // The status is still available here: it is retained for longer than `WINDOW`.
             let at = match services.commit.status(id).await {
                 TransactionStatus::Committed { tau_commit } => tau_commit,
                 _ => tau,

@@ -34,16 +34,18 @@ impl Services {
     /// session's `last_commit`.
     pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
         let snapshot = self.choose_snapshot(age, last_commit).await?;
-        // A single-node primary cannot be seeding. A cluster node may have been partitioned while
-        // the role changed.
+        // The check is skipped only for a fresh snapshot on a single-node primary, which cannot be
+        // seeding. A cluster node that believes it is on the primary may have been partitioned
+        // while the role changed.
         if age != Age::Now || self.node.others_commit() || self.node.is_standby() {
             self.check_not_seeding(snapshot)?;
         }
         Ok(snapshot)
     }
 
-    /// Fails if a standby was seeding at `snapshot`, when its rows are inconsistent. A row with an
-    /// empty name in the replication table marks that time.
+    /// Fails if, at `snapshot`, the cluster was a standby that was still copying the primary's rows
+    /// (seeding), because its rows are inconsistent then. While it seeds, the replication table has
+    /// a row with an empty name.
     fn check_not_seeding(&self, snapshot: Timestamp) -> SqlResult<()> {
         match self.storage.get(&prefix(REPLICATION_TABLE, PRIMARY_INDEX), snapshot) {
             // The caller has a better message for a snapshot that is too old.
@@ -145,7 +147,8 @@ impl Services {
         if self.storage.watermark() >= tau {
             return Ok(());
         }
-        // In steps, so that a session that waits here is woken to check for interrupts.
+        // Wait in short intervals, so that the session's task wakes regularly and can check for
+        // interrupts.
         let mut reaching = self.storage.wait_for(tau);
         for _ in 0..SNAPSHOT_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
             if let Ok(reached) = tokio::time::timeout(POLL_INTERVAL, &mut reaching).await {

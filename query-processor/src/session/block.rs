@@ -225,7 +225,8 @@ impl Block {
         self.catalog = Some(catalog);
     }
 
-    /// As [`Block::replace_catalog`], and [`Block::undo_ddl`] will not go back past this catalog.
+    /// As [`Block::replace_catalog`], and also keeps [`Block::undo_ddl`] from restoring a catalog
+    /// older than this one.
     pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
         self.reloaded_catalog = Some(Arc::clone(&catalog));
         self.replace_catalog(catalog);
@@ -245,8 +246,9 @@ impl Block {
         self.defines_temporary |= defines_temporary;
     }
 
-    /// Undoes the transaction's own DDL since it had the catalog `saved` and `drop_count` drops.
-    /// The snapshot never moves back, so a reload is not undone.
+    /// Undoes the transaction's own DDL by restoring the catalog `saved` and the first `drop_count`
+    /// dropped prefixes. A newer catalog that was reloaded since is kept, because the snapshot
+    /// never moves back.
     pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
         let reloaded = self.reloaded_catalog.clone().filter(|newer| newer.version > saved.version);
         self.catalog = reloaded.or(Some(saved));

@@ -190,7 +190,8 @@ async fn try_commit(
     let Some(transaction) = session.block.transaction().cloned() else {
         return commit_xid(&session.services, &session.cell).await;
     };
-    // A session lock outlives the transaction: reads with bounded staleness must not fall behind it.
+    // A session-level advisory lock outlives the transaction. Later snapshots, even those with
+    // bounded staleness, must include the commits of the lock's earlier holders.
     session.block.advance_last_commit(transaction.lock_horizon.wanted());
     let age_limit = session.services.config.transaction_age;
     if session.block.get().is_some_and(|block| block.elapsed() >= age_limit) {

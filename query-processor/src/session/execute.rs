@@ -180,7 +180,8 @@ pub async fn start_plan(
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);
-    // A trivial statement on its own takes no lock, so it need not pay for recording its reads.
+    // Reads are recorded so that the snapshot can move after a lock wait. A trivial statement that
+    // runs alone takes no lock, so it skips that cost.
     if !plan.is_trivial || session.simple_query.is_multi_statement() {
         environment.transaction.track_reads();
     }

@@ -45,8 +45,8 @@ pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Bo
             .await?
         };
         session.services.wait_until_past(transaction.tau_start()).await;
-        // A row that this transaction has already written was changed too, so that key is also
-        // hot.
+        // Another transaction has changed a row that this one has already written, so mark that key
+        // as hot too.
         if let Comparison::Changed(read) = &moved
             && transaction.has_written(read)
         {

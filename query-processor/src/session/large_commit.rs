@@ -46,7 +46,8 @@ pub async fn check_not_reclaimed(
     probe: CommitRequest,
 ) -> Result<(), Refusal> {
     transaction.note_probe(probe.id);
-    // A deletion can be found in storage only if all nodes log their locks.
+    // `commit_ahead` revalidates the probe in storage if its snapshot is too old. That finds the
+    // garbage collector's deletion only if all nodes write the lock log, which `may_spill` implies.
     let probing = match transaction.may_spill() {
         true => services.commit_ahead(probe),
         false => services.commit_visibly(probe),
@@ -58,8 +59,9 @@ pub async fn check_not_reclaimed(
     }
 }
 
-/// Applies a committed staged transaction. Errors here do not affect its outcome. Waiting for
-/// it keeps loads from running ahead of storage.
+/// Moves the writes of a committed staged transaction to their tables. An error here does not
+/// affect the commit's outcome. The session waits for this work, so that successive bulk loads
+/// cannot outpace storage.
 pub async fn resolve_staged(session: &mut Session, mut staged: StagedCommit, tau: Timestamp) {
     if let Some(claims) = staged.take_temporary() {
         apply_temporary_writes(session, claims).await;

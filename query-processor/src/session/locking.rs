@@ -216,8 +216,8 @@ pub async fn lock_relations(
         || catch_up_statement(session, environment, changes).await?.is_none())
 }
 
-/// As [`lock_relations`], for DDL. The modes are raised so that writers wait for any change
-/// that would abort them.
+/// As [`lock_relations`], for DDL. A relation whose definition changes is locked in at least SHARE
+/// ROW EXCLUSIVE mode, so that its writers wait instead of being aborted by the change.
 pub async fn lock_for_ddl(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -284,7 +284,8 @@ pub(super) async fn validate_statements(
     Ok(Ok(()))
 }
 
-/// Makes the next holders of the transaction's locks read past its commit, which may have an unknown outcome.
+/// Ensures that the next holders of the transaction's locks see its commit. If the outcome is
+/// unknown, the current time stands in for the commit timestamp.
 pub(super) fn note_commit(
     services: &Services,
     transaction: &Transaction,

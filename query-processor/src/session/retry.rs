@@ -25,7 +25,8 @@ use crate::session::client::Client;
 /// conflicted.
 const MAXIMUM_RETRIES: u32 = 10;
 
-/// A series of migrations aborts a writer once each, so this many retries after DDL count as one.
+/// This many retries caused by concurrent DDL cost as much as one ordinary retry, because each
+/// migration in a series may abort the same writer once.
 const DDL_RETRIES: u32 = 10;
 
 /// The retry budget of one transaction, from which [`RetryState::take_cost`] is subtracted.
@@ -33,7 +34,8 @@ pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
 /// A transaction that begins this soon after a conflict counts as the retry.
 const RETRY_WINDOW: Duration = Duration::from_millis(500);
-/// The same for a transaction that begins after its session's DDL was rejected.
+/// A transaction that begins this soon after its session's DDL was rejected counts as the retry of
+/// that DDL.
 const DDL_RETRY_WINDOW: Duration = Duration::from_secs(10);
 
 /// An executed statement whose response is buffered and whose transaction has not committed yet.

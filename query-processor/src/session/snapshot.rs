@@ -45,7 +45,8 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         && transaction.take_refreshes()
         && !session.portals.has_running()
     {
-        // Move the snapshot past the lock's earlier holders, unless they changed something it read.
+        // Move the snapshot past the commits of the lock's earlier holders, unless they changed
+        // something that this transaction has read.
         transaction.refresh()?;
         Box::pin(session.services.wait_until_past(transaction.tau_start())).await;
     }

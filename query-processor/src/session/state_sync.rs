@@ -21,8 +21,8 @@ pub struct StateReporter {
     settings: Option<(u64, types::Oid)>,
     sequences: u64,
     temporary: u64,
-    /// The held cursors whose rows the node has. The statement distinguishes a cursor from a later
-    /// one of the same name.
+    /// The held cursors whose rows were already sent to the node, by name. The `Prepared`
+    /// distinguishes a cursor from a later one of the same name.
     cursors: BTreeMap<String, Weak<Prepared>>,
 }
 

@@ -244,7 +244,8 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
     }
 }
 
-/// A timestamp after which only transactions that have seen the lease can commit on `ids`.
+/// Commits an empty claim of `ids` and returns its timestamp. After it, only transactions that have
+/// seen the lease can commit on `ids`. Returns `None` if every attempt fails.
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.fresh_snapshot(Timestamp::ZERO).await?;
@@ -255,9 +256,11 @@ pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<
     Ok(None)
 }
 
-/// As [`barrier`], if the catalog and all that the transaction has read are unchanged at that timestamp.
+/// As [`barrier`], but returns `None` unless the catalog and everything that the transaction has
+/// read are unchanged at the barrier's timestamp.
 ///
-/// Claim and validation are one commit: a claim that the snapshot cannot pass would abort this transaction too.
+/// The claim and the validation are one commit. A separate claim would abort this transaction too
+/// if its snapshot could not then be moved past that claim.
 async fn validating_barrier(
     environment: &StatementEnvironment,
     ids: &BTreeSet<TableId>,
@@ -265,8 +268,8 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // An earlier holder's claim already blocks this snapshot, so a separate claim does no
-        // further harm.
+        // The claim of an earlier lease holder already conflicts with this snapshot, so committing
+        // the barrier separately does no further harm.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
             barrier(services, ids).await?;
             Ok(services.commit_visibly(validation(environment, &BTreeSet::new())).await.ok())

@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_canonical_and_shown_with_units() {
+    fn setting_values_are_canonicalized_and_shown_with_units() {
         assert_eq!(set("work_mem", "64MB").expect("valid"), "65536");
         assert_eq!(set("statement_timeout", "1min").expect("valid"), "60000");
         assert_eq!(set("enable_hashjoin", "F").expect("valid"), "off");

@@ -53,7 +53,8 @@ impl Arguments {
                     value,
                 )?),
             };
-            // The SQL names of these two imply a length of one.
+            // Use the internal names of these two types, because `character` and `bit` without a
+            // length mean a length of one.
             let name = match *ty {
                 oid::BPCHAR => "pg_catalog.bpchar".to_owned(),
                 oid::BIT => "pg_catalog.bit".to_owned(),

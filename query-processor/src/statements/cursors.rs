@@ -46,7 +46,8 @@ pub async fn declare_cursor(
     }
     let mut environment = statement_environment(session).await?;
     if let Some(environment) = Arc::get_mut(&mut environment) {
-        // Functions of the query would inherit the timeout of this statement.
+        // Clear the timeout, because functions that the query calls during a later FETCH would
+        // otherwise inherit the deadline of this DECLARE.
         environment.interrupts.set_statement_timeout(None);
     }
     environment.freeze();
@@ -60,7 +61,7 @@ pub async fn declare_cursor(
     let (query, tables) = keyed.unwrap_or_else(|| (declare.query.clone(), Vec::new()));
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
-    // A fast-start plan would lock rows one at a time.
+    // A query that locks rows gets no fast-start plan, which would lock them one at a time.
     prepared.is_cursor = !declare.hold && declare.query.locking.is_empty();
     let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
     if plan.ctes.iter().any(|cte| cte.modifies) {

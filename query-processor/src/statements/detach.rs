@@ -49,7 +49,8 @@ async fn exclude_earlier_writers(session: &mut Session, table: Oid) -> SqlResult
             let message = "could not exclude the writers of the detached partition";
             return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
         };
-        // Writers that queue behind the lock must start after the claim, or they would conflict with it.
+        // Writers that wait for the table lock must get a snapshot after the barrier, or they would
+        // conflict with it.
         transaction.locks.raise_horizon(tau);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
         session.block.advance_last_commit(tau);

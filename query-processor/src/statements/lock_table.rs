@@ -1,8 +1,10 @@
 //! LOCK TABLE.
 //!
-//! It takes the cluster's table lock, and a transaction that has waited refreshes its snapshot. An optimistic transaction takes
-//! none below SHARE UPDATE EXCLUSIVE. Optimistic writers take no table locks, so from SHARE upwards the tables are also leased:
-//! [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where the second of two conflicting transactions fails.
+//! The statement takes the cluster-wide table lock, and refreshes the transaction's snapshot if it
+//! had to wait. An optimistic transaction skips that lock for modes below SHARE UPDATE EXCLUSIVE.
+//! Optimistic writers take no table locks, so from SHARE upwards the tables are also leased:
+//! [`crate::transaction::table_locks`]. The mode is enforced at COMMIT, where the second of two
+//! conflicting transactions fails.
 //!
 //! | mode | at COMMIT |
 //! | --- | --- |
@@ -150,7 +152,8 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
         }
         let locks = relations.iter().filter_map(|one| TableLock::new(one, lock.mode));
         let locks: Vec<TableLock> = locks.collect();
-        // Leases are exclusive, so a second holder of SHARE continues without one.
+        // Only one transaction can lease a table, but several may hold SHARE. So a SHARE lock
+        // continues without a lease if the table is already leased.
         let is_shared = lock.mode == LockMode::Share;
         let wait = if lock.no_wait || is_shared { Wait::No } else { Wait::UntilFree };
         match lease_tables(session, &environment, &locks, wait).await? {

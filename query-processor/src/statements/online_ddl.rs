@@ -79,7 +79,8 @@ pub fn jobs_for(
     environment: &StatementEnvironment,
     effects: &DdlEffects,
 ) -> SqlResult<Vec<Job>> {
-    // A job's steps would abort the writers that a locking transaction makes wait.
+    // In a locking transaction, blocking DDL uses no job. Writers wait for its table lock, and a
+    // job's commits would abort them.
     let holds_locks =
         environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
     if !is_sole_statement(session) || holds_locks {
@@ -191,8 +192,8 @@ pub async fn run_ddl_online(
         let environment = statement_environment(session).await?;
         let waited = run_blocking(session, move || wait(&environment, job.object)).await;
         if let Err(error) = waited {
-            // Abandon the job, since the wait has ended. A job that failed is already cleaned
-            // up.
+            // The wait has failed or was interrupted, so cancel the job. If the job itself failed,
+            // it is already cleaned up.
             schema_change::abandon(&session.services, job.object).await?;
             return Err(error);
         }

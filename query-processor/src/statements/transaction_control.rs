@@ -137,7 +137,8 @@ fn set_session_characteristics(
     for (name, value) in modes.iter().map(setting).collect::<SqlResult<Vec<_>>>()? {
         session.cell.set(name, Some(value.to_owned()), false);
     }
-    // The change needs a transaction to commit with. One that begins here has the new defaults.
+    // Setting changes are transactional, so open a block if there is none. The new block must use
+    // the new defaults, so the current transaction modes are reset first.
     if !session.block.is_open() {
         MODES.iter().for_each(|mode| session.cell.set(mode, None, true));
         session.ensure_block();

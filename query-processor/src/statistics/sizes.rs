@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_estimate_is_reused() {
+    fn size_estimate_is_cached_only_for_large_tables() {
         let (estimates, key) = (RecentEstimates::default(), (TableId(100), None));
         assert_eq!(estimates.get(key, || 1), 1);
         assert_eq!(estimates.get(key, || LARGE_BYTES), LARGE_BYTES);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_measurement_is_reused_until_it_expires() {
+    fn slow_size_measurement_is_cached_until_it_expires() {
         let (sizes, key) = (RecentSizes::default(), (TableId(100), None));
         let slow = || {
             let begun = Instant::now();

@@ -26,7 +26,8 @@ impl BufferedWrite {
             return BufferedWrite { deltas, ..self };
         }
         let class = stronger(before.class, self.class).map(|class| match class {
-            // Without a value, the class is that of FOR SHARE.
+            // The merged write replaces the whole row, so it is no longer a delta. Without a value,
+            // the class `Delta` stands for a FOR SHARE lock and is kept.
             ConflictClass::Delta if self.value.is_some() => ConflictClass::NonKeyUpdate,
             other => other,
         });
@@ -52,7 +53,7 @@ fn sum(before: &[Delta], after: &[Delta]) -> Option<Vec<Delta>> {
     Some(deltas)
 }
 
-/// The class of a key written twice: the one that conflicts with more.
+/// The conflict class of a key that is written twice: the stronger of the two classes.
 fn stronger(a: Option<ConflictClass>, b: Option<ConflictClass>) -> Option<ConflictClass> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),

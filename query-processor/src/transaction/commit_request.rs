@@ -12,8 +12,9 @@ impl Transaction {
         self.inner.lock().schema.clone()
     }
 
-    /// Remembers a request that is submitted ahead of the commit to validate a part of the transaction. If it is refused as
-    /// too old, some shards hold its keys for a while, which the commit must not take for a conflict.
+    /// Records the id of a *probe*: a request that is submitted before the commit to validate part
+    /// of the transaction. If a probe is refused as too old, some shards hold its keys for a while,
+    /// and the commit must not mistake that for a conflict.
     pub fn note_probe(&self, id: TransactionId) {
         self.inner.lock().probes.push(id);
     }
@@ -51,11 +52,12 @@ impl Transaction {
             request.writes.insert(position, marker);
         }
         let read = |key| Check { key, class: ConflictClass::Read };
-        // Conflicts with a garbage collector that takes the rows committed ahead for those of a
-        // dead session.
+        // Makes the commit fail if a garbage collector has deleted the rows that were committed
+        // ahead, having mistaken them for the leftovers of a dead session.
         request.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Exclusive));
         if self.serializable && has_written {
-            // A share lock includes the read, and must not conflict with other share locks.
+            // A FOR SHARE lock (class `Delta`) already detects changes to its key. Drop the key's
+            // read check, which would conflict with the FOR SHARE locks of other transactions.
             for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {
                 inner.read_keys.remove(&shared.key);
             }

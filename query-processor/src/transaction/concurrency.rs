@@ -88,7 +88,8 @@ impl Transaction {
         }
     }
 
-    /// Keeps the timestamps of a READ COMMITTED transaction's claims within their memory.
+    /// Under READ COMMITTED, spills the timestamps of the transaction's claims to `directory` if
+    /// they take too much memory.
     pub(crate) fn spill_timestamps(&self, directory: &Path) -> SqlResult<()> {
         self.timestamps().map_or(Ok(()), |mut timestamps| timestamps.spill_if_large(directory))
     }

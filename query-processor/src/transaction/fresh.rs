@@ -2,17 +2,21 @@
 //!
 //! No other transaction can see them, so their new rows go to the journal in *batches*, each a
 //! commit of its own. A batch cannot be undone, and storage does not know the step that wrote it.
-//! These rules make it behave like the write set:
+//! These rules make batches behave like the write set:
 //!
-//! 1. A read is made just before the first batch of a step that it must not see, and otherwise at the last batch.
-//! 2. Batches hold only inserted rows. So a statement has written a row there if the row appeared during its batches.
+//! 1. A read that must not see some step reads storage just before that step's first batch. Any
+//!    other read uses the timestamp of the last batch.
+//! 2. Batches hold only inserted rows. So a statement has written a row in a batch if the row
+//!    appeared in storage during that statement's batches.
 //! 3. A batch goes only to a table or an index that every possible rollback would drop.
 //! 4. A statement that has committed a batch does not run again.
 //! 5. COMMIT fails if the garbage collector has deleted any of these rows since the first batch.
 //!
-//! For example, a node is paused after a load. Another node starts, finds rows that no definition names, and deletes them under
-//! the lock of [`reclaim_key`]. The first node resumes, and its next statement moves the snapshot past that deletion. The final
-//! commit checks the lock only from there on, so [`Transaction::reclaim_probe`] checks the time before.
+//! For example, a node is paused after a load. Another node starts, finds rows that belong to no
+//! table in the catalog, and deletes them under the lock of [`reclaim_key`]. The first node
+//! resumes, and its next statement moves the snapshot past that deletion. The final commit checks
+//! the lock only from that snapshot on, so [`Transaction::reclaim_probe`] checks the time before
+//! it.
 //!
 //! Upholds: D2
 
@@ -89,7 +93,8 @@ impl Fresh {
         self.containing(key).any(|(_, creation)| creation.undo >= undo)
     }
 
-    /// The timestamp at which storage has the steps of `key` before `below`; `None` if the key is not fresh.
+    /// The timestamp at which to read `key` from storage so that only the batches of steps before
+    /// `below` are visible. `None` if the key is not in a fresh table or index.
     pub fn read_at(&self, key: &[u8], below: Step, snapshot: Timestamp) -> Option<Timestamp> {
         let (_, creation) = self.containing(key).next()?;
         let hidden = self.batches.get(self.batches.partition_point(|one| one.step < below));
@@ -138,7 +143,8 @@ pub(super) fn is_fresh(inner: &Inner, key: &[u8]) -> bool {
     inner.fresh.is_created_since(key, 0)
 }
 
-/// The latest position of the undo log that an exception handler may roll back to. The caller knows about savepoints.
+/// The latest position in the undo log that a PL/pgSQL exception handler may roll back to.
+/// Savepoints are not considered here; the caller checks for them.
 fn handler_position(inner: &Inner) -> usize {
     if inner.frames.depth() > 0 { inner.newest_mark } else { 0 }
 }
@@ -175,7 +181,8 @@ impl Transaction {
     pub fn request_ahead(&self, writes: Vec<Write>) -> CommitRequest {
         let inner = &mut *self.inner.lock();
         inner.bulk_commits += 1;
-        // To wait for a hot key, the statement would have to be undone.
+        // The statement can no longer wait for a hot key, because that requires undoing it, and a
+        // committed batch cannot be undone.
         inner.hot_keys = None;
         for key in one_per_index(&writes) {
             let prefix = inner.fresh.containing(key).next().map(|(prefix, _)| prefix);
@@ -198,13 +205,15 @@ impl Transaction {
         }
     }
 
-    /// A request without writes that is refused if rows were reclaimed since the first batch. `None` if a commit with the
-    /// snapshot `tau_start` checks all that time itself.
+    /// A request without writes that is refused if the garbage collector has deleted rows of this
+    /// transaction since its first batch. `None` if the final commit, with the snapshot
+    /// `tau_start`, checks that whole interval itself.
     pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
         let inner = self.inner.lock();
         let since = inner.fresh.batches.first()?.first;
         let mut probe = request_at(TransactionId(uuid::Uuid::now_v7()), since, Vec::new());
-        // A read does not conflict with the commit that follows it.
+        // Use the class `Read`, so that the probe does not conflict with the transaction's own
+        // commit afterwards.
         probe.checks.extend(inner.fresh.reclaim_checks(ConflictClass::Read));
         (since < tau_start && !probe.checks.is_empty()).then_some(probe)
     }

@@ -55,7 +55,8 @@ impl Guards {
         self.all.push(guard);
     }
 
-    /// Gaps with one floor are under one lock, so joining them adds no conflict with locking transactions.
+    /// Merges the gaps that have the same floor. Locking transactions use one lock for all such
+    /// gaps, so the merged range adds no conflict with them.
     fn merge_gaps(&mut self) {
         self.all.sort_by(|left, right| left.floor.cmp(&right.floor));
         self.all.dedup_by(|next, kept| {

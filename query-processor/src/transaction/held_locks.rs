@@ -71,7 +71,8 @@ impl State {
 }
 
 impl HeldLocks {
-    /// Must precede every request, so that the end of the transaction releases it.
+    /// Stores the session's lock handle. Must be called before any lock request, so that the lock
+    /// is released when the transaction ends.
     pub fn attach(&self, handle: &Arc<Handle>) {
         self.0.lock().handle.get_or_insert_with(|| Arc::clone(handle));
     }

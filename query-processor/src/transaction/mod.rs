@@ -71,13 +71,14 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 /// Rows of a fresh table are buffered up to this size before they are committed ahead.
 pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
-/// The limits of one journal entry. They bound all writes of a transaction that cannot spill, and
-/// the system rows of any.
+/// The limits of one journal entry. They apply to all writes of a transaction that cannot spill,
+/// and to the system rows of every transaction.
 const ENTRY_BYTES: usize = 64 << 20;
 const ENTRY_KEYS: usize = 1_000_000;
 /// The largest row, with its stamp, that nodes of cluster version 1 can send to each other.
 const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
-/// Keys remembered under SERIALIZABLE; above it their whole tables count as read.
+/// The most read keys recorded under SERIALIZABLE. Beyond this limit, their whole tables count as
+/// read.
 const READ_KEYS_MAX: Threshold = Threshold::new(100_000, 1..=16);
 
 struct Inner {
@@ -100,7 +101,7 @@ struct Inner {
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
     fresh: Fresh,
-    /// No mark that is still in use has a later position in `undo`.
+    /// An upper bound on the `undo` position of every `Mark` that is still in use.
     newest_mark: usize,
     bytes: usize,
     statement_bytes: usize,
@@ -137,7 +138,8 @@ impl Inner {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
 
-    /// The first step that a read of `key` does not see. System rows, such as sequences, are visible once they are flushed.
+    /// The first step that a read of `key` does not see. For system rows, such as sequences, all
+    /// steps before the current one are visible, even those of the running statement.
     fn visible_below(&self, view: Option<&ReadView>, key: &[u8], latest: bool) -> Step {
         match view {
             Some(view) => view.step(),
@@ -196,8 +198,8 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub serializable: bool,
-    /// The cluster version before the first snapshot, so no node of an older version commits after
-    /// that snapshot.
+    /// The cluster version, read before the first snapshot was taken. No node of an older version
+    /// can commit after that snapshot.
     pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
@@ -336,8 +338,9 @@ impl Transaction {
         self.locks.roll_back_to(LockMark::default());
     }
 
-    /// The timestamp at which a read of the steps before `below` finds `key` in storage, and the lock horizon at which it must
-    /// find the same.
+    /// Returns the timestamp at which to read `key` from storage, for a read that sees the steps
+    /// before `below`. Also returns the advisory lock horizon, if the read must give the same
+    /// result at that timestamp too.
     fn read_at(
         &self,
         inner: &Inner,
@@ -490,7 +493,9 @@ impl Transaction {
         let mut request = ScanRequest { start, end, tau, direction, filter, limit };
         if horizon.is_none() && !is_system_key(&request.start) && !inner.writes.is_empty() {
             let storage = &*self.storage;
-            // A node that reads rows remotely does not learn of every change to them.
+            // Whether storage is known to have the same rows at `other` as at `tau`. A node that
+            // reads rows remotely cannot rely on `changed_at`, because it does not see every
+            // change.
             let is_same = |other: Timestamp| {
                 other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
             };
@@ -648,7 +653,8 @@ impl Transaction {
 
     pub fn check(&self, Check { key, class }: Check) {
         let mut inner = self.inner.lock();
-        // An earlier lock outlives every rollback that this one would.
+        // Skip the check if the key already has one that is at least as strong. Any rollback that
+        // keeps the new check would also keep that earlier one.
         if inner.checks.class_in_memory(&key).is_none_or(|held| held > Some(class)) {
             self.note_claim(&inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
@@ -741,7 +747,8 @@ impl Transaction {
         self.release_locks_since(mark);
     }
 
-    /// Releases the locks taken since a mark that the transaction must roll back to.
+    /// Releases the locks taken since `mark`, without undoing writes. The transaction must roll
+    /// back to `mark` before it can continue.
     pub fn release_locks_since(&self, mark: Mark) {
         self.inner.lock().locks.truncate(mark.locks);
         self.unlock_since(mark.concurrency);

@@ -9,9 +9,9 @@ use protocol::Timestamp;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
 
-/// Keys and ranges remembered; a transaction that reads more keeps its snapshot.
+/// The most keys and ranges recorded. A transaction that reads more cannot move its snapshot.
 const MAXIMUM_READS: Threshold = Threshold::new(1_024, 1..=16);
-/// Rows of ranges compared; ranges that hold more keep the snapshot where it is.
+/// The most rows compared in the recorded ranges. If they hold more, the snapshot does not move.
 const MAXIMUM_ROWS: Threshold = Threshold::new(4_096, 1..=16);
 
 /// The result of comparing the reads at two timestamps.
@@ -41,7 +41,8 @@ pub struct ReadSet {
 }
 
 impl ReadSet {
-    /// Without `tracks` nothing is remembered: the snapshot can move during the first statement only.
+    /// If `tracks` is false, reads are not recorded, so the snapshot can move only during the first
+    /// statement.
     pub fn new(tracks: bool) -> ReadSet {
         ReadSet {
             keys: Vec::new(),

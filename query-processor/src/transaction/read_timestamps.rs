@@ -1,8 +1,10 @@
-//! Under READ COMMITTED, the timestamp from which each claim of the transaction must hold.
+//! Under READ COMMITTED, records for each claim (a key, range or table that COMMIT checks for
+//! conflicts) the timestamp from which it must be free of conflicts.
 //!
-//! The snapshot moves with every statement and lock, but a commit request has only one `tau_start`. So COMMIT first checks in
-//! storage that each claim held from its own timestamp up to the latest snapshot. The adjudicators check the rest of the way.
-//! Locks play no part in either step.
+//! The snapshot moves with every statement and lock, but a commit request has only one `tau_start`.
+//! So COMMIT first checks each claim in storage, from the claim's own timestamp up to the latest
+//! snapshot. The adjudicators then check from that snapshot up to the commit. Neither step relies
+//! on row or table locks.
 //!
 //! Upholds: I1
 
@@ -43,7 +45,8 @@ pub struct ReadTimestamps {
     records: Records,
     tables: Vec<(TableClaim, Timestamp)>,
     definitions: HashMap<TableId, Timestamp>,
-    /// Storage may be unable to show a change that was undone, so a key is validated from each time that it is claimed.
+    /// Whether a key gets a new record each time it is claimed at a later timestamp. This is needed
+    /// if storage cannot show a change that a later commit has reverted.
     records_every_claim: bool,
     /// The commit timestamps of this transaction's own table lock barriers.
     barriers: Vec<Timestamp>,
@@ -177,7 +180,8 @@ impl ReadTimestamps {
         }
     }
 
-    /// At least as many claims as [`ReadTimestamps::validate`] has to check; zero only if there is none.
+    /// An upper bound on the number of claims that [`ReadTimestamps::validate`] must check. It is
+    /// zero only if there are none.
     pub fn count_before(&self, tau: Timestamp) -> usize {
         let tables = self.tables.iter().filter(|(_, since)| *since < tau);
         self.records.count_before(tau) + tables.count()

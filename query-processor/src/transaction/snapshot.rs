@@ -35,7 +35,8 @@ impl Transaction {
         Ok(result)
     }
 
-    /// Moves the snapshot to `tau`, at which the caller has validated all reads. The older snapshot pin covers it.
+    /// Moves the snapshot to `tau`. The caller must have validated all reads at `tau`. No new
+    /// snapshot pin is needed, because the existing one also retains all later versions.
     pub(crate) fn advance_snapshot(&self, tau: Timestamp) {
         self.tau_start.fetch_max(tau.0, Ordering::Relaxed);
     }
@@ -47,7 +48,9 @@ impl Transaction {
         Some((keys.to_vec(), ranges.iter().map(|(start, _)| start.clone()).collect()))
     }
 
-    /// Checks for the system rows that were written without being read. A delete conflicts with new dependents too.
+    /// Returns conflict checks for the system rows that the transaction has written, which its read
+    /// set may lack. A deleted row gets an exclusive check, so that it also conflicts with new
+    /// objects that depend on it.
     pub(crate) fn checks_of_system_writes(&self) -> Vec<Check> {
         let inner = self.inner.lock();
         let written =
@@ -78,8 +81,9 @@ impl Transaction {
         self.inner.lock().reads.track();
     }
 
-    /// Moves the snapshot to `tau` if all reads so far, open scans included, are the same there. The caller has checked
-    /// the catalog. DDL may depend on rows that it has not read through this transaction, and keeps its snapshot.
+    /// Moves the snapshot to `tau` if all reads so far, including open scans, give the same result
+    /// there. The caller must have checked that the catalog is unchanged. A transaction with DDL
+    /// keeps its snapshot, because DDL may depend on rows that are not in the read set.
     pub(crate) fn try_move_snapshot(&self, tau: Timestamp) -> SqlResult<bool> {
         let inner = self.inner.lock();
         if !inner.fresh.is_empty() || inner.schema.iter().any(|used| used.concerns_all_shards()) {

@@ -266,7 +266,9 @@ impl StagedCommit {
     pub fn publish_with(&self, request: &mut CommitRequest) {
         let lease_until = lease_end(&self.services);
         let state = State { phase: Phase::Published, lease_until, ..self.state.clone() };
-        // The snapshot is older than this session's own writes of the state. The decision key is checked instead.
+        // The state row is written without a conflict check, because it would conflict with this
+        // session's own earlier writes of it, which are newer than the snapshot. The decision key
+        // is checked instead.
         request.writes.extend(self.is_shared.then(|| Write { class: None, ..state.write() }));
         request.checks.push(decision(state.id));
     }

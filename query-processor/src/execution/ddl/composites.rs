@@ -42,7 +42,7 @@ pub fn convert(
         && catalog::user_values::range_element(catalog, ty)
             .is_some_and(|bound| composite_fields(catalog, bound).is_some())
     {
-        // The bounds could change their order.
+        // Changing the fields could change how the range's bounds compare.
         let message = "cannot alter a composite type while ranges of composite values are stored";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }

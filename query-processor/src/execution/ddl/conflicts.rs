@@ -34,7 +34,8 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     let (catalog, transaction) = (&environment.catalog, &environment.transaction);
     transaction.tables.lock(table_locks(catalog, effects));
     depend_on(environment, &effects.locks.dependencies);
-    // A range check, because a key keeps only one class and these already have a key share.
+    // The descriptors of granted roles are checked as one-key ranges. A transaction keeps only one
+    // conflict class per key, and these keys already have the class `KeyShare`.
     for key in effects.locks.granted_roles.iter().copied().map(catalog::descriptor_key) {
         transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
     }
@@ -55,7 +56,8 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     }
 }
 
-/// Under READ COMMITTED, the rows of the statement's tables must stay as its snapshot has them.
+/// Under READ COMMITTED, makes COMMIT check that no rows have changed since the statement's
+/// snapshot in the tables whose writers the DDL excludes.
 pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
     timestamps.note_own_ddl();

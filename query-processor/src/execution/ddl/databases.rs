@@ -1,4 +1,5 @@
-//! CREATE DATABASE and DROP DATABASE: copies the template, deletes the contents and waits for sessions.
+//! The storage work of CREATE DATABASE (copying the template) and of DROP DATABASE (deleting the
+//! contents), and the wait for a database's other sessions to end.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

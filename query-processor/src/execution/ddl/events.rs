@@ -130,7 +130,8 @@ fn describe(catalog: &Catalog, changes: &[DescriptorChange]) -> Option<String> {
         };
         let old_name = before.as_ref().map(|before| name_of(catalog, before));
         details.extend(old_name.filter(|old| *old != name).map(|old| format!("was {old}")));
-        // A statement that drops or creates objects also updates those that refer to them, which are listed last.
+        // Creating or dropping an object also updates the objects that refer to it. Updated objects
+        // are therefore listed after created and dropped ones.
         let is_updated = before.is_some() && after.is_some();
         objects.push(match details.is_empty() {
             true => (is_updated, name),

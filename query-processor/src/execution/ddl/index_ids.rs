@@ -1,7 +1,8 @@
 //! Allocates the ids under which index entries are stored.
 //!
-//! A large index build commits entries ahead of its transaction, and they outlive a rollback. So ids come from a
-//! counter per table that is committed on its own, like a sequence, and an id that has entries is skipped.
+//! A large index build commits its entries before its transaction commits, so they remain after a
+//! rollback, and their id must not be reused. Ids therefore come from a per-table counter that is
+//! non-transactional, like a sequence. An id that already has entries is skipped.
 
 use bytes::Bytes;
 use catalog::Relation;

@@ -20,7 +20,8 @@ pub struct RewritePlan {
     /// Descriptors of the table before and after.
     pub old: Vec<u8>,
     pub new: Vec<u8>,
-    /// One expression over the old row for each new column, or the old column.
+    /// For each new column, an SQL expression over the old row. `None` keeps the old column's
+    /// value.
     pub columns: Vec<Option<String>>,
 }
 
@@ -76,8 +77,9 @@ impl RewritePlan {
         if !is_plain || depends_on_session(environment, old, new, columns) {
             return Ok(None);
         }
-        // `old` includes earlier actions of the statement. The expressions may name a column that
-        // those added, which the stored rows lack.
+        // `old` already includes the effects of the statement's earlier actions. If one of them
+        // added a column, the conversion expressions may refer to it, but the stored rows do not
+        // have it.
         let Some(before) = environment.catalog.relation(old.oid) else { return Ok(None) };
         if before.columns.len() != old.columns.len() {
             return Ok(None);

@@ -111,7 +111,9 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::ValidatePartition { table, .. } => Some(relation(environment, *table)?),
         RowWork::Populate { table, .. } => Some(relation(environment, *table)?)
             .filter(|relation| relation.kind == catalog::RelationKind::MaterializedView),
-        // A rewrite switches roles itself. A domain's check is not chosen by the owners of the tables that use it.
+        // The work below does not switch to a table owner here. A rewrite switches roles itself. A
+        // domain's CHECK must not run as the owner of a table that uses the domain, because that
+        // owner did not write it.
         RowWork::Rewrite { .. }
         | RowWork::RewriteComposites { .. }
         | RowWork::ValidateDomain { .. }
@@ -245,7 +247,8 @@ fn rewrite(
     let old = &Arc::new(old.clone());
     let new = relation(environment, table)?;
     let conversion = Conversion::new(environment, old, &new, columns)?;
-    // USING and DEFAULT are the statement's own expressions; indexes and constraints are the owner's.
+    // USING and DEFAULT expressions come from the statement and run as its role. Index expressions
+    // and constraints run as the table's owner.
     as_owner(environment, &new, |owner| {
         vector_indexes::carry_over(owner, old, &new)?;
         let target = owner.target(table)?;

@@ -1,4 +1,5 @@
-//! Decides whether a background job could compute other values than the session that starts it.
+//! Decides whether a background job could evaluate an expression differently from the session that
+//! starts the job.
 //!
 //! A job runs with the default settings and its own role, since another node may take it over.
 
@@ -149,7 +150,8 @@ pub fn object_needs_session(
     any_needs_session(environment, changed.as_ref().unwrap_or(table), |oid| oid == object)
 }
 
-/// The same for all indexes and CHECK constraints of a table.
+/// Whether a job could evaluate any index or CHECK constraint of `table` differently from the
+/// session.
 pub fn table_needs_session(
     environment: &StatementEnvironment,
     table: &Arc<Relation>,
@@ -168,7 +170,8 @@ fn any_needs_session(
         || has_changed(environment, &["search_path"])
         || environment.session.with_settings(Settings::has_custom);
     let may_differ = |node: &Expr| match dependence(types, node) {
-        // A job's later clock gives a result that the statement could have given later.
+        // Reading the clock is harmless: the job gets the result that the statement would have got
+        // had it run later.
         Dependence::None | Dependence::Time => false,
         Dependence::ImmutableRoutine => other_settings,
         Dependence::Session => true,

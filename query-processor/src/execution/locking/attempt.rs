@@ -1,7 +1,9 @@
 //! One run of a statement: its snapshot under READ COMMITTED, and the reason to run it again.
 //!
-//! A statement that finds a locked row changed since its snapshot locks its remaining rows, is undone, and runs again at a later
-//! snapshot with its locks. One that must not block is undone too, and waits for its lock outside the executor.
+//! If a statement locks a row that has changed since its snapshot, it goes on to lock its remaining
+//! rows. Its writes are then undone, and it runs again at a later snapshot, keeping the locks. A
+//! statement that finds a lock busy and must not block its thread is also undone. It waits for the
+//! lock outside the executor and then runs again.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,7 +49,8 @@ struct State {
     /// `None` while the statement cannot be run again.
     runner: Option<Runner>,
     restart: Option<Restart>,
-    /// The rows that qualify in this run; `None` if they cannot restrict the next one.
+    /// The keys of the rows that have qualified in this run, to which a restart is limited. `None`
+    /// if this run does not collect them.
     seen: Option<Vec<Bytes>>,
     /// `seen` is complete. A run can end before it has read all rows.
     has_seen_all: bool,
@@ -65,13 +68,13 @@ struct Candidates {
 /// The state of a statement's current run. The timestamps are used under READ COMMITTED only.
 pub struct Attempt {
     snapshot: AtomicU64,
-    /// The environment's catalog is known to be current as of this.
+    /// The timestamp up to which the environment's catalog is known to be current.
     catalog_at: AtomicU64,
     state: Mutex<State>,
 }
 
 impl Attempt {
-    /// For an environment with the transaction's latest snapshot and catalog.
+    /// Creates the state for an environment that has the transaction's latest snapshot and catalog.
     pub fn new(transaction: &Transaction) -> Attempt {
         let catalog_at = transaction.timestamps().map_or(0, |all| all.catalog().0).into();
         Attempt { snapshot: transaction.tau_start().0.into(), catalog_at, state: Mutex::default() }

@@ -1,8 +1,9 @@
 //! Finds the tables in which primary keys changed between two runs of a restarted statement.
 //!
-//! Storage has the same versions after a change of a primary key as after a DELETE and an INSERT. A waiting statement must
-//! follow the first and not the second. So a transaction that moves a row takes a key share on a key that stands for the row's
-//! new table. That conflicts with nothing, but appears in the [`lock_log`].
+//! In storage, an UPDATE of a primary key looks the same as a DELETE and an INSERT. A statement
+//! that waited for the row must process the updated row, but not a newly inserted one. So a
+//! transaction that changes a row's key takes a `KeyShare` lock on a marker key of the table that
+//! now holds the row. This lock conflicts with nothing, but it appears in the [`lock_log`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

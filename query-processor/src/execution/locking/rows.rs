@@ -32,7 +32,8 @@ use crate::transaction::Transaction;
 
 type Keys = SmallVec<[Bytes; 1]>;
 
-/// The conflict class in which a key is validated, from the time that it was locked.
+/// The conflict class with which a key locked in `mode` is validated, starting at the time of the
+/// lock.
 fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
@@ -51,8 +52,8 @@ fn class_of(mode: Mode) -> Option<ConflictClass> {
     }
 }
 
-/// The keys that need a lock. There are none in a read-only transaction, whose write or row
-/// lock is rejected next.
+/// The keys that need a lock. A read-only transaction locks none, because the caller is about to
+/// reject its write or row lock.
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
@@ -78,7 +79,8 @@ fn changed_keys(
     let latest = match (transaction.is_read_committed(), transaction.is_locking()) {
         (true, _) => transaction.tau_start(),
         (false, true) => transaction.locks.horizon(),
-        // Most optimistic writers take no lock.
+        // Most optimistic writers take no lock, so the lock horizon does not cover their commits.
+        // Check up to the latest readable timestamp as well.
         (false, false) => transaction.locks.horizon().max(environment.services.readable_up_to()),
     };
     if keys.is_empty() || latest <= environment.snapshot() {
@@ -213,7 +215,8 @@ impl Locks for StatementEnvironment {
             value = transaction.get_latest(key)?;
         }
         match (&value, mark) {
-            // As in PostgreSQL, the row that won the race is not locked.
+            // Another transaction inserted this key first. As in PostgreSQL, its row is not left
+            // locked.
             (Some(_), Some(mark)) => transaction.unlock_since(mark),
             _ => drop(note_locked(self, keys, Mode::KeyWrite)),
         }

@@ -133,8 +133,9 @@ fn changed_descriptors(
 
 /// Whether a statement that locks the relation in `mode` needs a catalog newer than `known_at`.
 ///
-/// A reader or writer cannot always load one, and its lock does not keep out VALIDATE CONSTRAINT or COMMENT. So it
-/// ignores such changes. DDL does not, since it would store the old descriptor again.
+/// A query or DML statement cannot always load a newer catalog, and its lock does not block
+/// VALIDATE CONSTRAINT or COMMENT, so changes by those commands are ignored for it. For DDL every
+/// change counts, because DDL would otherwise overwrite the change with the old descriptor.
 fn is_redefined(
     services: &Services,
     catalog: &Catalog,
@@ -184,7 +185,8 @@ pub fn writes_redefined_table(
     Ok(false)
 }
 
-/// Only READ COMMITTED looks past its snapshot. At other levels COMMIT finds a changed definition.
+/// Checks what has changed in a newly locked table since the statement's snapshot. This applies
+/// only under READ COMMITTED. At other isolation levels, COMMIT detects a changed definition.
 fn check_locked_table(
     environment: &StatementEnvironment,
     relation: Oid,

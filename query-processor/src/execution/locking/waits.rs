@@ -27,10 +27,12 @@ const STALLED_HOLDER: Duration = Duration::from_secs(1);
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Members of overlapping cycles may each choose a different victim. After this many detections, a
-/// waiter makes itself the victim or overtakes the queue.
+/// Waiters in overlapping deadlock cycles may each choose a different victim, so that none of them
+/// aborts. After finding a cycle this many times in a row, a waiter aborts itself or moves ahead in
+/// the lock's queue.
 const MAXIMUM_DETECTIONS: u32 = 3;
-/// A table lock is checked at least this often, because another waiter's shorter `deadlock_timeout` may make it overtake.
+/// A waiter for a table lock checks for deadlocks at least this often. Another waiter with a
+/// shorter `deadlock_timeout` may need this one to move ahead in the queue.
 const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The limit, per core, on threads blocked in a lock wait. It leaves threads for the lock holders.
 const WAITING_THREADS_PER_CORE: usize = 192;
@@ -257,7 +259,8 @@ async fn wait_for_grant(
                 continue;
             }
             Status::Queued(..) if grant.granted == 0 => {
-                // The holder may be waiting at COMMIT for this transaction's lease.
+                // The lock's holder may be waiting at COMMIT for this transaction's table lock
+                // lease. Skip the lease's next renewal, so that it expires if both keep waiting.
                 environment.transaction.tables.lease().inspect(|lease| lease.note_wait());
                 if Instant::now() >= waiting.next_check {
                     check_for_deadlock(environment, request, waiting).await?;

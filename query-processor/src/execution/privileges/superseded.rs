@@ -40,7 +40,9 @@ pub(super) fn check_superseded(
     }
     let superseded = statement.routines.iter().filter(|oid| catalog.is_superseded(**oid));
     for routine in superseded.filter_map(|oid| catalog.routine(*oid)) {
-        // A plan does not say whether the statement's text or a stored one calls the function.
+        // The plan does not record whether the statement calls the function directly or through a
+        // stored definition, such as a view. Assume the latter if any relation evaluates stored
+        // expressions.
         if statement.relations.iter().any(|used| calls_when_read(catalog, &used.relation)) {
             check_superseded_routine(environment, routine, view_owners())?;
         }

@@ -1,7 +1,8 @@
-//! Evaluating a table's own expressions as its owner.
+//! Evaluates a table's own expressions as the table's owner.
 //!
-//! The owner chooses the functions in indexes, constraints and materialized views. They must not gain the privileges of
-//! a superuser who maintains the table, either at once or through what they leave behind in that session.
+//! The owner chooses the functions in indexes, constraints and materialized views. When a superuser
+//! maintains the table, these functions must not gain the superuser's privileges, either directly
+//! or through settings and temporary objects that they leave in the session.
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -97,7 +97,8 @@ fn execute(
     if declared.volatility != 'v' {
         inner.inherit_view(environment);
     }
-    // A column definition list, or the OUT parameters of a function in FROM.
+    // Whether the caller expects separate fields: from a column definition list, or from the OUT
+    // parameters of a function in FROM.
     let wants_fields = match called.columns {
         [] => false,
         [only] => only.oid != routine.result,

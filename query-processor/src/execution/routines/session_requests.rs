@@ -76,7 +76,8 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
     let session_ended = || {
         SqlError::new(sqlstate::QUERY_CANCELED, "canceling function because its session has ended")
     };
-    // The planner cannot see every call, such as that of a domain's CHECK when an array is read from text.
+    // Waiting for the reply on the session's own task would deadlock. A function runs there only if
+    // the planner did not see the call, as with a domain's CHECK when an array is parsed from text.
     if crate::governor::is_in_session_task() {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,

@@ -221,7 +221,8 @@ impl Call {
         CachedStatement { syntax, generic }: &CachedStatement,
         variables: &[Binding],
     ) -> SqlResult<Arc<planner::plan::Statement>> {
-        // The interpreter keeps the plan of a simple expression, and evaluates it for other values.
+        // A statement that reads no table always gets the generic plan, because the PL/pgSQL
+        // interpreter caches the plan of a simple expression and reuses it for other values.
         if generic.is_final() || generic.plan.relations.is_empty() {
             return Ok(Arc::clone(&generic.plan));
         }
@@ -292,7 +293,8 @@ impl Call {
                 escaped = with_escapes(&self.environment().session, sql);
                 (Source::Text(&escaped), &*escaped)
             }
-            // Only utility statements and scripts need their text, and a bound definition has neither.
+            // The SQL text is needed only for utility statements and multi-statement scripts, and a
+            // bound definition contains neither.
             Source::Bound { .. } => (source, ""),
         };
         let plan = match self.plan(source, variables)? {

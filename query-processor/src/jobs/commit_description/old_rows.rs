@@ -34,8 +34,9 @@ pub struct OldRows {
     fork: Timestamp,
     /// Set if storage still has all versions since the fork.
     pin: Option<SnapshotPin>,
-    /// Without a pin: the last lost version of each row that has no primary key. A replay gives
-    /// such rows new keys.
+    /// Used only if `pin` is `None`: the last version that the lost commits wrote of each row
+    /// without a primary key. The replay gives such rows new keys, so it must find them by their
+    /// values.
     remembered: HashMap<Box<[u8]>, Extent>,
     has_overflowed: bool,
     spool: Spool,

@@ -35,7 +35,8 @@ use crate::services::advisory::{
 use crate::services::{Services, interruptible};
 
 const LONGEST_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A node grants no locks for this long after its start, so that a formerly single node can publish its in-memory locks.
+/// A node grants no advisory locks for this long after its start. This gives a node that was
+/// running alone time to store its in-memory locks as system rows.
 const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which a waiter polls a lock's row doubles from the first value to the second.
 const FIRST_POLL: Duration = Duration::from_millis(2);
@@ -96,7 +97,7 @@ impl ClusterLocks {
             .ok_or_else(|| SqlError::new(sqlstate::ADMIN_SHUTDOWN, "the node is shutting down"))
     }
 
-    /// Whether other nodes commit.
+    /// Whether locks must be stored cluster-wide, which is the case if other nodes commit too.
     pub fn is_needed(&self) -> bool {
         self.services.upgrade().is_some_and(|services| services.node.others_commit())
     }
@@ -228,7 +229,9 @@ impl ClusterLocks {
     fn release_scopes(services: &Services, actor: Actor, scopes: &[Scope]) -> SqlResult<()> {
         let (owner, tau) = (actor.owner, services.storage.watermark());
         let leases = Leases::read(services, tau)?;
-        // A session that continues must learn that it has lost its locks.
+        // If the lease has lapsed, a session that keeps running must get an error, so that it
+        // learns that its locks are lost. A session that is ending releases all scopes and needs no
+        // error.
         if !leases.covers(owner) && scopes != ALL_SCOPES {
             return Err(lease::lost());
         }
@@ -261,7 +264,8 @@ impl ClusterLocks {
         request: &mut CommitRequest,
     ) -> Result<bool, Refusal> {
         let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(false) };
-        // The watermark is at or after the snapshot; the checks cover the time from the snapshot on.
+        // Reading the leases at the watermark finds any revocation up to the transaction's
+        // snapshot. The fence checks added below find any revocation after the snapshot.
         let leases = Leases::read(services, services.storage.watermark())
             .map_err(|error| Refusal::unavailable(error.to_string()))?;
         if !leases.covers(owner) {
@@ -363,7 +367,8 @@ impl ClusterLocks {
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }
-        // Taking a lock hands nothing to another session, so it needs no fence.
+        // Only releasing a lock lets another session proceed, so taking one need not fence off the
+        // session's undecided commits.
         Ok(Actor { is_in_doubt: false, ..Actor::new(services, process_id, session) })
     }
 

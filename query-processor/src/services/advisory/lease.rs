@@ -110,7 +110,8 @@ impl Leases {
         self.by_node.get_valid(owner.node, self.now) == Some(&owner.epoch)
     }
 
-    /// Revokes all expired leases. Every transaction that rewrites a lock without their sessions must include this.
+    /// The writes that revoke all expired leases. A transaction that rewrites a lock's row without
+    /// the sessions of those leases must include these writes.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
         let expired = self.by_node.expired(self.now);
         expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)
@@ -118,7 +119,7 @@ impl Leases {
 }
 
 impl Lease {
-    /// Whether its own node may still rely on it.
+    /// Whether the node that holds this lease may still rely on it at `now`.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         Duration::from_nanos(self.until.0.saturating_sub(now.0)) >= MARGIN
     }

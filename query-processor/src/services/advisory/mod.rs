@@ -203,7 +203,8 @@ impl AdvisoryLocks {
             Attempt::Busy => Ok(false),
             Attempt::InCluster => {
                 let cluster = self.cluster.as_ref().expect("`has_cluster` was true");
-                // A lock whose holders are still in memory would look free in its row.
+                // Store the in-memory locks first. Otherwise a lock that is held only in memory
+                // would look free in the cluster's rows.
                 self.move_to_cluster();
                 cluster.obtain(wanted, scope, waiter)
             }
@@ -273,7 +274,8 @@ impl LockService for AdvisoryLocks {
     }
 
     fn release_session(&self, process_id: i32) {
-        // Locks move from memory to the cluster's rows, so memory comes first.
+        // Locks move only from memory to the cluster's rows. Releasing in memory first ensures that
+        // a lock that moves concurrently is not missed.
         self.local.release_scopes(process_id, &[Scope::Session]);
         if let Some(cluster) = self.cluster.as_ref() {
             cluster.release_session(process_id);
@@ -288,7 +290,8 @@ impl LockService for AdvisoryLocks {
     }
 
     fn sessions(&self) -> Vec<i32> {
-        // Locks move from memory to the cluster's rows, so memory is read first.
+        // Locks move only from memory to the cluster's rows. Reading memory first ensures that a
+        // lock that moves concurrently is not missed.
         let local = self.local.list();
         let in_cluster = self.cluster.iter().flat_map(ClusterLocks::sessions);
         local.iter().map(|lock| lock.process_id).chain(in_cluster).collect()
@@ -408,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn join_ends_an_advisory_lock_upgrade_without_a_grant() {
+    fn advisory_lock_upgrade_wait_ends_ungranted_when_a_node_joins() {
         let (local, registry) = (LocalLocks::default(), registry());
         for process_id in [1, 2] {
             let shared = wanted(process_id, 7, Mode::Shared);

@@ -43,7 +43,8 @@ impl LeasedSessions {
         self.sessions.keys().copied().collect()
     }
 
-    /// Counts locks before they are taken. A session that already holds some keeps its epoch, even one that has lapsed.
+    /// Registers a session before it takes a lock, and updates its lock counts with `count`. A
+    /// session that is already registered keeps its lease epoch, even if that lease has lapsed.
     pub fn enter(
         &mut self,
         process_id: i32,

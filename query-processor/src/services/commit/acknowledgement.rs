@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn decision_before_the_first_poll_is_kept() {
+    fn acknowledgement_keeps_an_outcome_reported_before_the_first_poll() {
         let count = Arc::new(Count::default());
         let (mut decision, mut acknowledgement) = channel();
         let visible = Box::pin(std::future::ready(Ok(())));

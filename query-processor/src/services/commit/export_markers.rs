@@ -1,7 +1,8 @@
-//! Markers that a commit carries for the export of lost commits, beside its rows and descriptors.
-//! Written from cluster version 3 on.
+//! Markers that are added to a commit's writes for the export of commits lost in a failover. They
+//! are written from cluster version 3 on.
 //!
-//! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is neither replicated nor archived.
+//! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is
+//! neither replicated nor archived.
 
 use protocol::Timestamp;
 use protocol::key::SystemIndex;
@@ -35,7 +36,8 @@ pub fn loaded_since(tau: Timestamp) -> Write {
     marker(SystemIndex::LoadedSinceMarkers, &tau.0.to_be_bytes())
 }
 
-/// No rows of the transaction were committed before this time.
+/// The earliest timestamp at which the transaction may have committed rows, including rows that it
+/// committed ahead.
 pub fn began(commit: &DecidedTransaction) -> Timestamp {
     let times = arguments(commit, SystemIndex::LoadedSinceMarkers).filter_map(<[u8]>::first_chunk);
     times.map(|tau| Timestamp(u64::from_be_bytes(*tau))).fold(commit.tau_start, Timestamp::min)

@@ -1,8 +1,9 @@
 //! Validates in storage the gap that an exclusion check has read: entries may have been deleted
 //! since, but none may have been added.
 //!
-//! The check stops at the nearest entry below the new range, its neighbour, because no range that begins earlier reaches past
-//! that. Once the neighbour is deleted, one can. So the gap then grows down to the next entry:
+//! The exclusion check scans down only to the nearest entry below the new range, its *neighbour*,
+//! because a range that begins earlier cannot extend past the neighbour. Once the neighbour is
+//! deleted, such a range can overlap the new one. So the gap then grows down to the next entry:
 //!
 //! ```text
 //! checked   [─a─)    [─b─)      [─new─)      from b on
@@ -23,9 +24,11 @@ use crate::services::commit::revalidation::{Invalid, rows_of};
 /// Most gaps hold only their neighbour.
 const BATCH_ENTRIES: usize = 4;
 
-/// Checks a gap that was valid at `before`. Returns the key from which it must be guarded after `after`.
+/// Checks that no entry was added to `gap` between the timestamps `before` and `after`. Returns the
+/// key at which the gap starts from `after` on, which is lower if its neighbour was deleted.
 ///
-/// Entries are compared without the keys of their rows, since a new primary key changes nothing for the constraint.
+/// Entries are compared without the keys of their rows, since a new primary key changes nothing for
+/// the constraint.
 pub fn validate(
     storage: &dyn ReadStorage,
     Gap { floor, range }: &Gap,

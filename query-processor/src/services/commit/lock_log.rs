@@ -1,7 +1,9 @@
 //! The lock log: the conflicts of recent commits that cannot be found by comparing rows.
 //!
-//! A commit that takes a row lock, claims a table's definition or writes a system row also writes a list of these. Storage keeps
-//! the lists in commit order for as long as the versions of their time. Only [`revalidation`](super::revalidation) reads them.
+//! Each commit also writes a list of the row locks that it took, the table definitions that it
+//! claimed and the system rows that it wrote. Storage keeps these lists in commit order, for as
+//! long as it keeps row versions of the same age. Only [`revalidation`](super::revalidation) reads
+//! them.
 
 use bytes::Bytes;
 use protocol::key::{
@@ -16,13 +18,15 @@ use uuid::Uuid;
 use crate::services::claim::{self, Claim};
 use crate::services::staged::state::is_fence;
 
-/// One entry of a commit's list. It is stored as a claim; that of a definition has no class.
+/// One entry of a commit's list in the lock log. Both variants are encoded as a `Claim`; a
+/// `Definition` is one without a conflict class.
 pub enum Lock {
     Key(Claim),
     Definition(TableId),
 }
 
-/// A committed read conflicts with no later commit.
+/// Whether a check of this class must be logged. A committed read is not, because it conflicts with
+/// no later commit.
 fn is_lock(class: ConflictClass) -> bool {
     class != ConflictClass::Read
 }
@@ -35,7 +39,8 @@ pub fn append(request: &mut CommitRequest) {
             claim::encode(&check.key, Some(check.class), None, &mut list);
         }
     }
-    // Some system rows are written only to cause a conflict, and keep their values.
+    // Writes of system rows are logged because some keep the row's value and serve only to cause a
+    // conflict. Comparing rows would not find them.
     let is_listed = |table: TableId| {
         table.0 < FIRST_USER_TABLE && table != OUTCOME_TABLE && table != STAGED_TABLE
     };

@@ -22,7 +22,8 @@ use crate::services::commit::revalidation::{Revalidation, Scope};
 use crate::services::snapshots::SNAPSHOT_TIMEOUT;
 use crate::services::{Services, micros_of};
 
-/// No OID has this bit. A relation's write id is its OID.
+/// Distinguishes a relation's two lock ids. The write id is the relation's OID, and the read id is
+/// the OID with this bit set. No OID has this bit.
 const READ_BIT: u32 = 1 << 31;
 
 /// The lock id that orders readers of a relation against ACCESS EXCLUSIVE.
@@ -68,13 +69,15 @@ impl Services {
         self.commit_with(tries, Some(session), request, scope)
     }
 
-    /// As [`Services::commit_visibly`], for rows that are committed ahead. They have no conflicts, so their snapshot may move.
+    /// As [`Services::commit_visibly`], for rows of fresh tables that are committed ahead of their
+    /// transaction. Such rows cannot conflict, so the request is retried with a later snapshot if
+    /// its own is too old.
     pub(crate) fn commit_ahead(&self, request: CommitRequest) -> Acknowledgement {
         self.commit_with(submit::TRIES, None, request, Some(Scope::default()))
     }
 
-    /// As [`Services::commit_visibly`] without retries, for a query processor process that does its
-    /// own.
+    /// As [`Services::commit_visibly`] without retries, for a query processor process that retries
+    /// by itself.
     pub fn commit_once(&self, session: Option<i32>, request: CommitRequest) -> Acknowledgement {
         self.commit_with(1, session, request, None)
     }

@@ -1,7 +1,9 @@
-//! Journals the definitions that a commit replaces, so that the export of lost commits can rebuild the catalog of the fork
-//! after storage has collected its versions.
+//! Journals the old values of the descriptors that a commit replaces. The export of commits lost in
+//! a failover uses them to rebuild the catalog as of the last commit that the new primary received,
+//! even after storage has garbage collected those versions.
 //!
-//! Only the journal's copy is read. The one row is overwritten by each such commit, and is neither replicated nor archived.
+//! The values are written to a single row, which each such commit overwrites; only the journal's
+//! copy is read. The row is neither replicated nor archived.
 
 use bytes::Bytes;
 use protocol::key::{
@@ -16,9 +18,11 @@ const MAXIMUM_BYTES: usize = 1 << 20;
 /// Descriptor keys with their values before the commit; `None` for a new object.
 pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
 
-/// Adds the row to a request that writes descriptors, in a cluster that has had a standby. Since cluster version 3.
+/// If `request` writes descriptors, adds the row with their previous values. This applies from
+/// cluster version 3 on, and only in a cluster that has had a standby.
 ///
-/// Descriptor writes are checked for conflicts, so if the request commits, the present values are those that it replaces.
+/// Descriptor writes are checked for conflicts, so if the request commits, the values read here are
+/// exactly the ones that it replaces.
 pub fn append(request: &mut CommitRequest, storage: &dyn ReadStorage) {
     let is_descriptor = |write: &&Write| table_of(&write.key) == Some(DESCRIPTOR_TABLE);
     let mut written = request.writes.iter().filter(is_descriptor).peekable();

@@ -228,14 +228,16 @@ pub(super) fn rows_of(
 /// The facts about a session's transaction that revalidation needs beyond its commit request.
 #[derive(Clone, Default)]
 pub struct Scope {
-    /// The transaction has locked its keys, so a fence on one of them is left over from the
-    /// previous holder.
+    /// Whether the transaction has locked its keys. If so, a `Refusal::Fenced` on one of them comes
+    /// from the lock's previous holder, and need not be a real conflict.
     pub is_locking: bool,
     /// Ascending prefixes of the tables and indexes that the transaction has created.
     pub private: Vec<Vec<u8>>,
-    /// The tables whose rows its [`SchemaUse::DefinitionAndRows`] claims may depend on.
+    /// The tables whose rows the transaction's [`SchemaUse::DefinitionAndRows`] claims may depend
+    /// on.
     pub tables: Vec<TableId>,
-    /// The floor of each range that is a gap, by the range's end.
+    /// For each checked range that is the `Gap` of an exclusion constraint, maps the range's end to
+    /// the gap's `floor`.
     pub gap_floors: BTreeMap<Bytes, Bytes>,
     /// The ids of requests without writes that the transaction has submitted at an old snapshot.
     /// Their votes may still be held.
@@ -251,8 +253,10 @@ pub struct Revalidation {
 }
 
 impl Revalidation {
-    /// Whether the refusal may be due to the snapshot's age alone. A held fence does not say which table it is for, and
-    /// adjudicators do not know whether an entry in a gap was added or removed.
+    /// Whether the refusal may not be a real conflict, so that revalidation in storage is
+    /// worthwhile. Besides a snapshot that is too old, this includes a large transaction's fence,
+    /// which several tables share, and a change in a gap, where adjudicators cannot tell an added
+    /// entry from a removed one.
     pub fn may_be_spurious(&self, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::TooOld { .. } => true,
@@ -289,9 +293,10 @@ impl Revalidation {
         validating.await.unwrap_or_else(|_| Err(refusal.clone()))
     }
 
-    /// Storage does not record the readers of a table. So claims that conflict with all users of a
-    /// table are committed separately, which works if the adjudicators' history reaches back to the
-    /// snapshot. Returns that commit's id and timestamp.
+    /// Validates the claims that conflict with all users of a table, by committing them in a
+    /// separate request without writes. Storage cannot validate them, because it does not record a
+    /// table's readers. This works only if the adjudicators' history reaches back to the snapshot.
+    /// Returns that commit's id and timestamp.
     async fn probe_rows(
         &self,
         commit: &dyn Commit,

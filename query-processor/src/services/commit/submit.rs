@@ -16,20 +16,23 @@ use crate::services::commit::revalidation::Revalidation;
 
 /// The most attempts of a commit, unless the last one was rejected because a shard had no leader.
 pub const TRIES: usize = 6;
-/// Applications in locking mode have no retry loop, so their commits outlast the elections of several shards.
+/// The most attempts of a commit in locking mode. Such applications have no retry loop, so the
+/// attempts must outlast the elections of several shards.
 pub const LOCKING_TRIES: usize = 8;
 /// The most attempts during an election. A shard rejects at once until its new leader has synced an
 /// entry. The pauses add up to six seconds.
 const LEADER_TRIES: usize = 8;
-/// A request with more writes is not copied for a retry, unless it may have to be revalidated.
+/// A request with more writes than this is not copied for a retry, unless it may have to be
+/// revalidated.
 const WRITES_MAX: usize = 10_000;
 /// The pause before the second attempt without a leader. It doubles for each later one.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The pause after an attempt has conflicted with the vote of an earlier attempt. A vote lasts a
 /// little over a second.
 const OWN_VOTE_PAUSE: Duration = Duration::from_millis(500);
-/// A commit waits for leaders until it has taken this long in all. One slow refusal does not mean that the quorum is lost: a leader
-/// with a slow disk may hand over while it holds the request.
+/// The total time for which a commit is retried while a shard has no leader. One slow refusal does
+/// not mean that the quorum is lost: a leader with a slow disk may transfer its leadership while it
+/// holds the request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The ids of a commit's attempts differ in these bits only.
@@ -54,10 +57,11 @@ pub fn attempt_ids(id: TransactionId) -> impl Iterator<Item = TransactionId> {
     (0..=ATTEMPT_MASK).map(move |attempt| TransactionId(Uuid::from_u128(id.0.as_u128() ^ attempt)))
 }
 
-/// Whether the refusal is due to an attempt of the commit `id`.
+/// Whether the refusal was caused by an earlier attempt of the same commit `id`.
 ///
-/// A leader that refuses a snapshot as too old cannot know whether a predecessor has committed it, so it does not release the
-/// votes of the other shards. They hold the keys until they expire.
+/// A leader that refuses a snapshot as too old cannot know whether a previous leader has committed
+/// the request, so it does not release the votes of the other shards. Those votes hold the
+/// request's keys until they expire.
 fn meets_own_vote(refusal: &Refusal, id: TransactionId) -> bool {
     let (Refusal::Fenced { holder: other, .. } | Refusal::Data { winner: Some(other), .. }) =
         refusal
@@ -117,7 +121,8 @@ pub async fn decide(
         let has_waited = begun.elapsed() >= LEADER_TIMEOUT;
         let pause = match revalidation {
             Some(_) if is_own_vote => Some(OWN_VOTE_PAUSE),
-            // Each new leader refuses snapshots below its own floor, which may be a second ahead.
+            // Back off: a new leader refuses snapshots below its floor, and that floor may be up to
+            // a second in the future.
             Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
             None => pause(&refusal, has_waited, tries_made),
         };

@@ -76,7 +76,8 @@ fn expiry_batch(services: &Services, oldest: Xid, tau: Timestamp) -> SqlResult<V
     while cursor.next_batch(&mut rows, EXPIRY_BATCH).map_err(errors::from_read)? {}
     let Some(last) = rows.last() else { return Ok(Vec::new()) };
     let horizon = put(horizon_key(), &(trailing_xid(&last.key)?.0 + 1).to_be_bytes());
-    // The write of the horizon orders nodes that expire records at the same time.
+    // The deletions need no conflict check. If two nodes expire records at the same time, they
+    // conflict on the write of the horizon.
     let deletions = rows.into_iter().map(|row| Write { key: row.key, value: None, class: None });
     Ok(deletions.chain([horizon]).collect())
 }

@@ -8,12 +8,13 @@ use uuid::Uuid;
 
 const NODE_BITS: u32 = 12;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
-/// The low bits of the microseconds are those of the global database's epoch, so that a new primary whose clock is behind
-/// repeats none of its predecessors' last ids.
+/// The low bits of an id's microseconds are replaced by the low bits of the global database's
+/// epoch. So a new primary whose clock is behind does not repeat the last ids of earlier primaries.
 const EPOCH_MASK: i64 = 0b11;
 /// The difference between consecutive ids of one node.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
-/// 2020-01-01 in Unix microseconds. The 51 bits above the node last until 2091.
+/// 2020-01-01 in Unix microseconds. An id has 51 bits for the microseconds since then, which last
+/// until 2091.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
 /// Version 8 (custom) and the RFC 9562 variant.
 const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
@@ -76,7 +77,7 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 
     #[test]
-    fn ids_increase_when_the_clock_does_not_and_differ_between_nodes() {
+    fn xids_increase_with_a_stalled_clock_and_differ_between_nodes() {
         let allocator = XidAllocator::default();
         let ids = [NOW, NOW, NOW.minus_nanos(1_000_000)].map(|now| allocator.next(now, 3, 1));
         assert!(Xid::first_at(NOW) <= ids[0] && ids[0] < ids[1] && ids[1] < ids[2]);
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_uuid_form_is_reversible_and_distinct_from_commit_ids() {
+    fn xid_uuid_form_round_trips_and_differs_from_commit_ids() {
         for xid in [Xid(0), Xid::first_at(NOW), Xid(i64::MAX)] {
             assert_eq!(Xid::from_uuid(xid.to_uuid()), Some(xid));
             assert_eq!(xid.to_uuid().get_version_num(), 8);

@@ -72,8 +72,8 @@ struct Block {
     /// newest block.
     stored: Stored,
     epoch_checked_at: Timestamp,
-    /// The global database's epoch at the reservation. After a switchover and back, the other
-    /// cluster has allocated later values.
+    /// The global database's epoch when the block was reserved. The block is invalid in a later
+    /// epoch, because another cluster may have been the primary and allocated later values.
     primary_epoch: u64,
     size: i64,
     reserved_at: Instant,

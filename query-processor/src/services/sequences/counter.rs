@@ -24,8 +24,8 @@ impl Counter {
         Counter { next, exhausted: false, is_called: false }
     }
 
-    /// A counter that continues after `last`, with the increment and limits that the sequence has
-    /// by then.
+    /// A counter that continues after `last`. The next value is computed when it is reserved, from
+    /// the sequence's increment and limits at that time.
     pub fn after(last: i64) -> Counter {
         Counter { next: last, exhausted: true, is_called: true }
     }

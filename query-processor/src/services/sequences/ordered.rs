@@ -53,7 +53,8 @@ pub(super) fn forward(
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 
 impl FetchedValues {
-    /// The next value for a statement that has `drawn` values from this sequence. Its first is always a new request.
+    /// The next value for a statement that has already drawn `drawn` values from this sequence. A
+    /// statement's first value always comes from a new request, never from values fetched earlier.
     pub fn next(
         &self,
         services: &Services,

@@ -80,7 +80,8 @@ impl Stored {
 
     /// The writes of DDL.
     pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
-        // Nodes of version 1 do not read the fence.
+        // Nodes of cluster version 1 do not check the fence key, so in that version the write of
+        // the counter must cause the conflict.
         let counter = (!services.allows(ClusterVersion::V2)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }

@@ -37,7 +37,8 @@ pub struct StagedGuard {
     pub node: Arc<dyn NodeView>,
 }
 
-/// The user tables of a request, and whether it has a checked key in each.
+/// The user tables that a request touches, each with whether any of its keys there has a conflict
+/// check.
 fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
     let writes = request.writes.iter().map(|write| (&write.key, write.class.is_some()));
     let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
@@ -76,7 +77,8 @@ impl StagedGuard {
             return self.forward(session, request);
         }
         let tables = tables_of(&request);
-        // A request has only unchecked writes in a table if no other transaction uses that table.
+        // A table in which the request has only unchecked writes needs no fence check, because no
+        // other transaction uses such a table.
         let shared =
             tables.iter().filter(|(table, checked)| *checked && table.0 < FIRST_TEMPORARY_TABLE);
         request.schema.extend(shared.map(|(table, _)| SchemaUse::Rows(fence_of(*table))));

@@ -16,7 +16,8 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Fences are lock ids in the adjudicators' schema memory. Tables share them, which bounds that memory.
+/// A fence is a lock id that adjudicators track like the lock id of a table definition. All tables
+/// share `FENCES` ids starting at this one, which bounds the adjudicators' memory.
 const FIRST_FENCE: u32 = 0xFFFF_F000;
 const FENCES: u32 = 4_096;
 

@@ -15,7 +15,8 @@ use crate::services::staged::blocks::BlockReader;
 use crate::services::staged::state::{Phase, State, decision};
 use crate::services::{Services, interruptible};
 
-/// The size of one commit. It bounds how long small commits wait behind it, on a slow link and in storage.
+/// The size limit of one step's commit. It bounds how long small commits wait behind a step, on a
+/// slow link and in storage.
 pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
 pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
 /// The size of a step on a single node, where no network limits it: large enough for storage to
@@ -72,8 +73,8 @@ pub fn commit_step(
                 | Refusal::TooOld { .. }
                 | Refusal::Unavailable { .. }
         );
-        // A retry keeps its snapshot, because an older transaction waits for a fence where a newer
-        // one is rejected.
+        // After these refusals the retry keeps its snapshot. On a fenced key, an adjudicator lets
+        // an older transaction wait but rejects a newer one.
         let is_early = matches!(refusal, Refusal::Fenced { .. } | Refusal::Expired);
         if !(is_stale || is_early) || began.elapsed() >= STEP_TIMEOUT {
             return Err(errors::from_refusal(refusal, |_, _| None));

@@ -29,7 +29,7 @@ const WATCHED_KEYS_MAX: usize = 4_000_000;
 
 pub struct StagedStorage {
     tables: Arc<dyn ReadStorage>,
-    /// A value of `staged_changed_at` at which nothing was pending.
+    /// A value of `staged_changed_at` at which no large transaction was prepared or published.
     quiet_at: AtomicU64,
     /// Newest first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
@@ -207,8 +207,9 @@ impl ReadStorage for StagedStorage {
         stored.retain(|one| {
             changed.binary_search_by_key(&one.position, |known| known.position).is_err()
         });
-        // The remaining keys have the same value at both ends. The first change of an unresolved
-        // key only moves it to its table.
+        // The keys left in `stored` have the same value at `before` and at `after`. For a key in an
+        // unresolved block, the first change in storage only moves the value to its table, and does
+        // not count.
         for one in stored {
             let key = &keys[one.position];
             if one.is_repeated || staged_write(&mut unresolved, key)?.is_none() {
@@ -239,7 +240,8 @@ impl ReadStorage for StagedStorage {
     }
 }
 
-/// Reports a key from when it is published, not only when it is resolved.
+/// A change watch that reports a large transaction's keys as soon as it is published, and not only
+/// when its blocks are resolved.
 struct Watch {
     resolved: Arc<dyn ChangeWatch>,
     storage: StagedStorage,

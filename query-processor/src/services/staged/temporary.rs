@@ -1,8 +1,9 @@
 //! The writes of a large transaction to temporary tables.
 //!
-//! They are not staged, because standbys and backups get the staged blocks but must not get temporary rows. Only their session
-//! reads them, so they need no atomic commit: it applies them after the commit point, before its next statement. If that fails,
-//! the session ends, and its temporary tables with it.
+//! These writes are not staged, because standbys and backups get the staged blocks but must not get
+//! temporary rows. They need no atomic commit, because only their own session reads them. The
+//! session applies them after the commit point, before its next statement. If that fails, the
+//! session ends and its temporary tables are dropped.
 
 use std::iter::Peekable;
 use std::time::Instant;

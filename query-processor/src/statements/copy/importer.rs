@@ -40,7 +40,8 @@ pub struct Importer {
     filter: Option<Expr>,
     decoder: InputDecoder,
     skipped_rows: u64,
-    /// How many of `defaults`, at its end, apply only to a DEFAULT marker.
+    /// The last `marker_defaults` entries of `defaults` apply only to fields that hold the DEFAULT
+    /// marker.
     marker_defaults: usize,
     /// Rows per insert batch. It is 1 if a default or the filter calls a volatile function, which
     /// must see the earlier rows.

@@ -1,7 +1,8 @@
-//! The keys and ranges that a READ COMMITTED transaction has claimed, in order, each with its timestamp.
+//! The keys and ranges that a READ COMMITTED transaction has claimed, in order, each with its
+//! timestamp.
 //!
-//! The older ones of a large transaction are in a temporary file. They are not looked up, so a key that is claimed again gets
-//! another record.
+//! A large transaction spills its older records to a temporary file. Lookups do not search that
+//! file, so a spilled key that is claimed again gets a second record.
 
 use std::collections::HashMap;
 use std::io;
@@ -48,7 +49,7 @@ pub struct Record {
 /// Records that were spilled together.
 struct Part {
     first: usize,
-    /// A rollback lowers it, and leaves the file as it is.
+    /// The number of valid records. A rollback lowers this count without changing the file.
     count: usize,
     oldest: Timestamp,
     offset: u64,
@@ -141,7 +142,8 @@ impl Records {
         Ok(())
     }
 
-    /// The records with a timestamp below `tau`, and those that were spilled with one.
+    /// An upper bound on the number of records with a timestamp below `tau`. A spilled part counts
+    /// in full if it has any such record.
     pub fn count_before(&self, tau: Timestamp) -> usize {
         let spilled = self.parts.iter().filter(|part| part.oldest < tau).map(|part| part.count);
         spilled.sum::<usize>() + self.memory.iter().filter(|record| record.since < tau).count()
@@ -172,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_survive_spills_and_rollbacks() {
+    fn read_timestamp_records_survive_spills_and_rollbacks() {
         let (directory, mut random) = (std::env::temp_dir(), StdRng::seed_from_u64(1));
         let (mut records, mut expected) = (Records::default(), Vec::<(Bytes, Timestamp)>::new());
         for step in 0..1_000 {

@@ -52,7 +52,8 @@ struct State {
     created: BTreeSet<Oid>,
     locks: Vec<TableLock>,
     lease: Option<Arc<Lease>>,
-    /// The leased ids, and whether the snapshot advanced past their barrier.
+    /// The leased lock ids, each with whether the snapshot has moved past the barrier commit for
+    /// that id.
     leased: BTreeMap<TableId, bool>,
 }
 
@@ -152,7 +153,8 @@ impl TableAccess {
         request.schema.sort_by_key(|used| used.table());
         let stored = state.read.iter().filter_map(|table| catalog.relation_of_table(*table));
         let relations = stored.map(|relation| relation.oid).chain(state.named.iter().copied());
-        // DDL that claims a read id claims the write id too, so one of them is enough.
+        // A relation whose write id is already in the request needs no read id, because DDL that
+        // claims the read id also claims the write id.
         let is_unlisted =
             |oid: &Oid| request.schema.binary_search_by_key(oid, |used| used.table().0).is_err();
         let reads = relations.filter(is_unlisted).map(|oid| SchemaUse::Rows(read_id(oid)));
@@ -162,8 +164,10 @@ impl TableAccess {
 }
 
 impl State {
-    /// DDL that read no rows is ordered after concurrent writers. Otherwise it may have missed their rows, and
-    /// conflicts with them. Where the snapshot is older than the lock, only a read of the locked relation counts.
+    /// Adds a claim to `schema` for each locked id. A transaction that has read no rows can be
+    /// ordered after concurrent writers, so it claims only the definition. One that has read rows
+    /// may have missed those writers' rows, so its claim conflicts with them. If the snapshot has
+    /// not moved past the lease's barrier, only reads of the locked relation itself count.
     fn add_claims(&self, schema: &mut Vec<SchemaUse>) {
         let mut claims: BTreeMap<TableId, bool> = BTreeMap::new();
         for lock in &self.locks {

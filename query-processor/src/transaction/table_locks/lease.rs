@@ -20,11 +20,12 @@ use uuid::Uuid;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
 
-/// An expiry this far in the future comes from a clock that was wrong. It is the same on all nodes, whatever their leases.
+/// A lease that expires this far in the future was written by a node with a wrong clock, and is
+/// ignored. The limit is the same on all nodes, whatever lease duration they are configured with.
 const IMPLAUSIBLE_MICROSECONDS: i64 = 20_000_000;
 const RENEWAL: Duration = Duration::from_secs(1);
 
-/// A database's row is a list of these.
+/// One holder's lease. The lease row of a database is a list of these.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredLease {
     holder: Uuid,
@@ -50,7 +51,8 @@ impl Leases {
 
     /// Leaves out the leases that have expired at `now`, and those with an implausible expiry.
     fn decode(row: &[u8], now: i64) -> Leases {
-        // Leases give progress only, so an unreadable row must not stop commits.
+        // Correctness does not depend on leases, so an unreadable row counts as empty instead of
+        // blocking commits.
         let stored: Vec<StoredLease> = postcard::from_bytes(row).unwrap_or_default();
         let mut leases = Leases::default();
         for StoredLease { holder, until, ids } in stored {
@@ -121,7 +123,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A lease without ids, which is renewed until `deadline`. With a `session`, it is renewed only while that makes progress.
+    /// Creates a lease that covers no ids yet, and renews it until `deadline`. If `session` is
+    /// given, the lease is renewed only while that session makes progress.
     pub fn new(
         services: &Arc<Services>,
         database: Oid,

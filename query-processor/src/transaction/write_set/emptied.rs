@@ -96,7 +96,8 @@ impl WriteSet {
         {
             skip(request, &known.range);
         }
-        // A version that this scan cannot see could be a live row for the next scan.
+        // Record no new range if some writes are invisible to this scan: one of them could be a
+        // live row for a later scan.
         if below < self.emptied.written_below {
             return Ok(());
         }

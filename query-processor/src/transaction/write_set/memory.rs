@@ -152,7 +152,7 @@ mod tests {
     use crate::transaction::write_set::Version;
 
     #[test]
-    fn later_writes_do_not_make_scans_copy() {
+    fn open_scan_is_not_copied_for_writes_of_later_steps() {
         let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
         let memory = Memory::default();
         let write = |number: u32, step: Step| {

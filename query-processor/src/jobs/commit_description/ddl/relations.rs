@@ -32,8 +32,8 @@ fn index_of(constraint: &Constraint) -> Option<Oid> {
     }
 }
 
-/// The constraints in effect. One whose index is built online takes effect in the commit that makes
-/// the index valid.
+/// The table's constraints that are in effect. A constraint whose index is built online takes
+/// effect in the commit that makes the index valid.
 fn constraints(table: &Relation) -> impl Iterator<Item = &Constraint> {
     table.constraints.iter().filter(|constraint| {
         let index = index_of(constraint).and_then(|index| table.index_by_oid(index));
@@ -217,8 +217,9 @@ impl<'a> Planner<'a> {
             self.constraints(before, after);
             self.indexes(before, after);
             self.triggers(before, after);
-            // Partitions from the same commit are created first, and would lack new indexes,
-            // constraints and triggers.
+            // Partitions that this commit creates are replayed before this step, so they would miss
+            // the parent's new indexes, constraints and triggers. That case cannot be replayed
+            // exactly.
             let parts = |table: &Relation| {
                 (table.indexes.len(), table.constraints.len(), table.triggers.len())
             };
@@ -360,8 +361,8 @@ impl<'a> Planner<'a> {
         for new in &after.triggers {
             let (table, name) = (self.new.relation(after), quote_identifier(&new.name));
             let old = before.triggers.iter().find(|old| is_same(old, new));
-            // Created before the row changes, which disable the triggers that the table has after
-            // the commit.
+            // Create the trigger before the row changes are replayed. That replay disables triggers
+            // by name, using the table's definition after the commit, so they must exist by then.
             if old.is_none() {
                 let text = catalog::triggers::definition(&self.new.scope(after), new.oid, false);
                 self.require(text.is_some());
