@@ -212,10 +212,10 @@ fn ratio(
             let begun = Instant::now();
             appenders.run(count, count * ROUNDS);
             let logged = begun.elapsed();
-            let made = std::mem::take(&mut *batches.lock());
-            (records, fsyncs) = (records + count * ROUNDS, fsyncs + made.len());
+            let batch_sizes = std::mem::take(&mut *batches.lock());
+            (records, fsyncs) = (records + count * ROUNDS, fsyncs + batch_sizes.len());
             let begun = Instant::now();
-            for batch in made {
+            for batch in batch_sizes {
                 if offset + batch as u64 > SEGMENT_BYTES {
                     offset = 0;
                 }

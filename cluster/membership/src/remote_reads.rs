@@ -59,7 +59,7 @@ struct Holder {
 }
 
 struct Ranking {
-    made_at: Instant,
+    created_at: Instant,
     membership_version: u64,
     holders: Arc<[Holder]>,
 }
@@ -128,9 +128,10 @@ impl RemoteReplicas {
         let mut ranking = self.ranking.lock();
         ranking.take_if(|known| {
             known.membership_version != membership_version
-                || now >= known.made_at + RANKING_LIFETIME
+                || now >= known.created_at + RANKING_LIFETIME
         });
-        let rank = || Ranking { made_at: now, membership_version, holders: self.rank(now).into() };
+        let rank =
+            || Ranking { created_at: now, membership_version, holders: self.rank(now).into() };
         ranking.get_or_insert_with(rank).holders.clone()
     }
 

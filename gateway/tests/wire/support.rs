@@ -185,9 +185,10 @@ pub struct Server {
 }
 
 pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
-    let certificate = made.cert.der().clone();
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("key");
+    let generated =
+        rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
+    let certificate = generated.cert.der().clone();
+    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("key");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -196,7 +197,7 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
         .with_single_cert(vec![certificate.clone()], key)
         .expect("a fitting key");
     server.alpn_protocols = vec![b"postgresql".to_vec()];
-    let certificate_pem = made.cert.pem().into_bytes();
+    let certificate_pem = generated.cert.pem().into_bytes();
     (TlsIdentity { server: Arc::new(server), certificate_pem }, certificate)
 }
 

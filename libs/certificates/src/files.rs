@@ -63,8 +63,8 @@ impl fmt::Display for CertificateInfo {
 
 /// Creates a directory with mode 0700.
 pub fn create_directory(path: &Path) -> Result<(), Exit> {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| from_io(path, "create", &error))
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| from_io(path, "create", &error))
 }
 
 /// Lists the certificates in a CA directory: the CAs first, then nodes and clients by folder name.

@@ -44,10 +44,10 @@ impl RewritePlan {
     /// row again gives the same key.
     pub fn of(
         environment: &StatementEnvironment,
-        made: &DdlEffects,
+        effects: &DdlEffects,
     ) -> SqlResult<Option<RewritePlan>> {
         let mut rewritten = None;
-        for work in &made.work {
+        for work in &effects.work {
             match work {
                 RowWork::Rewrite { old, columns, .. } if rewritten.is_none() => {
                     rewritten = Some((old, columns));
@@ -60,7 +60,7 @@ impl RewritePlan {
         }
         let Some((old, columns)) = rewritten else { return Ok(None) };
         let mut new = None;
-        for change in &made.changes {
+        for change in &effects.changes {
             match change {
                 DescriptorChange::Put(Descriptor::Relation(one)) if one.oid == old.oid => {
                     new = Some(&**one);

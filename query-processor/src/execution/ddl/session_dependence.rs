@@ -139,11 +139,11 @@ fn has_changed(environment: &StatementEnvironment, names: &[&str]) -> bool {
 /// Whether a job could evaluate the index or CHECK constraint `object` differently from the session.
 pub fn object_needs_session(
     environment: &StatementEnvironment,
-    made: &DdlEffects,
+    effects: &DdlEffects,
     table: &Arc<Relation>,
     object: Oid,
 ) -> SqlResult<bool> {
-    let changed = made.changes.iter().find_map(|change| {
+    let changed = effects.changes.iter().find_map(|change| {
         let DescriptorChange::Put(Descriptor::Relation(relation)) = change else { return None };
         (relation.oid == table.oid).then(|| Arc::new((**relation).clone()))
     });

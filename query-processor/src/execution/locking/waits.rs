@@ -242,7 +242,7 @@ async fn wait_for_grant(
     };
     let timeout = Some(millis("lock_timeout")).filter(|timeout| !timeout.is_zero());
     let (check_after, wait) = (millis("deadlock_timeout"), request.wait);
-    let (mut current, mut result) = (None, Instant::now());
+    let (mut current, mut last_reply) = (None, Instant::now());
     while !request.keys.is_empty() {
         let waiting = current.get_or_insert_with(|| begin_wait(environment, request, check_after));
         let deadline = timeout.map(|timeout| waiting.began + timeout);
@@ -250,7 +250,7 @@ async fn wait_for_grant(
         match grant.status {
             Status::Busy => return Ok(Outcome::Busy),
             Status::Full => return Ok(Outcome::NoRoom),
-            Status::Unavailable if result.elapsed() >= SNAPSHOT_TIMEOUT => {
+            Status::Unavailable if last_reply.elapsed() >= SNAPSHOT_TIMEOUT => {
                 return Err(errors::no_lock_service());
             }
             Status::Unavailable => {
@@ -269,7 +269,7 @@ async fn wait_for_grant(
             }
             Status::Granted | Status::Queued(..) => (current, request.wait) = (None, wait),
         }
-        result = Instant::now();
+        last_reply = Instant::now();
     }
     Ok(Outcome::Granted)
 }

@@ -213,7 +213,7 @@ impl WriteSet {
     /// Discards the versions of step `step` and later.
     pub fn roll_back_to(&mut self, step: Step) {
         let mut memory = self.memory.change(None, step);
-        while let Some((_, key)) = self.log.pop_if(|(made, _)| *made >= step) {
+        while let Some((_, key)) = self.log.pop_if(|(written_in, _)| *written_in >= step) {
             let Entry::Occupied(mut entry) = memory.entry(key.clone()) else { continue };
             while entry.get().last().is_some_and(|last| last.step >= step) {
                 entry.get_mut().pop().inspect(|version| self.sizes.remove(&key, version));
@@ -254,7 +254,7 @@ impl WriteSet {
         step: Step,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> SqlResult<Vec<(Bytes, Bytes)>> {
-        let first = self.log.partition_point(|(made, _)| *made < step);
+        let first = self.log.partition_point(|(written_in, _)| *written_in < step);
         let keys = || self.log[first..].iter().map(|(_, key)| key);
         let Some((low, high)) = keys().min().zip(keys().max()) else { return Ok(Vec::new()) };
         let mut failure = None;

@@ -57,7 +57,7 @@ fn of_expression(expr: &Expr) -> Effort {
     let mut effort = match expr {
         Expr::Call(call) => of_function(&call.function),
         Expr::Cast(cast) => {
-            highest(cast.path.user_defined_function().map(|made| of_function(made)))
+            highest(cast.path.user_defined_function().map(|function| of_function(function)))
         }
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }

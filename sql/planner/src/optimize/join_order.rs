@@ -260,17 +260,17 @@ fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
 pub fn free_columns(node: &mut Logical, found: &mut Vec<ColumnId>) {
     // Recurse, because an aggregation's input columns are not in its output but are not outer
     // references either.
-    fn drop_made(node: &mut Logical, used: &mut Vec<ColumnId>) {
+    fn remove_produced_columns(node: &mut Logical, used: &mut Vec<ColumnId>) {
         used.retain(|id| !node.makes(*id));
         for input in node.inputs_mut() {
-            drop_made(input, used);
+            remove_produced_columns(input, used);
         }
     }
     let mut used = Vec::new();
     tree::used_columns(node, &mut used);
     used.sort_unstable();
     used.dedup();
-    drop_made(node, &mut used);
+    remove_produced_columns(node, &mut used);
     found.extend(used);
 }
 

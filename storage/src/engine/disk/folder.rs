@@ -147,9 +147,9 @@ mod tests {
             let folder = tempfile::tempdir().expect("a folder");
             for step in &steps[..count] {
                 let path = folder.path().join(step);
-                let made =
+                let created =
                     if step.ends_with('/') { fs::create_dir(path) } else { fs::write(path, []) };
-                made.expect("created");
+                created.expect("created");
             }
             store_row(folder.path());
             assert!(has_row(folder.path()), "{:?}", &steps[..count]);

@@ -165,8 +165,8 @@ async fn lost_node_is_replaced_and_stale_or_foreign_data_cannot_join() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let data = home.path().join("data");
     let mut init = std::process::Command::new(program());
-    let made = init.args(["init", "--insecure", "--data-dir"]).arg(&data).output();
-    assert!(made.expect("run").status.success());
+    let initialized = init.args(["init", "--insecure", "--data-dir"]).arg(&data).output();
+    assert!(initialized.expect("run").status.success());
     let refused = start_on(&data, &["--join", &fourth.node_address().to_string()]);
     assert_eq!(refused.status.code(), Some(EXIT_DIRECTORY), "{}", error(&refused));
     assert!(error(&refused).contains("another cluster"), "{}", error(&refused));

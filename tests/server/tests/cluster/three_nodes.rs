@@ -133,12 +133,12 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn cluster_reforms_when_all_nodes_crash_just_after_joining() {
     let mut servers = three_nodes();
-    let made = connect(&servers[1]).await.batch_execute("create table t (id int)").await;
+    let created = connect(&servers[1]).await.batch_execute("create table t (id int)").await;
     servers.iter_mut().for_each(Server::kill);
     std::thread::scope(|scope| {
         servers.iter_mut().for_each(|server| drop(scope.spawn(|| server.restart())));
     });
-    made.expect("a table");
+    created.expect("a table");
     assert_eq!(rows(&connect(&servers[2]).await, "select count(*) from t").await, ["0"]);
 }
 

@@ -199,7 +199,7 @@ async fn selective_parameters_get_custom_plans() {
 }
 
 #[tokio::test]
-async fn custom_plans_are_made_only_while_they_help() {
+async fn custom_plans_are_created_only_while_they_help() {
     let server = start();
     let client = connect(&server).await;
     run(&client, TASKS).await;

@@ -40,7 +40,7 @@ async fn concurrent_random_inserts_leave_no_overlapping_rows() {
         let client = connect(&server).await;
         tasks.push(tokio::spawn(async move {
             let mut state = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(by);
-            let mut made = 0;
+            let mut inserted = 0;
             for _ in 0..60 {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 let (room, start, length) =
@@ -50,26 +50,26 @@ async fn concurrent_random_inserts_leave_no_overlapping_rows() {
                     start + length
                 );
                 match client.batch_execute(&insert).await {
-                    Ok(()) => made += 1,
+                    Ok(()) => inserted += 1,
                     Err(error) => {
                         let state = sqlstate(&error);
                         assert!(["23P01", "40001"].contains(&state.as_str()), "{error:?}");
                     }
                 }
             }
-            made
+            inserted
         }));
     }
-    let mut made = 0;
+    let mut inserted = 0;
     for task in tasks {
-        made += task.await.expect("no client panics");
+        inserted += task.await.expect("no client panics");
     }
     let replay = format!("SEED={seed} cargo test -p tests --test sql exclusion");
     let overlaps = "select count(*) from b x join b y on x.room = y.room and x.during && y.during \
                     and (x.during, x.by) <> (y.during, y.by)";
     assert_eq!(rows(&client, overlaps).await, ["0"], "{replay}");
-    assert_eq!(rows(&client, "select count(*) from b").await, [made.to_string()], "{replay}");
-    assert!(made > 50, "only {made} rows: {replay}");
+    assert_eq!(rows(&client, "select count(*) from b").await, [inserted.to_string()], "{replay}");
+    assert!(inserted > 50, "only {inserted} rows: {replay}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

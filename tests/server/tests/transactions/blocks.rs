@@ -316,14 +316,14 @@ async fn serializable_index_scan_conflicts_with_phantom_inserts() {
 async fn create_table_as_select_into_and_materialized_views_work() {
     let (_server, client) = start().await;
     run(&client, "insert into t values (1, 'a'), (2, 'b')").await;
-    let made = |sql: &'static str| client.execute(sql, &[]);
-    assert_eq!(made("create table c as select a from t").await.expect("created"), 2);
-    assert_eq!(made("select b into s from t where a = 2").await.expect("created"), 1);
+    let create = |sql: &'static str| client.execute(sql, &[]);
+    assert_eq!(create("create table c as select a from t").await.expect("created"), 2);
+    assert_eq!(create("select b into s from t where a = 2").await.expect("created"), 1);
     assert_eq!(
-        made("create materialized view m as select count(*) from t").await.expect("created"),
+        create("create materialized view m as select count(*) from t").await.expect("created"),
         1
     );
-    assert_eq!(made("create table n as select * from t with no data").await.expect("created"), 0);
+    assert_eq!(create("create table n as select * from t with no data").await.expect("created"), 0);
     assert_eq!(rows(&client, "select * from c order by a").await, ["1", "2"]);
     assert_eq!(rows(&client, "select * from s").await, ["b"]);
     assert!(rows(&client, "select * from n").await.is_empty());
