@@ -40,9 +40,10 @@ use crate::sorted_reads::SCAN_KEYS_MIN;
 
 /// The size at which a `Garbage` record is closed, which keeps garbage collection steps small.
 const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
-/// Transaction ids in one `OutcomeTimes` record.
+/// The most transaction ids in one `OutcomeTimes` record.
 const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
-/// Room for the [`Applied`] record, with the default number of journals.
+/// The bytes reserved in a batch for the [`Applied`] record, which suffice for the default number
+/// of journals.
 const APPLIED_BYTES: usize = 128;
 
 /// Accumulates transactions into one [`WriteBatch`].
@@ -101,12 +102,13 @@ impl<'a> BatchBuilder<'a> {
         self.last_tau
     }
 
-    /// Zero unless the batch changes the state of a large transaction.
+    /// The timestamp of the batch's last change to the state of a large transaction; zero if there
+    /// is none.
     pub fn staged_changed_at(&self) -> Timestamp {
         self.staged_changed_at
     }
 
-    /// Zero unless the batch writes to the lock log.
+    /// The timestamp of the batch's last write to the lock log; zero if there is none.
     pub fn locks_logged_at(&self) -> Timestamp {
         self.locks_logged_at
     }

@@ -27,7 +27,7 @@ const PAIR_HEADER_BYTES: usize = 9;
 /// Identifies a copy by the sending node and a number that is unique on that node.
 pub type Label = (u64, u64);
 
-/// The last pair that the receiver of a copy has.
+/// How far the receiver of a copy has got: the space and key of the last pair that it has stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub label: Label,

@@ -102,8 +102,8 @@ pub struct Cursor {
     snapshot: Arc<ScanSnapshot>,
     source: Source,
     copy: Option<SpanBuilder>,
-    /// The engine rows still to be read before the scan starts to fill the cache; `None` if it has
-    /// started or never will.
+    /// How many more rows the scan reads from the engine before it starts to fill the row cache.
+    /// `None` if it is already filling the cache, or never will.
     before_copy: Option<usize>,
     tombstones: Option<LeadingTombstones>,
     run: Option<TombstoneRun>,
@@ -412,8 +412,9 @@ impl Cursor {
             progress.looked_at += 1;
             progress.read_bytes += (key.len() + stored.len()) as u64;
             self.tombstones.take_if(|leading| !leading.push(snapshot, key, stored));
-            // The span may be newer than the view, which may still contain a row that a
-            // range tombstone has deleted.
+            // The span may have been cached after the view was opened. The view may then still
+            // contain a row that a range tombstone has deleted, so the lookup must check range
+            // tombstones.
             let find_older = |view: &dyn KvView, key: &[u8], tau| match snapshot.deletions() {
                 Some(deletions) => as_of_under(deletions, view, key, tau),
                 None if span.sequence() <= snapshot.sequence() => superseded(view, key, tau),

@@ -81,7 +81,7 @@ struct PlacedWrite {
     /// The key's offset. The preceding byte identifies its space.
     start: u32,
     key_end: u32,
-    /// `None` removes.
+    /// The offset at which the value ends; `None` if this write removes the key.
     value_end: Option<u32>,
 }
 
@@ -182,8 +182,8 @@ pub trait KvView: Send + Sync {
         direction: Direction,
     ) -> Pairs;
 
-    /// Declares that the view may be long-lived. It then retains no later writes, but `get` may be
-    /// slower.
+    /// Declares that the view may be long-lived. The view then no longer keeps later writes in
+    /// memory, but its `get` may be slower.
     fn detach(&self) {}
 }
 

@@ -61,8 +61,9 @@ impl Horizon {
         })
     }
 
-    /// Advances towards `wanted` as far as the pins allow, and returns the new horizon. Reads below
-    /// it are rejected from now on, so the caller may remove the versions that only they need.
+    /// Advances the horizon towards `wanted` as far as the pins allow, and returns the new horizon.
+    /// Reads below the horizon are rejected from now on, so the caller may remove the versions that
+    /// only such reads need.
     pub fn advance(&self, wanted: Timestamp) -> Timestamp {
         let pins = self.shared.pins.lock();
         let target = wanted.min(oldest(&pins).unwrap_or(Timestamp::MAX));

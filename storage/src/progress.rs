@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pending_number_changes_with_each_step() {
+    fn pending_operation_number_changes_with_each_step() {
         let operations = Operations::default();
         assert_eq!(operations.pending(), None);
         let running = operations.begin();

@@ -22,7 +22,8 @@ use protocol::{TableId, Timestamp};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
-/// Pairs that one step of a purge looks at: enough for the disk engine to write their tombstones as a file.
+/// The most pairs that one step of a purge examines. It is large enough for the disk engine to
+/// ingest the resulting removals as an SSTable.
 const STEP_PAIRS: Threshold = Threshold::new(32 << 10, 4..=64);
 const STEP_BYTES: Threshold = Threshold::new(32 << 20, 256..=4_096);
 
@@ -63,7 +64,8 @@ impl RangeDeletion {
         self.is_mixed.load(Ordering::Acquire)
     }
 
-    /// To be called before the range is written at `tau` or later.
+    /// Records that the range has newer versions. Call it before writing to the range at `self.tau`
+    /// or later.
     pub fn note_write(&self) {
         *self.has_later_writes.lock() = true;
         self.is_mixed.store(true, Ordering::Release);
@@ -95,7 +97,9 @@ impl RangeDeletion {
                 return Ok((Some(Bytes::copy_from_slice(key)), bytes));
             }
             (passed, bytes) = (passed + 1, bytes + key.len() + stored.len());
-            // A later write may have left a tombstone of an earlier range deletion here, which hides history until both are collected.
+            // If the range was written again, its point tombstones are kept. Such a write may have
+            // left one for an earlier range deletion, and that tombstone must hide the key's
+            // versions in `History` until garbage collection removes both.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
                 batch.remove(Space::Latest, key);

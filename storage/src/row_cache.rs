@@ -61,7 +61,7 @@ use rows::Rows;
 
 /// The number of miss counters. Indexes are hashed to them.
 const COUNTERS: usize = 256;
-/// The most invalidations that can accumulate against an index's miss counter.
+/// Invalidations lower an index's miss counter by at most this many times `misses_per_drop`.
 const DROPS_MAX: i32 = 1_000;
 /// The most written keys that are recorded while spans are being built.
 const RECENT_WRITES_MAX: Threshold = Threshold::new(4 << 10, 1..=16);
@@ -83,7 +83,8 @@ pub struct RowCacheOptions {
     /// The engine rows that a scan reads before it starts to cache them. Scans of a whole index
     /// start at once.
     pub copy_after_rows: usize,
-    /// A scan reports the tombstones at its start in steps of this many.
+    /// A scan that begins with tombstones reports them to the cache each time it has passed this
+    /// many.
     pub tombstones_per_step: usize,
     pub misses_per_load: i32,
     /// The penalty, in misses, for a span that a write invalidated.
@@ -158,18 +159,19 @@ pub enum Next {
 
 #[derive(Default)]
 struct State {
-    /// By their first keys; they do not overlap.
+    /// The cached spans, by their first keys. They do not overlap.
     spans: BTreeMap<Bytes, Arc<Span>>,
     bytes: usize,
     deleted: DeletedRanges,
     deleted_runs: DeletedRuns,
-    /// The sequence of the last batch that wrote to an index.
+    /// For each index, the sequence number of the last batch that wrote to it.
     written: HashMap<Prefix, u64>,
     /// The keys written while a span is being built, each with its batch's sequence number.
     recent_writes: VecDeque<(u64, Bytes)>,
     /// Entries of `recent_writes` up to this sequence number were discarded.
     discarded_up_to: u64,
-    /// Views from before this sequence may have pairs that a purge has removed.
+    /// The sequence number of the last purge. A view that was opened earlier may still contain the
+    /// purged pairs.
     purged: u64,
     builders: usize,
     hand: Bytes,
@@ -552,7 +554,8 @@ impl State {
         (key < &span.end[..]).then_some(span)
     }
 
-    /// A span lies within one index.
+    /// Whether the index with this prefix has any cached span. A span never covers more than one
+    /// index.
     fn has_spans_in(&self, prefix: &Prefix) -> bool {
         let mut from =
             self.spans.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));

@@ -28,7 +28,8 @@ pub struct ScanSnapshot {
 struct Opened {
     view: Box<dyn KvView>,
     sequence: u64,
-    /// The horizon, if it was already above `tau` after the view was opened.
+    /// Set to the horizon if that was already above `tau` just after the view was opened. The view
+    /// may then lack versions that the scan needs.
     refused: Option<Timestamp>,
 }
 

@@ -272,8 +272,8 @@ impl ReadStorage for Scattered {
         self.here.oldest_snapshot()
     }
 
-    /// Heartbeats report [`Storage::oldest_local_pin`] to the replicas, long before their retention
-    /// period ends.
+    /// A local pin also protects the remote replicas' versions: heartbeats report
+    /// [`Storage::oldest_local_pin`] to them long before their retention period ends.
     fn pin_snapshot(&self, tau: Timestamp) -> SnapshotPin {
         self.here.pin_snapshot(tau)
     }

@@ -43,7 +43,8 @@ pub fn read_with(
     Ok(values)
 }
 
-/// Appends the values of the first keys, as long as they are dense.
+/// Reads the leading `keys` with one scan and appends their values. Stops early if the scan passes
+/// too many other pairs between them.
 fn scan(
     engine: &dyn KvEngine,
     keys: &[&[u8]],

@@ -107,8 +107,10 @@ impl Storage {
             None => Ok(Timestamp::ZERO),
         };
         let (horizon, loaded_at) = (timestamp(HORIZON_KEY)?, timestamp(LOADED_KEY)?);
-        // The horizon follows the in-memory watermark, which is stored only with the next transaction. Everything up to the
-        // horizon was written before it, and reads below it would fail.
+        // The stored watermark can be below the stored horizon, because the horizon follows the
+        // in-memory watermark, which is stored only with the next transaction. Reads at that
+        // watermark would fail. Raising it is safe: every commit up to the horizon was written
+        // before the horizon was stored.
         applied.watermark = applied.watermark.max(horizon);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
@@ -164,8 +166,8 @@ impl Storage {
         (self.engine.view(), writer.applied.clone())
     }
 
-    /// The timestamp that the cluster was restored to, or zero. No journal has its commits up to there, and their
-    /// outcomes are not known.
+    /// The timestamp that the cluster was restored to, or zero. Commits up to this timestamp are in
+    /// no journal, and their outcomes are not known.
     pub fn loaded_at(&self) -> Timestamp {
         self.loaded_at
     }
@@ -210,8 +212,9 @@ impl Storage {
         Ok(stored.map(|bytes| decode_timestamp(&bytes)).transpose()?)
     }
 
-    /// Stores the applied positions although no transaction was written, so that [`Storage::persist`] returns them. For a
-    /// replica whose deliveries are filtered.
+    /// Stores the applied positions although no transaction was written, so that
+    /// [`Storage::persist`] returns them. A replica whose deliveries are filtered needs this,
+    /// because it may go a long time without a transaction to write.
     pub fn store_positions(&self) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
         if writer.stored.positions != writer.applied.positions {
@@ -247,8 +250,8 @@ impl Storage {
         self.metrics.pins.set(self.horizon.pin_count() as f64);
     }
 
-    /// Call it after a read. The horizon advances before any removal, so a read that is still at or
-    /// above it has missed no version.
+    /// Fails if `tau` is below the horizon. Call it after the read: the horizon advances before any
+    /// version is removed, so a read that passes this check has missed no version.
     fn check_horizon(&self, tau: Timestamp) -> Result<(), ReadError> {
         let oldest = self.horizon.get();
         if tau < oldest { Err(ReadError::TooOld { oldest }) } else { Ok(()) }
@@ -331,7 +334,8 @@ impl Storage {
         }
         self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
-        // Stored before the watermark, so a reader that sees the new watermark also sees these.
+        // The change timestamps are stored before the watermark, so a reader that sees the new
+        // watermark also sees them.
         self.changed_at.fetch_max(last.0, Ordering::Release);
         self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
         self.watermark.store(applied.watermark.0, Ordering::Release);
@@ -414,7 +418,8 @@ impl ReadStorage for Storage {
             return Box::pin(std::future::ready(Err(ReadError::NotYet { watermark })));
         };
         let reached = crossbar.wait_for(tau);
-        // The node is stopping or overloaded. Another replica may have reached `tau`.
+        // The wait fails if the node is stopping or overloaded. `NotYet` lets the caller try
+        // another replica, which may have reached `tau`.
         Box::pin(async move { reached.await.map_err(|_| ReadError::NotYet { watermark }) })
     }
 
@@ -517,8 +522,8 @@ impl ReadStorage for Storage {
     }
 
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
-        // Wait for the delivery in progress. The watch would miss its writes, which may be above
-        // the caller's next snapshot.
+        // Wait until the delivery in progress is applied. Otherwise the watch would miss that
+        // delivery's writes, which may be newer than the caller's next snapshot.
         let _applied = self.writer.lock();
         Some(self.watches.begin(start, end))
     }

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_reports_each_change_until_taken() {
+    fn watch_reports_each_changed_key_until_it_is_taken() {
         let watches = Watches::default();
         watches.note(&transaction(5, &["b"], &[]));
         let watch = watches.begin(Bytes::from_static(b"b"), Bytes::from_static(b"d"));

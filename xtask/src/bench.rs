@@ -7,7 +7,8 @@ use launch::workspace::{release_program, test_program};
 
 use crate::forward::Forwarded;
 
-/// The program generates load and times it, so it is optimized here, but not for its unit tests.
+/// Optimizes the benchmark program, because it generates and times the load. The option is passed
+/// here so that the program's unit tests stay unoptimized.
 const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-level=1"];
 
 #[derive(clap::Subcommand)]

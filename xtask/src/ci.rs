@@ -133,8 +133,9 @@ fn style() -> Outcome {
 
 fn lints() -> Outcome {
     step(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-    // A release build has neither debug assertions nor the features of `workspace-hack`. Dependencies keep their settings here,
-    // so that clippy's results for them are reused.
+    // Type-check the server as a release build compiles it: without debug assertions and without
+    // the features of `workspace-hack`. Dependencies keep their debug settings, so that the results
+    // of the clippy run above are reused for them.
     let mut release = cargo();
     release.args(["check", "--bin", "quorate"]);
     for setting in [

@@ -38,7 +38,7 @@ enum Task {
     Test(ci::Options),
     /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
-    /// Run every tier and check.
+    /// Run every test tier, and the steps of `cargo xtask check`.
     Ci,
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
@@ -63,7 +63,8 @@ enum Task {
     Bench(bench::Benchmark),
 }
 
-/// The test that compares the pages with the function tables rewrites them if this variable is set.
+/// Regenerates the SQL reference. With `UPDATE_SQL_REFERENCE` set, the test that compares its pages
+/// with the function tables rewrites them instead.
 fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
     tests.args(["test", "--package", "ddl", "--test", "reference"]);

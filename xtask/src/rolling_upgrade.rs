@@ -52,7 +52,9 @@ fn failed(path: &Path, error: &std::io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// Keeps only the binary. An interrupted build continues, because an export gives the files the time of their commit.
+/// Builds the release at `commit` unless it is cached, and keeps only its binary. An interrupted
+/// build resumes, because the exported files have their commit's timestamp and cargo sees them as
+/// unchanged.
 fn build(commit: &str) -> Result<PathBuf, String> {
     let folder = target_folder().join("releases").join(&commit[..7]);
     let (program, source) = (folder.join("quorate"), folder.join("source"));

@@ -12,7 +12,8 @@ use crate::tiers::Tier;
 pub struct RustTests {
     tier: Tier,
     targets: Vec<String>,
-    /// The list of test binaries, with which cargo-nextest does not call `cargo test`.
+    /// A file that lists the test binaries, so that cargo-nextest need not call `cargo test` to
+    /// find them. `None` if cargo-nextest is not installed.
     nextest_binaries: Option<PathBuf>,
 }
 
@@ -39,7 +40,8 @@ impl RustTests {
     }
 
     pub fn run(&self, server: &Path) -> Result<(), String> {
-        // Tests spend part of their time waiting for elections and disks.
+        // Use one thread more than there are cores, because tests spend part of their time waiting
+        // for elections and disks.
         let threads = thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
         let threads = ["--test-threads", &threads.to_string()];
         let mut tests = cargo();

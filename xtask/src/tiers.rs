@@ -38,7 +38,8 @@ pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["orms", "deploy", "console"],
 ];
 
-/// The other parts: `orms` includes `dumps`, and the rest are long campaigns.
+/// The parts of `tests/run` that no tier runs by name. `dumps` runs within `orms`; `crates` and
+/// `applications` are long campaigns.
 pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
 
 /// The tier of an integration test target; `None` if [`SERVER_TESTS`] should list it and does not.

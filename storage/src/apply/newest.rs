@@ -29,7 +29,7 @@ pub struct Newest {
 /// Each key has a slot, addressed by its index. The slot is `None` if the key has no version.
 #[derive(Default)]
 pub struct NewestVersions<'a> {
-    /// In order of first use, which is key order for a large transaction.
+    /// The slots, in order of first use. For a large transaction, this is key order.
     versions: Vec<(&'a [u8], Option<Newest>)>,
     slots: HashTable<usize>,
     /// The slot after the one last requested. Checking it first avoids hashing for sorted keys.

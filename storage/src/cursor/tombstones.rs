@@ -18,8 +18,8 @@ impl LeadingTombstones {
     /// Moves `start` past the rows that are known to be deleted.
     pub fn skip(snapshot: &ScanSnapshot, start: &mut Bytes, end: &Bytes) -> LeadingTombstones {
         let known = snapshot.cache().skip_deleted(start, snapshot.tau());
-        // The cached range ignores tombstones that were already collected, and those may be newer
-        // than `tau`.
+        // Below the horizon, the cached range cannot be used: it does not account for tombstones
+        // that were already garbage collected, and their rows may still be visible at `tau`.
         if let Some(known) = known.filter(|_| !snapshot.is_below_horizon()) {
             *start = known.min(end.clone());
         }
@@ -40,11 +40,12 @@ impl LeadingTombstones {
 /// The tombstones that a descending scan has met since its last live row or its last skip.
 #[derive(Default)]
 pub struct TombstoneRun {
-    /// Exclusive; empty after a live row.
+    /// The exclusive upper bound of the run. Empty if the last row scanned was live.
     end: Vec<u8>,
     count: usize,
     newest: Option<Timestamp>,
-    /// The index was written after the scan began, so its tombstones are no longer reported.
+    /// Set if the index was written after the scan began. The scan then stops reporting tombstones
+    /// to the row cache.
     is_outdated: bool,
 }
 
@@ -70,8 +71,8 @@ impl TombstoneRun {
         }
         self.is_outdated = self.is_outdated
             || !cache.note_deleted_run(key, &self.end, newest, snapshot.first_sequence());
-        // A cached run ignores tombstones that were already collected, and those may be newer than
-        // `tau`.
+        // Below the horizon, a cached run cannot be used: it does not account for tombstones that
+        // were already garbage collected, and their rows may still be visible at `tau`.
         let lower =
             cache.skip_deleted_run(key, snapshot.tau()).filter(|_| !snapshot.is_below_horizon());
         self.restart(lower.as_deref().unwrap_or(key));

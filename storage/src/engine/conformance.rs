@@ -246,7 +246,7 @@ fn both_engines_agree_with_a_map_under_random_operations() {
     let mut views: Vec<(Box<dyn KvView>, Box<dyn KvView>, Model)> = Vec::new();
     for _ in 0..4_000 {
         let mut batch = WriteBatch::new();
-        // A large batch is ingested.
+        // An occasional batch is large enough for the disk engine to ingest it as an SSTable.
         for _ in 0..if random.random_bool(0.02) { 60 } else { random.random_range(1..6) } {
             let space = Space::ALL[random.random_range(0..Space::ALL.len())];
             let key = random_key(&mut random);

@@ -45,7 +45,7 @@ const FJALL_JOURNAL_BYTES: u64 = 64 << 20;
 
 /// The size of a data block, the unit of disk reads and of the block cache.
 const BLOCK_BYTES: u32 = 16 << 10;
-/// Every so many keys in a block, one is stored without prefix compression. A short interval makes
+/// One in this many keys of a block is stored without prefix compression. A short interval makes
 /// scans and lookups within a block cheaper.
 const RESTART_INTERVAL: u8 = 4;
 /// Whether an SSTable's index and filter are partitioned, by level. Files are compressed from level
@@ -102,7 +102,8 @@ pub struct DiskEngine {
     reserve_bytes: u64,
     /// Keeps maintenance from writing in the middle of a batch.
     write_lock: Mutex<()>,
-    /// Bytes written to fjall's journal since it last sealed a memtable, which is when it trims that journal.
+    /// Bytes written to fjall's journal since a memtable was last sealed. fjall trims its journal
+    /// only when it seals a memtable.
     journal_bytes: AtomicU64,
     /// A batch was ingested since the last call of `compact`.
     is_loading: AtomicBool,
@@ -173,7 +174,8 @@ impl DiskEngine {
         })
     }
 
-    /// A compaction that meets a corrupt block only poisons fjall, without a reason. So the files are searched for one.
+    /// Searches the files for a corrupt block, and returns that corruption in place of `error` if
+    /// there is one. When a compaction meets such a block, fjall reports only that it is poisoned.
     fn diagnose(&self, error: EngineError) -> EngineError {
         let mut total = 0;
         let verified = self.verify(&mut |bytes| {
@@ -207,7 +209,8 @@ impl DiskEngine {
                 .write(true)
                 .open(&path)
                 .map(|file| rustix::fs::fallocate(&file, flags, 0, FJALL_JOURNAL_BYTES));
-            // A file system without this call, or a full disk: the next check tries again.
+            // Preallocation fails if the file system lacks `fallocate` or the disk is full. The
+            // next space check then tries again.
             if matches!(taken, Ok(Ok(()))) {
                 preallocated.insert(path);
             }

@@ -97,15 +97,16 @@ pub(super) fn overflow_bounds(space: Space, (start, end): Bounds<&[u8]>) -> Boun
     (Bound::Included(start), Bound::Included(end))
 }
 
-/// Ordinary and long keys in one order.
+/// A stream that merges the ordinary keys and the long keys of a range in key order.
 pub(super) struct Merged {
     ordinary: Pairs,
-    /// `None` once exhausted.
+    /// The stream over the overflow area; `None` once it is exhausted.
     overflow: Option<Pairs>,
     bounds: Bounds<Vec<u8>>,
     direction: Direction,
     next_ordinary: Option<OwnedPair>,
-    /// Long keys with one prefix; the next in scan order is last.
+    /// The remaining long keys that share one prefix, in reverse scan order, so that the next one
+    /// can be popped.
     group: Vec<OwnedPair>,
     first_of_next_group: Option<OwnedPair>,
     current: Option<OwnedPair>,

@@ -212,9 +212,10 @@ impl KvView for OverlayView {
 /// A stream with a copy of its next pair.
 #[derive(Default)]
 struct Head {
-    /// `None` once exhausted.
+    /// The underlying stream; `None` once it is exhausted.
     pairs: Option<Pairs>,
-    /// Set if the stream has plain values that must become versions.
+    /// Set if the stream yields plain values. Each is then encoded as a `Latest` version with this
+    /// timestamp.
     tau: Option<Timestamp>,
     key: Vec<u8>,
     value: Vec<u8>,

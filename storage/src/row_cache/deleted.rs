@@ -11,10 +11,11 @@ use protocol::Timestamp;
 use protocol::threshold::Threshold;
 
 const RANGES_MAX: Threshold = Threshold::new(1_024, 1..=4);
-/// At this many steps, every second step of a range is dropped.
+/// When a range has this many `Step`s, every second one is dropped.
 const STEPS_MAX: usize = 33;
 
-/// From the start of its range up to `end`, exclusive, a read at `since` or later finds no row.
+/// A leading part of a deleted range. A read at `since` or later finds no row from the start of the
+/// range up to `end`, exclusive.
 #[derive(Clone)]
 struct Step {
     end: Bytes,
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn long_range_keeps_oldest_and_newest_steps() {
+    fn long_deleted_range_keeps_its_oldest_and_newest_steps() {
         let mut ranges = DeletedRanges::default();
         (1..200).for_each(|at| add(&mut ranges, at, at + 1, at.into()));
         assert_eq!((skip(&ranges, 1, 1), skip(&ranges, 1, 199)), (Some(2), Some(200)));

@@ -12,9 +12,11 @@ use protocol::threshold::Threshold;
 
 use super::successor;
 
-/// At this many runs all are dropped, including those whose tombstones were collected long ago.
+/// When the cache holds this many runs, it drops them all. This also frees the runs whose
+/// tombstones were garbage collected long ago.
 const RUNS_MAX: Threshold = Threshold::new(4_096, 2..=64);
-/// Adjacent runs stay apart, so that an older snapshot can use some of them. Beyond this many they are merged in pairs.
+/// The most adjacent runs that are kept separate; beyond this they are merged in pairs. Separate
+/// runs have their own timestamps, so an older snapshot can still skip some of them.
 const ADJACENT_MAX: usize = 32;
 
 /// From `start` up to the run's end, a read at `since` or later finds no row.

@@ -14,7 +14,8 @@ use crate::engine::{Space, WriteBatch};
 
 /// Larger pairs are not cached.
 const PAIR_BYTES_MAX: usize = 1 << 10;
-/// Bytes of the row cache for each slot, so full slots add at most a sixteenth to it.
+/// There is one slot for every this many bytes of row cache capacity, so full slots add at most a
+/// sixteenth to the cache's memory.
 const CACHE_BYTES_PER_SLOT: usize = 16 * PAIR_BYTES_MAX;
 const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 1 << 16;
@@ -50,7 +51,8 @@ impl RecentPairs {
         slot.as_ref().filter(|(known, _)| **known == *key).map(|(_, stored)| stored.clone())
     }
 
-    /// `is_current` is called under the slot's lock.
+    /// Caches the pair if it is small enough and `is_current` returns `true`. `is_current` is
+    /// called under the slot's lock.
     pub fn insert(&self, key: &[u8], stored: Option<&[u8]>, is_current: impl FnOnce() -> bool) {
         let is_small = key.len() + stored.map_or(0, <[u8]>::len) <= PAIR_BYTES_MAX;
         let Some(slot) = self.slot(key).filter(|_| is_small) else { return };

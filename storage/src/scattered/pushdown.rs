@@ -12,7 +12,8 @@ use protocol::threshold::Threshold;
 use types::Datum;
 use types::compare::compare_as;
 
-/// Rows beyond these are sent untested. They fill the page, which bounds the time of a request.
+/// The most rows that one request tests. Further rows are returned untested, so the page fills up
+/// and the request ends in bounded time.
 const ROWS_PER_REQUEST: Threshold = Threshold::new(200_000, 1..=16);
 
 /// Keeps the rows of one storage shard that may pass all tests.

@@ -6,7 +6,8 @@ use protocol::threshold::Threshold;
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{BULK_GARBAGE_KEY, decode_timestamp, encode_timestamp};
 
-/// A batch that supersedes this much is a bulk change. Compaction keeps up with the garbage of smaller ones by itself.
+/// A batch that supersedes at least this many bytes counts as a bulk change. Ordinary compaction
+/// keeps up with the garbage of smaller batches.
 const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=8_192);
 
 #[derive(Default)]
@@ -14,7 +15,7 @@ pub(super) struct BulkGarbage {
     bytes: u64,
     /// All the counted garbage is collectable once the horizon reaches this timestamp.
     due_at: Timestamp,
-    /// The count that the engine last found too small for a full compaction.
+    /// The value of `bytes` when the engine last declined to run a full compaction.
     declined_bytes: u64,
 }
 
@@ -34,7 +35,8 @@ impl BulkGarbage {
         batch.put(Space::Meta, BULK_GARBAGE_KEY, &[&bytes, &due_at]);
     }
 
-    /// `batch` moves versions of `superseded_bytes` to the history, up to `tau`.
+    /// Counts the `superseded_bytes` that `batch` moves to `History`, if they amount to a bulk
+    /// change, and adds the new count to `batch`. `tau` is the batch's last commit timestamp.
     pub(super) fn note_batch(
         &mut self,
         superseded_bytes: u64,
@@ -52,7 +54,8 @@ impl BulkGarbage {
         self.store(batch);
     }
 
-    /// The count, if it has grown and all of that garbage is below `horizon`.
+    /// The bytes of bulk garbage, if all of it is collectable at `horizon` and there is more than
+    /// when the engine last declined a full compaction.
     pub(super) fn due(&self, horizon: Timestamp) -> Option<u64> {
         (self.bytes > self.declined_bytes && self.due_at <= horizon).then_some(self.bytes)
     }

@@ -10,7 +10,8 @@ use crate::engine::Space;
 use crate::layout::{history_key, split_history};
 
 impl Storage {
-    /// `before` is less than `after`. A version that repeats the previous value is no change.
+    /// Reports whether `key` changed between the timestamps `before` and `after`, where `before <
+    /// after`. A version that repeats the previous value does not count as a change.
     pub(super) fn change_of(
         &self,
         position: usize,

@@ -65,7 +65,8 @@ impl Storage {
         Ok(Some(step))
     }
 
-    /// Dropping files is durable at once, so the range tombstone and the horizon must be durable before.
+    /// Starts to purge the range by dropping its files. That takes effect durably at once, so the
+    /// range tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
         self.engine.persist()?;
         deletion.drop_files(self.engine.as_ref())?;

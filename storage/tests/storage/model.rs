@@ -39,9 +39,9 @@ struct World {
     journal: Vec<DecidedTransaction>,
     tau: u64,
     pins: Vec<(u64, SnapshotPin)>,
-    /// Reads below this may be refused.
+    /// Storage may reject reads below this timestamp as too old.
     may_refuse_below: u64,
-    /// Until then, nothing is written to the range of the last range tombstone.
+    /// Until this timestamp, nothing is written to the range of the last range tombstone.
     unwritten_until: u64,
 }
 
@@ -78,7 +78,8 @@ impl World {
             let mut writes = random_writes(random);
             if random.random_bool(0.002) {
                 let key = range_deletion_key(if random.random() { b"inde" } else { b"index1" });
-                // Sometimes nothing follows it, so that the range stays unwritten for a while.
+                // Keep few or no other writes in this transaction, so that the deleted range
+                // sometimes stays unwritten for a while.
                 writes.truncate(random.random_range(0..3));
                 writes.insert(random.random_range(0..=writes.len()), write(&key, Some(b"")));
                 self.unwritten_until = self.tau + random.random_range(0..3 * RETENTION);
@@ -273,11 +274,12 @@ fn model_detects_injected_bugs() {
 }
 
 #[test]
-fn memory_equals_the_model_at_every_timestamp() {
+fn memory_engine_matches_the_model_at_every_timestamp() {
     run(Arc::new(MemoryEngine::new()), OPERATIONS);
 }
 
-/// With small memtables, so that much is read from files.
+/// Runs the comparison on the disk engine. The memtables are small, so that many reads go to
+/// SSTables.
 fn run_on_disk(options: DiskOptions, operations: usize) {
     let folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..options };
@@ -285,7 +287,7 @@ fn run_on_disk(options: DiskOptions, operations: usize) {
 }
 
 #[test]
-fn disk_equals_the_model_at_every_timestamp() {
+fn disk_engine_matches_the_model_at_every_timestamp() {
     run_on_disk(DiskOptions::default(), OPERATIONS);
 }
 

@@ -129,7 +129,8 @@ async fn backup(mut deployment: Deployment, archive: &str) {
     let is_committed = || async { rows(&observer, "select from unpublished limit 1").await.pop() };
     poll_async(global::LIMIT, is_committed).await.expect("the second large transaction commits");
     last_step(&mut source, 4).await;
-    // The source's directory would only repeat that of `node`, with all the churn in its log.
+    // Pack only the backup archive. The source's data directory would duplicate the golden data of
+    // `node`, and its WAL would add all the writes made here.
     deployment.pack(archive, &[]);
 }
 

@@ -57,7 +57,8 @@ async fn main() {
     println!("the old binary refuses the finalized data directory");
 }
 
-/// The old binary must read whatever the new one has written, even after `quorate cluster finalize`.
+/// Finishes the test for two releases with the same cluster version. The old binary must read
+/// whatever the new one has written, even after `quorate cluster finalize`.
 async fn without_new_version(mut cluster: Cluster, old: &Path) {
     cluster.restart(0, None).await;
     cluster.finalize().await;
@@ -106,7 +107,8 @@ impl Cluster {
 
     /// Restarts a node with the `old` binary, or with the one under test if that is `None`.
     async fn restart(&mut self, index: usize, old: Option<&Path>) {
-        // These clients have only seen restarts of other nodes.
+        // This node's current clients have seen only restarts of other nodes, so they must have had
+        // no errors.
         let unharmed = self.replace_load(index).await;
         self.transfers.extend(unharmed.end_without_errors().await);
         let (server, begun) = (&mut self.servers[index], Instant::now());

@@ -46,7 +46,7 @@ pub async fn try_connect(server: &Server) -> Result<Client, Error> {
 pub async fn connect_as(server: &Server, config: &Config) -> Result<Client, Error> {
     if !server.is_secure() || server.is_external() {
         let (client, connection) = config.connect(NoTls).await?;
-        // An error of the connection reaches the test through its client.
+        // The result is dropped, because the client reports a connection error to the test.
         tokio::spawn(async move { drop(connection.await) });
         return Ok(client);
     }

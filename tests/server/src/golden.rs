@@ -23,7 +23,8 @@ pub fn open(archive: &str, options: Options) -> Server {
     server
 }
 
-/// Extracts these members, or all.
+/// Extracts the given members of a golden archive into `folder`, or all members if the list is
+/// empty.
 fn extract(archive: &str, folder: &Path, members: &[&str]) {
     let mut tar = Command::new("tar");
     tar.args(["--no-same-owner", "-xzf"]).arg(path(&format!("{archive}.tar.gz")));

@@ -106,7 +106,8 @@ pub(crate) fn judge(outcome: &Outcome, expected: &str) -> Option<String> {
                 count if count.ends_with("row") || count.ends_with("rows") => {
                     count.split(' ').next() == Some(changed.to_string().as_str())
                 }
-                // `ok|40001`: success is allowed too.
+                // The expectation lists SQLSTATEs, so a successful step matches only if the list
+                // includes `ok`, as in `ok|40001`.
                 codes => codes.split('|').any(|wanted| wanted.trim() == "ok"),
             };
             let got = format!("[{}], {changed} rows", rows.join(" "));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn judge_reports_unexpected_outcomes() {
+    fn script_step_with_an_unexpected_outcome_is_reported() {
         let failed = Outcome::Failed("40001".to_owned());
         for (outcome, expected, holds) in [
             (&failed, "40001", true),

@@ -353,7 +353,8 @@ fn build() -> PathBuf {
         .args(["build-server", "--message-format", "json-render-diagnostics"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stderr(Stdio::inherit());
-    // Build scripts watch the variables that cargo sets for a test, and would run again.
+    // Remove the variables that cargo has set for this test. Build scripts watch them, and would
+    // otherwise run again.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

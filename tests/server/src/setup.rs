@@ -5,7 +5,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The name of the calling test, which must be in the tier that has run `tests/setup`.
+/// The name of the calling test. Panics unless the test is in a `needs_setup` module, because only
+/// the tier of those tests runs `tests/setup`.
 fn test_name() -> String {
     let thread = std::thread::current();
     let test = thread.name().expect("the harness names each thread after its test");

@@ -21,7 +21,8 @@ use crate::server::program;
 use crate::wait::{poll, poll_async};
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// Between connection attempts and between transfers. An unpaced client would take a core from the nodes that restart.
+/// The pause between connection attempts and between transfers. Without it, the client would take a
+/// core away from the nodes that are restarting.
 const PAUSE: Duration = Duration::from_millis(50);
 const TRANSFERS_OF_PROGRESS: u64 = 10;
 
@@ -29,7 +30,8 @@ pub fn old_binary() -> PathBuf {
     std::env::var_os("TESTS_OLD_BIN").map_or_else(|| program().to_owned(), PathBuf::from)
 }
 
-/// A copy of the program with another hash.
+/// A copy of the program under test with a few bytes appended, so that its hash differs and it
+/// counts as a new build.
 pub fn new_binary(folder: &Path) -> PathBuf {
     let path = folder.join("new quorate");
     write_executable(&path, "cp \"$2\" \"$1\" && echo another build >> \"$1\"", program());
@@ -50,7 +52,8 @@ fn write_executable(path: &Path, command: &str, source: impl AsRef<std::ffi::OsS
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("our file");
 }
 
-/// A binary that runs `on_start` before `quorate start`, and otherwise is the program.
+/// Writes a wrapper script around the program under test. For `quorate start`, it first runs the
+/// shell command `on_start`.
 pub fn broken_binary(path: PathBuf, on_start: &str) -> PathBuf {
     let program = program().display();
     script(path, &format!("if [ \"$1\" = start ]; then {on_start}; fi\nexec '{program}' \"$@\""))
@@ -70,7 +73,8 @@ pub fn runs(data_dir: &Path, binary: &Path) -> bool {
         .is_some_and(|pid| file(format!("/proc/{pid}/exe").as_ref()) == file(binary))
 }
 
-/// Kills the node of a data directory when dropped, although it is no child of the test.
+/// Kills the node that runs on this data directory when dropped, even if that process is not a
+/// child of the test.
 pub struct Detached(pub PathBuf);
 
 impl Detached {

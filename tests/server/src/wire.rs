@@ -82,7 +82,8 @@ pub fn state(messages: &[Message]) -> char {
 }
 
 pub struct Wire {
-    /// Read from it directly only before the first [`Wire::receive`], which reads ahead.
+    /// The socket. Read from it directly only before the first [`Wire::receive`], because that
+    /// method buffers input beyond the message that it returns.
     pub stream: TcpStream,
     decoder: Decoder,
     pub process_id: u32,

@@ -43,7 +43,7 @@ enum Layer {
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
     Differential,
-    /// Builds and starts programs for the two layers above and for `xtask`.
+    /// Builds and starts programs for the benchmarks, the differential tests and `xtask`.
     Launch,
     Xtask,
 }

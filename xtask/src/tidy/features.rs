@@ -1,7 +1,8 @@
 //! Every dependency is used, and every debug build selects the same features.
 //!
-//! The second holds if all crates depend on `workspace-hack`, it enables every third-party feature that any of them asks
-//! for, and our own crates have no features.
+//! All builds select the same features if every crate depends on `workspace-hack`, `workspace-hack`
+//! enables every third-party feature that any crate asks for, and the workspace's own crates have
+//! no features.
 
 use serde_json::Value;
 
@@ -10,7 +11,8 @@ use crate::tiers::name;
 
 const RULE: &str = "features";
 pub const WORKSPACE_HACK: &str = "workspace-hack";
-/// Dependencies that no code names: `archive` only selects the TLS provider of `object_store`.
+/// Dependencies that are declared only to enable features, so no code refers to them. `archive`
+/// depends on `reqwest` to select the TLS provider of `object_store`.
 const FOR_FEATURES: &[(&str, &str)] = &[("archive", "reqwest")];
 
 fn list(value: &Value) -> &[Value] {
@@ -57,7 +59,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
 }
 
 fn covers(unified: &Value, asked: &Value) -> bool {
-    // tokio's default is empty, and its `full` includes all but `test-util`.
+    // tokio has no default features, and its feature `full` includes all others except `test-util`.
     let has_all = name(unified) == "tokio" && list(&unified["features"]).contains(&"full".into());
     let has = |feature: &Value| {
         list(&unified["features"]).contains(feature) || (has_all && feature != "test-util")
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_feature_set_is_found() {
+    fn features_that_cause_a_second_build_are_reported() {
         let found = |dependencies: &[Value]| messages(dependencies, "use bytes::Bytes;");
         assert_eq!(found(&[hack(), bytes(&["serde"])]), [""; 0]);
         assert_eq!(

@@ -47,7 +47,9 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Adds a file and the files of its `mod` items. `owns_folder`: they are beside it, not in a folder of its name.
+/// Adds a file and, recursively, the files of its `mod` items to `found`. With `owns_folder`, those
+/// files are in the file's own folder, as for `main.rs`; otherwise they are in a subfolder named
+/// after the file.
 fn add_modules(
     path: &str,
     owns_folder: bool,
@@ -93,7 +95,8 @@ fn first_doc_test(file: &SourceFile) -> Option<usize> {
     fences.step_by(2).find(|(_, info)| is_rust(info)).map(|(line, _)| line)
 }
 
-/// The arms of the script's `case $one in` are its parts.
+/// Checks that the tier tables list the parts of `tests/run`, which are the arms of that script's
+/// `case $one in`.
 pub fn check_client_parts(script: &str) -> Vec<Finding> {
     let arms = script.lines().map(str::trim).skip_while(|line| *line != "case $one in");
     let parts: BTreeSet<&str> = arms

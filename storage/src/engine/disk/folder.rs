@@ -29,7 +29,7 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
     };
     match lock.try_lock() {
         Ok(()) => {}
-        // Another engine has the folder, which fjall reports.
+        // Another engine has locked the folder. fjall reports that error when it opens the folder.
         Err(TryLockError::WouldBlock) => return Ok(false),
         Err(TryLockError::Error(error)) => return Err(error),
     }
@@ -41,7 +41,8 @@ pub(super) fn prepare(folder: &Path) -> io::Result<bool> {
         let list = folder.join(KEYSPACES).join(META_KEYSPACE);
         let upgrade =
             || super::partitioning::upgrade(&list).map_err(|error| super::translate(error.into()));
-        // The old options work too, and fjall reports damage when it opens the list.
+        // A failed upgrade is only logged: the old options still work, and if the list of keyspaces
+        // is damaged, fjall reports that when it opens the folder.
         if let Err(error) = super::guarded(upgrade) {
             tracing::warn!(%error, "could not update the layout of storage indexes");
         }
@@ -103,7 +104,8 @@ fn rewrite_newest_journal(folder: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Visits the chunks of a journal that are not all zeros, with their offsets. The others may be holes.
+/// Calls `visitor` with each chunk of a journal file and its offset. Chunks that are all zeros are
+/// skipped, because they may be holes in the sparse file.
 fn visit_written(
     file: &File,
     mut visitor: impl FnMut(&[u8], u64) -> io::Result<()>,
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_creation_starts_over() {
+    fn interrupted_engine_creation_starts_over() {
         let steps = [LOCK, "keyspaces/", FIRST_JOURNAL, VERSION, "keyspaces/0/", "keyspaces/0/v0"];
         for count in 0..=steps.len() {
             let folder = tempfile::tempdir().expect("a folder");

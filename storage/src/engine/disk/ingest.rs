@@ -12,13 +12,15 @@ use protocol::threshold::Threshold;
 use super::{DiskEngine, guarded, load_compaction, translate, with_spaced_key};
 use crate::engine::{BatchWrite, EngineError, KvEngine, PairStream, Space, WriteBatch, long_keys};
 
-/// Bytes that one ingestion of a stream makes durable together.
+/// How many bytes of a stream one ingestion writes. They become durable atomically.
 const STREAM_BYTES: Threshold = Threshold::new(60 << 20, 16_384..=262_144);
-/// Runs in level 0 at which loads should wait for compaction.
+/// With this many runs in level 0, bulk loads should wait for compaction.
 pub(super) const CONGESTED_RUNS: usize = 20;
-/// Runs at which batches go through the memtable again. At 30, fjall stops all writes.
+/// With this many runs in level 0, batches are written to the memtable instead of being ingested.
+/// At 30 runs, fjall stops all writes.
 const RUNS_MAX: usize = 24;
-/// With wide rows, a batch is worth a file of its own at this size.
+/// A batch of this many bytes is ingested even if it has few writes, provided that it has at least
+/// `WIDE_BATCH_WRITES`.
 const WIDE_BATCH_BYTES: usize = 2 << 20;
 const WIDE_BATCH_WRITES: usize = 256;
 
@@ -66,7 +68,7 @@ impl DiskEngine {
         batch.writes().for_each(|write| spaces[write.space as usize - 1].push(write));
         let mut ingestion = self.tree.tree.ingestion()?;
         for writes in &mut spaces {
-            // Stable, because the last write to a key wins.
+            // The sort must be stable, because the last write to a key wins.
             writes.sort_by_key(|write| write.key);
             for same in writes.chunk_by(|left, right| left.key == right.key) {
                 let BatchWrite { spaced_key, value, .. } = same[same.len() - 1];
@@ -79,7 +81,8 @@ impl DiskEngine {
         ingestion.finish()?;
         metrics::counter!("quorate_storage_ingested_writes_total").increment(batch.len() as u64);
         self.is_loading.store(true, Ordering::Relaxed);
-        // Sealing deletes the files that earlier compactions have replaced.
+        // `request_compaction` seals the memtable, which makes fjall delete the files that earlier
+        // compactions have replaced.
         if load_compaction::is_due(&self.tree) && self.load_compaction.request() {
             self.request_compaction()?;
         }

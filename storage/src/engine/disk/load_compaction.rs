@@ -15,7 +15,7 @@ use fjall::{AbstractTree, Database, Keyspace};
 use super::{guarded, translate};
 use crate::engine::EngineError;
 
-/// Runs in level 0 at which it is compacted.
+/// Level 0 is compacted when it has this many runs.
 const COMPACTION_RUNS: usize = 12;
 const FILE_BYTES: u64 = 16 << 20;
 const LEVEL_1_FILES: u8 = 4;

@@ -61,7 +61,8 @@ impl DiskEngine {
             && garbage >= GARBAGE_BYTES_MIN.max(bytes / BYTES_PER_GARBAGE_BYTE)
             && self.free_bytes().is_none_or(|free| free > bytes + self.reserve_bytes);
         if is_due {
-            // Compaction keeps what snapshots from before the last sealing could read.
+            // Seal the memtable first. Compaction keeps every version that a snapshot opened before
+            // the last sealing could read.
             flush()?;
             self.tree.major_compact()?;
         }

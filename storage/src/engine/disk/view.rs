@@ -138,8 +138,8 @@ fn is_empty_range(bounds: &Bounds) -> bool {
     }
 }
 
-/// A stream reads ahead one pair for every so many that it has returned, so a short scan reads
-/// nothing extra.
+/// A stream reads ahead one pair for every this many pairs that it has returned, so a short scan
+/// reads nothing extra.
 const SHOWN_PER_PAIR_AHEAD: usize = 16;
 const AHEAD_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const AHEAD_BYTES: Threshold = Threshold::new(64 << 10, 16..=512);

@@ -173,8 +173,8 @@ pub fn scan(
     }
 }
 
-/// Simulates a power loss: all batches up to the last `persist` survive, and a random number after
-/// it.
+/// An engine that simulates a power loss. All batches up to the last `persist` survive, and so does
+/// a random prefix of the later ones.
 pub struct CrashEngine {
     memory: MemoryEngine,
     log: Mutex<Log>,

@@ -21,14 +21,16 @@ pub const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub const ARCHIVE_KEY: &str = "/proc/self/cwd/archive.key";
 
 const MANIFEST: &str = "manifest.json";
-/// Stored addresses are on this host, so none of them equals the address of a node in a test.
+/// The loopback address of the nodes that write golden data. It differs from 127.0.0.1, so that no
+/// stored address equals the address of a node in a test.
 const WRITER_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 2, 1);
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
-/// A folder with the nodes' directories. Drop its servers before it.
+/// A temporary folder with the nodes' data directories. Drop the deployment's servers before the
+/// deployment itself.
 pub struct Deployment {
     folder: TempDir,
-    /// Runs the program under test in the folder.
+    /// A script that runs the program under test with `folder` as its working directory.
     launcher: PathBuf,
     /// `nodes` maps each node's name to its address and options; `times` holds named restore times.
     manifest: Value,
@@ -89,7 +91,8 @@ impl Deployment {
         command::Finished { code: output.status.code(), stdout, stderr }
     }
 
-    /// A node that will be packed under this name, and does not run yet. [`Deployment::open`] repeats its arguments.
+    /// Prepares a node that will be packed under `name`, without starting it. [`Deployment::open`]
+    /// later starts the unpacked node with the same `arguments`.
     pub fn prepare(&mut self, name: &str, secure: bool, arguments: &[&str]) -> Server {
         let address = SocketAddr::from((WRITER_HOST, free_address().port()));
         self.manifest["nodes"][name] =
@@ -107,7 +110,8 @@ impl Deployment {
     /// Like [`Deployment::open`], without waiting.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
         let nodes = self.manifest["nodes"].as_object().expect("there are nodes");
-        // Nothing listens at the new address of a node that is not opened.
+        // Every packed node gets a new address, even one that is not in `names`. Nothing listens at
+        // the address of such a node.
         let addresses: Vec<_> = nodes.keys().map(|name| (name, free_address())).collect();
         let reach = addresses.iter().map(|(name, new)| {
             format!("{}={new}", nodes[*name]["address"].as_str().expect("an address"))
@@ -146,7 +150,8 @@ impl Deployment {
         let file = path(&format!("{archive}.tar.gz"));
         assert!(!file.exists(), "{} exists, and an archive is never rewritten", file.display());
         let staging = TempDir::new().expect("a temporary directory");
-        // Logs are mostly preallocated zeros, which unpack much faster as holes.
+        // Copy as sparse files: WAL segments are mostly preallocated zeros, which unpack much
+        // faster as holes.
         let copy = |from: &Path, name: &str| {
             let to = staging.path().join(name);
             succeed(Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to));
@@ -159,7 +164,8 @@ impl Deployment {
         let mut members: Vec<_> = files.map(|name| copy(&self.path(name), name)).collect();
         members.extend(servers.iter().map(|(name, server)| copy(&server.data_directory(), name)));
         let mut tar = Command::new("tar");
-        // With the record of its last start, the node would treat an unpacked directory as a copy.
+        // Leave out the records of the last start. With them, the node would detect that its
+        // unpacked directory is a copy.
         tar.args(["--exclude=running.json", "--exclude=last-start.json"]);
         tar.args(["--sparse", "-I", "gzip -9", "-cf"]).arg(file);
         succeed(tar.arg("-C").arg(staging.path()).args(members));

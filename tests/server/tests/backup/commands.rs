@@ -33,7 +33,8 @@ async fn settings_and_snapshots_are_managed_on_a_running_cluster() {
     refused(quorate(&node, &["backup", "create", "two"]), 2, "already exists");
     refused(quorate(&node, &["backup", "create", "latest"]), 2, "invalid backup name");
 
-    // A clean stop archives the last commit, and an unchanged option does not undo the setting.
+    // A clean stop archives the last commit. The restart with unchanged options must not undo the
+    // settings made by `cluster set`.
     sql(&node, "insert into t values (3)").await;
     assert!(node.stop().success());
     for (to, sum) in [("latest", "6"), ("two", "3")] {
@@ -49,7 +50,7 @@ async fn settings_and_snapshots_are_managed_on_a_running_cluster() {
     assert_eq!(metric(&node, "quorate_backup_enabled"), Some(1.0));
     let ends = ["earliest_restorable", "latest_restorable"]
         .map(|end| status[end].as_str().expect("a time"));
-    // The window of an idle cluster keeps growing.
+    // The latest restorable time keeps advancing even while the cluster is idle.
     archived(&node).await;
     for to in [ends[0], ends[1], "-1s"] {
         succeeded(store.run(&node, &["backup", "verify", "--to", to]));

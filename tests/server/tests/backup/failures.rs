@@ -101,7 +101,8 @@ async fn fill_the_store() {
     let lost = sql(&node, "select now()").await.remove(0);
     assert!(node.stop().success());
     assert!(first_segment.exists(), "unarchived entries were trimmed below the limit");
-    // Each start begins a small segment, so the limit is passed without writing a large one.
+    // Each start begins a small WAL segment, so a restart lets the test exceed the retention limit
+    // without filling a large one.
     node.restart();
     for _ in 0..10 {
         sql(&node, write).await;

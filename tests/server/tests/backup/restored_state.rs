@@ -54,7 +54,8 @@ async fn restore_drops_locks_nodes_and_settings_and_keeps_counters_and_outcomes(
     );
     let outcomes = format!("select pg_xact_status('{xid}'), pg_xact_status('{late}')");
     assert_eq!(rows(&client, &outcomes).await, ["committed|aborted"]);
-    // Storage's list of commits is not archived, so an id from before the restore must not count as aborted.
+    // Storage's transaction outcomes are not archived. So the status of an id from before the
+    // restore must be `forgotten`, not `aborted`.
     let millis = format!(
         "lpad(to_hex((extract(epoch from timestamptz '{time}') * 1000)::bigint - 500), 12, '0')"
     );
@@ -62,7 +63,8 @@ async fn restore_drops_locks_nodes_and_settings_and_keeps_counters_and_outcomes(
         format!("select sys.transaction_status(({millis} || '70008000000000000000')::uuid)");
     assert_eq!(rows(&client, &earlier).await, ["forgotten"]);
     assert_eq!(failure(&client, "select * from t as of system time '-4m'").await, "72000");
-    // The source had no passwords, so a secure start makes one.
+    // The source had no passwords, so a secure start of the restored cluster generates one for
+    // `admin`.
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
 }
 

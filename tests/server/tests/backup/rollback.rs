@@ -23,7 +23,9 @@ async fn backup_after_a_rollback_without_lost_commits_is_complete_or_refused() {
     let is_refused = |status: &serde_json::Value| {
         status["state"] == "failing" && status["error"].to_string().contains("have diverged")
     };
-    // A slow start may raise the ceiling so often that the archive's position is on the new history too.
+    // The backup does not always diverge. A slow start may append so many ceiling entries that the
+    // archive's position is on the rolled-back node's new history too. The backup must then be
+    // complete.
     if !is_refused(&status_when(&source, |status| is_refused(status) || status["state"] == "ok")) {
         succeeded(quorate(&source, &["backup", "create", "after"]));
         let restored = store.fork(&["restore", "--to", "after"], options());

@@ -23,7 +23,8 @@ fn restore(node: &Server, to: &str, arguments: &[&str]) -> Finished {
     let scratch = TempDir::new().expect("a directory");
     let path = scratch.path().display().to_string();
     let common = ["restore", "--json", "--to", to, "--scratch-dir", &path];
-    // A variable of the real node must not reach the clone.
+    // The command starts a temporary clone, which must not inherit environment variables that are
+    // meant for the real node.
     let variables = [("QUORATE_ROLE", "witness")];
     let finished = run_with(&node.data_directory(), &[&common, arguments].concat(), &variables);
     assert_no_clone(&scratch);
@@ -171,8 +172,9 @@ async fn table_restore_from_another_archive_exceeds_the_transaction_limit() {
 async fn interrupted_table_restore_leaves_nothing() {
     let (store, scratch) = (Store::directory(), TempDir::new().expect("a directory"));
     let node = Server::start(forming::stall_tolerant(store.options()));
-    // The domain's check blocks the copy at its last row, but only in the running cluster, where
-    // the function is replaced.
+    // The domain's check calls `pause`, which is replaced after the backup by a version that blocks
+    // at the last row. So the copy into the running cluster blocks there, while the clone is not
+    // affected.
     let schema = "
         create function pause(int) returns bool language sql as 'select true';
         create domain slow as int check (pause(value));

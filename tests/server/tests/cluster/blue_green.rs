@@ -128,7 +128,7 @@ async fn blue_green_rollback_under_load_keeps_writes_made_on_green() {
     assert_eq!(deployment.switch("rollback")["active"], "blue");
     write_through(&endpoint, "drop table after_switch").await;
     let (_, listed) = http_get(blue.http_address(), "/api/v1/endpoints").expect("blue answers");
-    // An earlier build may not have the route.
+    // The old binary may be an earlier build without `/api/v1/endpoints`.
     assert!(old_binary() != tests::server::program() || listed.contains("epoch"), "{listed}");
     let tally = load.end().await;
     assert_eq!(tally.unexpected_errors.iter().find(|error| !error.starts_with("25006")), None);

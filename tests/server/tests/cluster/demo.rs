@@ -82,7 +82,7 @@ fn sql(url: &str, statement: &str) -> Output {
     command.output().expect("the program starts")
 }
 
-/// The URL between quotation marks of each region's line.
+/// The quoted connection URL from each region's line of the demo's output.
 fn urls(lines: &[String]) -> Vec<String> {
     let url = |line: &String| line.split('\'').nth(1).map(str::to_owned);
     lines.iter().filter(|line| line.contains("psql 'postgresql://")).filter_map(url).collect()

@@ -65,7 +65,8 @@ async fn lock_queues_survive_a_drain_and_the_old_leaders_exit() {
     assert_eq!(failure(&observer, "begin; lock locked nowait").await, "55P03");
     run(&observer, "rollback").await;
     run(&holder, "commit").await;
-    // The timeout is shorter than the lock lease, so only an explicit release can pass.
+    // The timeout is shorter than the lock lease, so the waiters finish in time only if the commit
+    // releases the lock explicitly.
     let waited = tokio::time::timeout(LIMIT / 2, futures::future::try_join_all(waiters)).await;
     waited.expect("the release reaches the new leader").expect("no waiter fails");
     run(&optimistic, "commit").await;
@@ -74,7 +75,8 @@ async fn lock_queues_survive_a_drain_and_the_old_leaders_exit() {
     assert!(nodes[1..].iter().filter_map(adopted).sum::<f64>() >= 1.0, "{}", nodes[0].log());
 }
 
-/// A node connects to the leader's lock table when a session first needs it, and that connection must outlast the sessions.
+/// A node connects to the leader's lock table when one of its sessions first needs a lock. That
+/// connection must keep working after a drain has ended those sessions.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_acquires_locks_after_drain_and_undrain() {
     let nodes = cluster();

@@ -94,7 +94,8 @@ fn sigterm_stops_a_node_that_is_waiting_to_join() {
     let mut server = Server::start(Options::adjudicators(1));
     assert!(server.stop().success());
     std::fs::remove_dir_all(server.data_directory()).expect("removed");
-    // Its own port is bound, but does not answer before the node has joined.
+    // The node joins through its own address. That port is bound but does not answer until the node
+    // has joined, so the node waits forever.
     let address = server.node_address().to_string();
     *server.options_mut() = Options::adjudicators(1).with(&["--join", &address]);
     server.spawn();
@@ -370,7 +371,8 @@ async fn journal_leaders_move_to_the_writing_region() {
             .filter(|result| !result.as_ref().is_err_and(|error| sqlstate(error) == "40001"))
     });
     created.await.expect("in time").expect("the bank tables are created");
-    // A region counts only in seconds with five commits. Many writers share each sync, and so reach that on a slow disk too.
+    // Leader placement counts a region as writing only during seconds in which it makes five
+    // commits. Many writers share each fsync, so they reach that rate even on a slow disk.
     let load = Load::start(&[&servers[2]; 8], &Arc::new(AtomicU64::new(1))).await;
     let moved = poll(LIMIT * 3, || (forming::leaders(&servers[0]) == [3; 4]).then_some(()));
     assert!(moved.is_some(), "{}", forming::status(&servers[0]));

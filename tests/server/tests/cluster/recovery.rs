@@ -70,7 +70,8 @@ async fn recover_from_learners_yields_a_consistent_snapshot() {
     let load = Load::start(&[&survivors[0]], &next).await;
     load.progress("before the loss", &[&first]).await;
     let seen = load.end_without_errors().await;
-    // A read on a survivor puts these commits below its watermark.
+    // Reading on the survivor advances its watermark past these commits, so the recovery must keep
+    // them.
     assert_eq!(bank::violations(&survivors[1], &seen).await, [""; 0]);
     let load = Load::start(&[&first], &next).await;
     load.progress("until the loss", &[&first]).await;

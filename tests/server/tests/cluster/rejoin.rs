@@ -96,8 +96,8 @@ async fn member_keeps_serving_when_its_join_address_has_another_cluster() {
     let mut servers = three_with_a_row().await;
     servers[..2].iter_mut().for_each(Server::kill);
     servers[1].restart();
-    // A cluster can reclaim only a directory that `quorate start` created, not one from `quorate
-    // init`.
+    // Create the new cluster with `quorate init`. If `quorate start` had created it, the old
+    // cluster could take the node back as its member.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
     let initialized =
         run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);
@@ -165,11 +165,12 @@ async fn certs_dir_nodes_rejoin_under_successor_ids_after_corruption_and_wipes()
     assert_rejoined(second, [1, 3, 2_000_002]).await;
     let range = rows(&connect_soon(second).await, "select pg_backend_pid() / 1000000").await;
     assert_eq!(range, ["2"], "a successor keeps its predecessor's process ids");
-    // The first node has no --join.
+    // The first node must rejoin too, although it was started without `--join`.
     wipe(&mut servers[0]);
     servers[0].spawn();
     assert_rejoined(&servers[0], [3, 1_000_001, 2_000_002]).await;
-    // The two successors now form the quorum, one of them after a restart.
+    // The two rejoined nodes must form a quorum under their new ids, even after one of them
+    // restarts.
     servers[0].kill();
     servers[0].restart();
     servers[2].kill();

@@ -1,4 +1,5 @@
-//! `quorate rollout` on real clusters. `TESTS_ROLLOUT_NODES=3` gives every cluster three nodes, not only the first.
+//! `quorate rollout` on real clusters. By default only the first cluster has three nodes; with
+//! `TESTS_ROLLOUT_NODES=3`, all do.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,8 @@ use tests::{Options, Server, bank, forming};
 const GATES: &str = "[gates]\nsettle = '200ms'\ndrain = '5s'\ninterval = '100ms'\n";
 
 struct Cluster {
-    /// Dropped before the directories are removed.
+    /// Declared before `nodes`, so that the processes are killed before their data directories are
+    /// removed.
     detached: Vec<Detached>,
     nodes: Vec<Server>,
 }
@@ -96,7 +98,8 @@ fn states(report: &Value) -> Vec<&str> {
     clusters.filter_map(|cluster| cluster["state"].as_str()).collect()
 }
 
-/// Policy entries for nodes on "other hosts", which a "service manager" starts through a link.
+/// Rollout policy entries that imitate nodes on other hosts. A script stands in for the service
+/// manager, and starts each node through a symbolic link to its binary.
 fn managed_nodes(cluster: &Cluster, folder: &Path) -> String {
     let entry = |(at, node): (usize, &Server)| {
         let link = folder.join(format!("link-{at}"));
@@ -173,7 +176,8 @@ async fn rollout_upgrades_three_rings_under_load_and_rolls_back_a_broken_binary(
     for (cluster, load) in clusters.into_iter().zip(loads) {
         cluster.assert_serves(&new);
         let tally = load.end().await;
-        // The broken node may have led a journal before it was drained.
+        // Clients may have seen 53100 or 08007, because the node with the broken binary may have
+        // led a journal before it was drained.
         let is_excused =
             |error: &&String| ["53100", "08007"].iter().any(|code| error.starts_with(code));
         assert_eq!(tally.unexpected_errors.iter().find(|error| !is_excused(error)), None);

@@ -23,7 +23,8 @@ fn sighup_does_not_stop_a_node_waiting_to_join() {
 
 #[test]
 fn unresolvable_listen_address_is_not_a_usage_error() {
-    // A label of this length is refused without a query to any server.
+    // A DNS label of 70 characters is too long, so the resolver rejects it without querying a
+    // server.
     let name = format!("{}:7432", "a".repeat(70));
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("quorate.toml");

@@ -91,7 +91,8 @@ async fn certificate_renewal_outlasts_the_first_certificates_expiry() {
     let options = with_path(Options::secure(), "--ca-dir", directory.path());
     let first = Server::start(options.clone().with(&["--cert-lifetime", "8s"]));
     let file = first.data_directory().join("certs/node.crt");
-    // Each renewal comes at half of the lifetime, so three outlast it.
+    // The certificate is renewed at half of its lifetime, so the first one has expired after three
+    // renewals.
     for _ in 0..3 {
         let before = std::fs::read(&file).expect("readable");
         poll(LIMIT, || std::fs::read(&file).ok().filter(|now| *now != before)).expect("renewed");

@@ -18,7 +18,7 @@ fn migrate(server: &Server) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn before_finalization_ddl_tracks_text_and_stores_no_tree() {
+async fn ddl_before_finalization_stores_definitions_only_as_text() {
     let server = golden::open("format-3-definitions", Options::default());
     let client = connect(&server).await;
     let ddl = "ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet';

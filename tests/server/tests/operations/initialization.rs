@@ -49,7 +49,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     wait_formed(&servers[1], 3);
     let cluster = status(&servers[1])["cluster_id"].clone();
 
-    // Init before the node starts, while the other members are briefly unreachable.
+    // Run `quorate init` before the node starts, while the other members are briefly unreachable.
     wipe(&mut servers[0]);
     assert_eq!(run(&first, &INIT).code, Some(0));
     servers[1..].iter().for_each(|one| one.signal(Signal::STOP));
@@ -60,7 +60,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     assert_eq!(servers[0].wait_exit().code(), Some(6));
     assert!(servers[0].log().contains("quorate init was undone"), "{}", servers[0].log());
 
-    // Init while the node waits to join a cluster that has no quorum.
+    // Run `quorate init` while the node waits to join a cluster that has no quorum.
     let before = servers[0].log().matches("has not joined a cluster yet").count();
     servers[0].spawn();
     wait_for_log(&servers[0], "has not joined a cluster yet", before + 1);
@@ -68,7 +68,7 @@ fn init_on_a_wiped_first_node_is_undone() {
     assert_eq!(refused.code, Some(6), "{refused:?}");
     assert!(refused.stderr.contains("no new cluster was created"), "{refused:?}");
 
-    // Init after the node has joined under a new id.
+    // Run `quorate init` after the node has joined under a new id.
     servers[2].spawn();
     wait_ready(&servers[0]);
     assert_eq!(run(&first, &INIT).code, Some(6));

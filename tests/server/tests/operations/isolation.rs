@@ -16,7 +16,8 @@ use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// From the second crash on, the supervisor's pause before a restart doubles.
+/// The number of query processor kills. It is small, because the supervisor doubles its pause
+/// before a restart from the second crash on.
 const KILLS: u32 = 3;
 
 fn isolated(more: &[&str]) -> Server {
@@ -134,8 +135,8 @@ async fn add(server: &Server, number: i32, load: &Load) -> Result<[u32; 3], Stri
 async fn reconnect_and_read(server: &Server, number: i32) -> (Watched, i64) {
     loop {
         let session = watched(server).await;
-        // Uses an unnamed statement. The driver closes a named one along with the next statement,
-        // and would attribute an error to that Close.
+        // Use an unnamed statement. The driver would send the Close of a named statement together
+        // with the next request, and attribute that request's error to the Close.
         let sql = format!("select n from counter where id = {number}");
         if let Ok(read) = session.client.query_typed(&sql, &[]).await {
             return (session, read[0].get(0));

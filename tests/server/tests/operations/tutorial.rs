@@ -57,7 +57,7 @@ impl Running {
     }
 
     fn signal(&self, signal: Signal) {
-        // The group is empty if the command has ended.
+        // This fails if the command has already ended, because its process group is then empty.
         let _ = kill_process_group(Pid::from_child(&self.process), signal);
     }
 
@@ -74,7 +74,8 @@ impl Running {
 
     fn finish(mut self) {
         let status = poll(LIMIT, || self.process.try_wait().expect("a child process"));
-        // The shell's exit code reports the conflict, since its input is not a terminal.
+        // `quorate sql` may exit with an error: the tutorial provokes a transaction conflict, and
+        // the exit code reports it because the input is not a terminal.
         let succeeded =
             status.is_some_and(|status| status.success() || self.command == "quorate sql");
         let output: Vec<String> = self.output.try_iter().collect();

@@ -12,7 +12,8 @@ use self::session::{Form, Session};
 /// Rows of the main tables. Each size has a schema of its own.
 const SIZES: [u64; 2] = [1_000, 5_000];
 
-/// Whether the second count shows growth. A plan may change with the size, and a batch may read a little ahead.
+/// Whether a query reads significantly more rows at the larger table size. The margin allows for a
+/// plan that changes with the size, and for batches that read a little ahead.
 fn grows([small, large]: [u64; 2]) -> bool {
     large > small + small / 2 + 50
 }

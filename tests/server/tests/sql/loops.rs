@@ -4,7 +4,7 @@ use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn in_place_array_updates_spare_copies_and_roll_back_on_error() {
+async fn in_place_array_updates_leave_copies_unchanged_and_roll_back_on_error() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let definitions = "

@@ -4,7 +4,7 @@ use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
 #[tokio::test]
-async fn raise_keeps_its_sqlstate_after_many_others() {
+async fn raise_keeps_its_sqlstate_after_many_other_custom_sqlstates() {
     let server = Server::start(Options::default());
     let many = "do $$ begin
         for n in 1..10100 loop

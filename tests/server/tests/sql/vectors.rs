@@ -223,7 +223,7 @@ async fn hnsw_indexes_serve_every_distance() {
     assert!(uses(&client, &of_kind(3), "part").await);
     assert!(!uses(&client, &of_kind(4), "part").await);
     assert_eq!(rows(&client, &of_kind(3)).await.len(), 3);
-    // An index on a table without rows has one list.
+    // An IVFFlat index that is built on an empty table has one list, and finds rows inserted later.
     run(&client, "create table empty (e vector(2)); create index on empty using ivfflat (e)").await;
     run(&client, "insert into empty select array[i, i]::vector from generate_series(1, 50) i")
         .await;

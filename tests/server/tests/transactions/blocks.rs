@@ -263,7 +263,7 @@ async fn cancel_request_leaves_the_session_usable() {
     assert!(ended.await.is_some(), "cancelled");
     let (client, outcome) = sleep.await.expect("no panic");
     assert_eq!(sqlstate(&outcome.expect_err("cancelled")), "57014");
-    // A late request may hit one more statement.
+    // A cancel request that was still in flight may cancel one more statement, so retry.
     let again = tests::wait::poll_async(limit, || async {
         client.batch_execute("select 1").await.is_ok().then_some(())
     });

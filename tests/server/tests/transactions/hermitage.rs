@@ -559,16 +559,16 @@ async fn all_cases(adjudicators: u32) {
 }
 
 #[tokio::test]
-async fn isolation_with_one_adjudicator() {
+async fn hermitage_cases_pass_with_one_adjudicator() {
     all_cases(1).await;
 }
 
 #[tokio::test]
-async fn isolation_with_four_adjudicators() {
+async fn hermitage_cases_pass_with_four_adjudicators() {
     all_cases(4).await;
 }
 
 #[tokio::test]
-async fn isolation_with_sixteen_adjudicators() {
+async fn hermitage_cases_pass_with_sixteen_adjudicators() {
     all_cases(16).await;
 }

@@ -327,7 +327,7 @@ fn console_sums_the_commits_of_all_nodes() {
         let cluster = watcher.get("/console/api/cluster?seconds=300").json();
         let rates =
             cluster["points"].as_array()?.iter().filter_map(|point| point["writes"].as_f64());
-        // A point covers two seconds.
+        // Each point is a rate per second, averaged over two seconds.
         Some((rates.sum::<f64>() * 2.0).round())
     };
     watcher.value("INSERT INTO t VALUES (2)");

@@ -654,7 +654,8 @@ fn failed_implicit_commit_replaces_the_last_command_complete() {
     // The server does not retry this string, because it takes a session-level lock.
     let text = "update done set b = 1 where a = 1; select pg_advisory_lock(1), pg_advisory_lock(2)";
     wire.send(&frontend::query(text));
-    // Once it holds the first lock, its update has run; the other transaction then commits before it.
+    // Once `wire` holds advisory lock 1, its UPDATE has run. `other` then commits a conflicting
+    // update first.
     let locked = "select count(*) from pg_locks where objid = 1 and locktype = 'advisory'";
     poll(Duration::from_secs(30), || (values(&other.run(locked)) == ["1"]).then_some(()))
         .expect("the first statement has run");

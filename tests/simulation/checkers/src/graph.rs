@@ -4,8 +4,9 @@
 /// The kind of dependency that an edge stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reason {
-    /// A structural edge, left out of witnesses: from a transaction's begin to its commit, or out
-    /// of a hub.
+    /// An edge that is no dependency between transactions, and is left out of witnesses. It leads
+    /// from a transaction's begin to its commit, or out of a hub (an auxiliary node that fans out
+    /// to a key's unobserved appends).
     Structural,
     WriteWrite,
     WriteRead,
@@ -147,9 +148,10 @@ impl Graph {
         found
     }
 
-    /// The shortest cycle through any of the component's first nodes.
+    /// The shortest cycle through any of the component's `MAX_STARTS` lowest-numbered nodes.
     pub fn shortest_cycle(&self, component: &[u32]) -> Vec<Step> {
-        /// The number of start nodes. More would only shorten the witness of a huge component.
+        /// The most nodes to search from. More searches could only find a shorter example cycle in
+        /// a huge component.
         const MAX_STARTS: usize = 64;
         let mut best: Vec<Step> = Vec::new();
         let mut members = component.to_vec();

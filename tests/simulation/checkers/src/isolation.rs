@@ -101,7 +101,8 @@ pub fn check(history: &History, level: Level) -> Report {
         let mut ignored = Report::default();
         let (layout, graph) = build_graph(history, &versions, level, &mut ignored);
         let all = graph.components();
-        // Report real-time cycles only if there is no plain cycle, which already has a witness.
+        // Report cycles that need session or real-time order only if data dependencies alone form
+        // no cycle. Such a cycle has already been reported.
         let more: Vec<Vec<u32>> = if components.is_empty() { all } else { Vec::new() };
         witness::explain(&graph, &layout, &more, &versions, level, &mut report);
     }
@@ -211,7 +212,8 @@ fn add_read_edges(
             }
             Some(_) => {}
             None if key.unobserved.iter().any(|version| version.writer == read.reader) => {
-                // An edge to the hub would order the reader before itself.
+                // The reader made one of the unobserved appends itself, so an edge to the hub would
+                // order it before itself. Add direct edges to the other writers instead.
                 for version in &key.unobserved {
                     if version.writer != read.reader {
                         let commit = layout.commit(version.writer);

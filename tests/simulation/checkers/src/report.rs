@@ -52,7 +52,8 @@ impl Class {
     }
 }
 
-/// The order that a cycle needs in addition to data dependencies.
+/// The kind of edges that a cycle relies on: data dependencies alone, or also process order or
+/// real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Basis {
     Data,
@@ -100,8 +101,8 @@ pub struct Counters {
     pub write_write: u64,
     pub write_read: u64,
     pub read_write: u64,
-    /// Groups of transactions without a serial order. Snapshot isolation allows them, and they show
-    /// contention.
+    /// The number of groups of transactions that have no serial order, as in write skew. Snapshot
+    /// isolation allows them, and they show that the workload had contention.
     pub skews: u64,
 }
 

@@ -265,7 +265,8 @@ impl<'h> Inference<'h> {
         }
     }
 
-    /// Checks that every read is a prefix of the longest one. Other reads add no edges.
+    /// Checks that every read of a key is a prefix of its longest read. Reads that are not are
+    /// reported, and add no edges to the graph.
     fn compare(&mut self, seen: &[Seen<'h>], strong: bool, versions: &mut Versions) {
         let mut kept = Vec::with_capacity(seen.len());
         for (read, at) in seen.iter().zip(std::mem::take(&mut versions.reads)) {

@@ -14,7 +14,7 @@ use runtime::fault_injection::{Mark, Site};
 use crate::plan::MUTANTS;
 use crate::verdict::Outcome;
 
-/// Catches a livelock. A run takes a few CPU seconds.
+/// The time limit of one run, which catches livelocks. A normal run takes a few CPU seconds.
 const RUN_LIMIT: Duration = Duration::from_secs(300);
 
 /// The events that a campaign over all mixes must reach. Without them, a pass proves little.
@@ -62,7 +62,7 @@ pub const MEMBERSHIP_MARKS: [&str; 13] = [
     "membership: read from a storage shard",
 ];
 
-/// The simulator's own marks, and those of the code that it runs.
+/// The coverage marks of the simulator itself and of the production code that it runs.
 fn expected_marks() -> impl Iterator<Item = &'static str> {
     EXPECTED_MARKS.into_iter().chain(MEMBERSHIP_MARKS).chain(Mark::ALL.map(Mark::name))
 }
@@ -175,7 +175,7 @@ pub fn run_in_child(options: &CampaignOptions, seed: u64) -> Outcome {
     });
     let text = read.recv_timeout(RUN_LIMIT);
     if text.is_err() {
-        // The run is livelocked. An error means that it has already exited.
+        // The run is livelocked. `kill` fails only if the process has already exited.
         let _ = child.kill();
     }
     let _ = child.wait();
@@ -273,10 +273,10 @@ pub fn by_checker(failed: &[Outcome]) -> Vec<(String, u64)> {
 /// Runs a campaign for each mutant. Returns a Markdown table, and whether all were detected.
 pub fn mutants(options: &CampaignOptions) -> (String, bool) {
     let mut text = String::from(
-        "| id | mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- | --- |\n",
+        "| mutation | seeds to first detection | detecting runs | checkers (runs) |\n| --- | --- | --- | --- |\n",
     );
     let mut all = true;
-    for (mutant, (plan, what, _)) in MUTANTS.iter().enumerate() {
+    for (mutant, (what, _)) in MUTANTS.iter().enumerate() {
         let found = campaign(&CampaignOptions { mutant: Some(mutant), ..options.clone() }, |_| {});
         let first = found.failed.first().map(|outcome| outcome.seed - options.first + 1);
         all &= first.is_some();
@@ -284,7 +284,7 @@ pub fn mutants(options: &CampaignOptions) -> (String, bool) {
         let by = by_checker(&found.failed);
         let by: Vec<String> = by.iter().map(|(name, count)| format!("{name} {count}")).collect();
         text.push_str(&format!(
-            "| {plan} | {what} | {first} | {} of {} | {} |\n",
+            "| {what} | {first} | {} of {} | {} |\n",
             found.failed.len(),
             found.runs,
             by.join(", ")

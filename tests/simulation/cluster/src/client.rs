@@ -84,7 +84,8 @@ pub struct Context {
     pub record: Arc<Mutex<Record>>,
     /// The machines that serve SQL.
     pub endpoints: Arc<Mutex<Vec<u64>>>,
-    /// Faults and membership changes are over.
+    /// Set once faults and membership changes are over, to tell the clients to run their final
+    /// checks.
     pub is_finishing: Arc<AtomicBool>,
 }
 
@@ -212,7 +213,8 @@ impl Client {
         self.context
             .trace
             .line(format_args!("client {} node {node} T{number} {kind:?}", self.index));
-        // The snapshot is filled in later. Until then, the maximum passes every freshness check.
+        // The real `tau_start` is filled in once the snapshot is known. Until then, `u64::MAX`
+        // passes every check for stale snapshots.
         if !matches!(kind, Kind::ReadAll { age } if age > 0) {
             let tau_start = u64::MAX;
             record.client_events.push(ClientEvent::Began { transaction: number as u64, tau_start });

@@ -208,8 +208,8 @@ impl World {
         }
     }
 
-    /// Leaves little or no free space. The real WAL would wait for space, but the simulated one
-    /// stops.
+    /// Leaves little or no free space on a random machine's disk. The server's WAL would wait for
+    /// space, but in the simulation the WAL fails and stops.
     fn fill_disk(&mut self) {
         let index = self.any();
         let spare = self.random.pick(&[0, 4 << 10, 64 << 10]);
@@ -235,7 +235,8 @@ impl World {
         for one in self.plan.nodes() {
             for other in self.plan.nodes().filter(|other| *other > one) {
                 let apart = place(one).abs_diff(place(other));
-                // In a ring of three, all nodes are neighbours, so one pair is cut anyway.
+                // In a ring of three, all nodes would be neighbours, so the link between the first
+                // and the last is cut.
                 let are_neighbours = apart == 1 || (apart == count - 1 && count > 3);
                 if !are_neighbours {
                     self.cut(one, other, lasts);
@@ -267,7 +268,7 @@ impl World {
     fn step_clock(&mut self) {
         let index = self.any();
         let bound = self.plan.clock_bound;
-        // Drift adds up to a tenth of the bound at most.
+        // The offset uses at most nine tenths of the error bound, which leaves a tenth for drift.
         let furthest = if self.plan.clocks_beyond { bound * 20 } else { bound * 9 / 10 };
         let offset = self.random.below(2 * furthest + 1) as i64 - furthest as i64;
         let skew = &self.machines[index].skew;

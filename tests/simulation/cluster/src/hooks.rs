@@ -119,7 +119,8 @@ impl JournalSink for RecordingSink {
     }
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
-        // No run fills the real backlog, so a third of them slow journals down at a tiny one.
+        // No run is large enough to reach the real backlog limit. So a third of the runs apply back
+        // pressure to the journals at a tiny backlog.
         let is_slow =
             self.setup.plan.seed % 3 == 1 && self.crossbar.backlog_bytes() > SMALL_BACKLOG_BYTES;
         if !is_slow {

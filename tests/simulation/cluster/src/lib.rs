@@ -1,4 +1,4 @@
-//! Simulator B: a deterministic simulation of whole nodes, running the production code below SQL.
+//! The cluster simulator: runs whole nodes deterministically, with the production code below SQL.
 //!
 //! ```text
 //!  clients ══ simulated TCP ══▶ session ─▶ adjudicators, coordinators ─▶ openraft ─▶ write-ahead log ─▶ simulated disk

@@ -71,7 +71,7 @@ fn replay(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     }
     let mutant = match arguments.mutant {
         None => None,
-        Some(place) => Some(MUTANTS.get(place).ok_or("there is no such mutant")?.2),
+        Some(place) => Some(MUTANTS.get(place).ok_or("there is no such mutant")?.1),
     };
     let plan = Plan::new(seed, arguments.plan.as_deref(), mutant)?;
     if !arguments.report {

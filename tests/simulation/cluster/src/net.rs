@@ -166,8 +166,8 @@ impl State {
         wakers
     }
 
-    /// Completes a dial. Returns the result if the caller is gone; it must be dropped outside the
-    /// lock.
+    /// Completes a connection attempt. If the caller is no longer waiting, returns the result,
+    /// which must be dropped after the network's lock is released.
     fn connect(
         net: &Net,
         state: &mut State,
@@ -285,7 +285,8 @@ impl Net {
             let keys = [(node, Port::Nodes), (node, Port::Clients)];
             keys.iter().filter_map(|key| state.listeners.remove(key)).collect()
         };
-        // Their sockets lock the network when they are dropped.
+        // The listeners are dropped outside the lock, because dropping their sockets locks the
+        // network.
         drop(gone);
     }
 

@@ -113,7 +113,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
 
 fn describe(setup: &Setup) -> JoinRequest {
     let (role, share) = setup.plan.roles[setup.node as usize - 1];
-    // Half of the runs bring their own ids, as nodes with certificates do.
+    // In half of the runs, nodes choose their own ids, as nodes with certificates do.
     let certified = setup.plan.seed.is_multiple_of(2).then_some(setup.node as u32);
     let assigned = setup.directory.lock().identity.as_ref().map(|identity| identity.node_id);
     JoinRequest {
@@ -162,7 +162,8 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     );
     let network = Network::start_over(config, sockets, services.clone());
     if setup.plan.seed % 4 >= 2 {
-        // Relays hide partial partitions, which the protocol must also survive without them.
+        // Half of the runs disable relaying through other nodes. Relays hide partial partitions,
+        // and the protocol must survive those too.
         network.relay_when(|| false);
     }
     let platform: Arc<dyn Platform> = setup.clone();
@@ -206,7 +207,7 @@ impl Node {
         self.member.membership().node_id().into()
     }
 
-    /// Returns when the node has left the cluster.
+    /// Serves until the node has left the cluster.
     async fn serve(self: &Arc<Self>, setup: &Setup) -> Result<(), NodeError> {
         let description = describe(setup);
         self.member.become_ready().await?;

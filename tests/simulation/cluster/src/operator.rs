@@ -22,20 +22,21 @@ use crate::{repair, sick_leader};
 
 /// An outage ends after this long even if the log has not been trimmed past the node.
 const MAXIMUM_OUTAGE: u64 = 15 * SECOND;
-/// Logs are cut at a coarser position than requested.
+/// How many positions past a stopped node the log must be trimmed to leave that node behind. The
+/// margin is needed because logs are trimmed less precisely than requested.
 const TRIM_MARGIN: u64 = 12;
 
-/// One entry of a plan's script. The numbers are machines.
+/// One entry of a plan's script. The numbers identify machines, counting from 1.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// All of these join concurrently.
+    /// All these machines join concurrently.
     Join(Vec<usize>),
-    /// One of these is drained and undrained.
+    /// One of these machines is drained and undrained.
     Drain(Vec<usize>),
-    /// One of these is decommissioned, in half of the runs after it was destroyed.
+    /// One of these machines is decommissioned. In half of the runs, it is destroyed first.
     Remove(Vec<usize>),
-    /// One of these stays down until the others have trimmed entries that it needs.
+    /// One of these machines stays down until the others have trimmed entries that it needs.
     Outage(Vec<usize>),
     /// Half of the machines are destroyed, and the quorum is recovered.
     LoseHalf,
@@ -81,7 +82,8 @@ impl Operation {
                         Step::Mark("membership: decommissioned: live node"),
                     ];
                 }
-                // Losing a node is survivable only once the votes are spread.
+                // Settle first: the cluster survives the loss of a node only once each journal has
+                // all its voters.
                 vec![
                     Step::Settle,
                     Step::Destroy(index),
@@ -112,7 +114,8 @@ impl Operation {
                 vec![
                     Step::AwaitRepair,
                     Step::SetZone(zone, Provision::Off),
-                    // Also where no node can take the votes, the zone must stay down for long enough to fail.
+                    // Keep the zone down for longer than the repair delay. If no node can replace
+                    // its voters, `AwaitRepair` alone would return at once.
                     Step::Wait(plan.repair_after * 3 / 2),
                     Step::AwaitRepair,
                     Step::SetZone(zone, Provision::InService),
@@ -125,8 +128,8 @@ impl Operation {
                 Step::FillLeader,
                 Step::WatchSickLeader,
                 Step::Mark("membership: sick leader replaced"),
-                // The peers must learn that the disk has recovered, or the next sick leader finds
-                // no majority of better disks.
+                // Let the peers learn that the disk has recovered. Otherwise the next leader with a
+                // full disk would see no majority of healthy disks, and would not step down.
                 Step::Wait(2 * SECOND),
             ],
             Self::WaitMs(millis) => vec![Step::Wait(millis * MILLI)],
@@ -134,7 +137,7 @@ impl Operation {
     }
 }
 
-/// The numbers are indexes into the world's machines.
+/// One step of an [`Operation`]. Machines are identified by their zero-based index in the world.
 #[derive(Clone, Debug)]
 enum Step {
     Start(usize),
@@ -142,7 +145,8 @@ enum Step {
     SetVoters,
     /// Waits until all nodes are ready and agree on the expected members and voter count.
     Settle,
-    /// Also waits until as many running nodes vote as possible, with the best spread over zones.
+    /// Like `Settle`, but also waits until as many running nodes vote as possible, with the best
+    /// spread over zones.
     AwaitRepair,
     /// Waits until the cluster has been repaired, with the same voters, for twice the repair delay.
     AwaitFixedPoint,
@@ -340,7 +344,8 @@ fn is_decommissioned(world: &World, id: u32) -> bool {
         .any(|record| record.state == NodeState::Gone)
 }
 
-/// The ids of the members with such a role, running or absent.
+/// The ids of the members whose role satisfies `wanted`, including those that were destroyed but
+/// not decommissioned.
 fn members(world: &World, wanted: fn(Role) -> bool) -> BTreeSet<u64> {
     let members = world.machines.iter().filter(|one| one.is_absent || one.opened().is_some());
     let members = members.filter(|one| wanted(world.plan.roles[one.node as usize - 1].0));

@@ -28,9 +28,10 @@ pub const MIXES: [(&str, &str); 13] = [
     ("zones", include_str!("../../plans/zones.toml")),
 ];
 
-/// Not in [`MIXES`], because it has its own checks.
+/// The mix for standby clusters. It is not in [`MIXES`], because it has its own checks.
 const STANDBYS: (&str, &str) = ("standbys", include_str!("../../plans/standbys.toml"));
-/// Not in [`MIXES`], because it injects no other faults.
+/// The mix in which a leader's disk fills up. It is not in [`MIXES`], because it injects no other
+/// faults.
 const SICK: (&str, &str) = ("sick", include_str!("../../plans/sick.toml"));
 
 /// An inclusive range from which the seed draws a value.
@@ -68,7 +69,8 @@ pub struct Mix {
     pub kills: Range,
     /// Power losses. Unsynced writes are lost, torn or reordered.
     pub power_losses: Range,
-    /// Power losses that occur a few writes later.
+    /// Power losses that strike in the middle of a disk write, a few writes after the fault is
+    /// drawn.
     pub torn_writes: Range,
     pub all_lose_power: Range,
     pub pauses: Range,
@@ -140,23 +142,23 @@ impl Default for Mix {
 pub enum Mutant {
     /// A rule of the adjudicator is left out.
     Adjudicator(Mutation),
-    /// M17: a transaction uses the local watermark as its snapshot.
+    /// A transaction uses the local watermark as its snapshot.
     LocalSnapshot,
-    /// M16: a restarted replica loses an entry during replay.
+    /// A restarted replica loses an entry during replay.
     SkipAfterRestart,
-    /// M7: fsync succeeds without persisting the data.
+    /// An fsync succeeds without persisting the data.
     DiskLies,
-    /// M8, M15, M19: each commit request omits something.
+    /// Each commit request omits the given part.
     Request(Omission),
-    /// M6: the crossbar does not wait for the last journal's closed timestamp.
+    /// The crossbar does not wait for the last journal's closed timestamp.
     IgnoreOneJournal,
-    /// M18: the crossbar waits for no journal, so entries are merged in arrival order.
+    /// The crossbar waits for no journal, so entries are merged in arrival order.
     MergeByArrival,
-    /// M12: the collector removes a version that reads still need.
+    /// Garbage collection removes a version that reads still need.
     CollectTooMuch,
-    /// M14: a commit whose outcome is unknown is sent again as a new transaction.
+    /// A commit whose outcome is unknown is sent again as a new transaction.
     RetryUnknown,
-    /// M20: a scan loses a row where a page ends.
+    /// A scan loses a row where a page ends.
     SkipAtPage,
     /// A restarted node applies deltas twice.
     ApplyAgain,
@@ -164,63 +166,47 @@ pub enum Mutant {
     Membership(membership::hooks::Mutation),
 }
 
-/// The mutants that campaigns run: the id in the test plan, a description, and the mutation.
+/// The mutants that campaigns run, each with its description.
 ///
-/// Three are left to simulator A and the model checker. Two are not detected here within a few
-/// hundred seeds: M5 with a lost decision that counts as an abandoned transaction, and a read that
-/// returns before its snapshot is in the past. openraft prevents the third, M10, an append by a
-/// deposed leader.
-pub const MUTANTS: [(&str, &str, Mutant); 25] = [
+/// Three mutants are left to the core simulator and the model checker. This simulator does not
+/// detect two of them within a few hundred seeds: a lost commit decision that counts as an abort,
+/// and a read that returns before its snapshot is in the past. The third is an append by a deposed
+/// leader, which openraft prevents.
+pub const MUTANTS: [(&str, Mutant); 25] = [
     (
-        "M1",
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
     ),
-    ("M2", "written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
+    ("written keys are not checked", Mutant::Adjudicator(Mutation::SkipWriteCheck)),
+    ("closed timestamps ignore pending appends", Mutant::Adjudicator(Mutation::CloseOverInFlight)),
+    ("votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
+    ("a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
+    ("commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
+    ("replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
+    ("fsync does not persist data", Mutant::DiskLies),
+    ("keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
+    ("adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
+    ("timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
+    ("the collector removes a version that reads still need", Mutant::CollectTooMuch),
+    ("an unknown commit is sent again as a new one", Mutant::RetryUnknown),
+    ("requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
+    ("a replica that comes back skips an entry", Mutant::SkipAfterRestart),
+    ("snapshots use the local watermark", Mutant::LocalSnapshot),
+    ("journals are merged by arrival", Mutant::MergeByArrival),
+    ("checked keys are not sent", Mutant::Request(Omission::Checks)),
+    ("a scan loses a row where a page ends", Mutant::SkipAtPage),
+    ("setting a counter does not conflict with adding to it", Mutant::Request(Omission::Sets)),
+    ("deltas are applied twice after a restart", Mutant::ApplyAgain),
     (
-        "M3",
-        "closed timestamps ignore pending appends",
-        Mutant::Adjudicator(Mutation::CloseOverInFlight),
-    ),
-    ("M3", "votes set no fences", Mutant::Adjudicator(Mutation::DropFence)),
-    ("M4", "a new leader forgets the floor", Mutant::Adjudicator(Mutation::ForgetFloor)),
-    ("M5", "commits exceed tau_max", Mutant::Adjudicator(Mutation::IgnoreTauMax)),
-    ("M6", "replicas do not wait for the last journal", Mutant::IgnoreOneJournal),
-    ("M7", "fsync does not persist data", Mutant::DiskLies),
-    ("M8", "keys of unique names are not adjudicated", Mutant::Request(Omission::UniqueKeys)),
-    ("M9", "adjudicators forget what they decided", Mutant::Adjudicator(Mutation::ForgetOutcomes)),
-    ("M11", "timestamps are issued twice", Mutant::Adjudicator(Mutation::ReuseTimestamp)),
-    ("M12", "the collector removes a version that reads still need", Mutant::CollectTooMuch),
-    ("M14", "an unknown commit is sent again as a new one", Mutant::RetryUnknown),
-    ("M15", "requests omit schema dependencies", Mutant::Request(Omission::Definitions)),
-    ("M16", "a replica that comes back skips an entry", Mutant::SkipAfterRestart),
-    ("M17", "snapshots use the local watermark", Mutant::LocalSnapshot),
-    ("M18", "journals are merged by arrival", Mutant::MergeByArrival),
-    ("M19", "checked keys are not sent", Mutant::Request(Omission::Checks)),
-    ("M20", "a scan loses a row where a page ends", Mutant::SkipAtPage),
-    (
-        "delta",
-        "setting a counter does not conflict with adding to it",
-        Mutant::Request(Omission::Sets),
-    ),
-    ("delta", "deltas are applied twice after a restart", Mutant::ApplyAgain),
-    (
-        "history",
         "a standby continues wherever the journals reach its position",
         Mutant::Replication(replication::simulated::Mutation::OnlyPositions),
     ),
+    ("closed timestamps exceed the ceiling", Mutant::Adjudicator(Mutation::CloseAboveCeiling)),
     (
-        "F2",
-        "closed timestamps exceed the ceiling",
-        Mutant::Adjudicator(Mutation::CloseAboveCeiling),
-    ),
-    (
-        "trim",
         "a witness does not store its journal positions",
         Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
     ),
     (
-        "repair",
         "a silent voter is removed before its replacement is added",
         Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
     ),
@@ -359,7 +345,8 @@ impl Plan {
             5 => 5,
             _ => 6,
         };
-        // The retention limit works on whole segments.
+        // A mix with a journal retention limit needs small WAL segments, because the limit applies
+        // to whole segments.
         let segment_kib: &[u64] =
             if mix.journal_retention_bytes.is_some() { &[16] } else { &[32, 64, 256] };
         let stride = random.pick(&[100, 300, 1_000]) * MILLI;

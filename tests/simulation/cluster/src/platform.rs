@@ -19,7 +19,8 @@ use crate::plan::Mutant;
 
 pub const JOURNAL: &str = "/journal";
 
-/// A data directory apart from the WAL. It outlives the process.
+/// The contents of a machine's data directory, except for the WAL. They survive restarts of the
+/// process.
 #[derive(Default)]
 pub struct DataDirectory {
     pub identity: Option<Identity>,

@@ -39,7 +39,8 @@ pub fn set_zone(world: &mut World, zone: u64, provision: Provision) {
     }
 }
 
-/// The voters of each journal, if all running nodes agree on them and no other choice among those nodes is better.
+/// The voters of each journal, once repair is complete: all running nodes agree on the voters, and
+/// no other set of running nodes would be larger or better spread over the zones.
 pub fn repaired_voters(world: &World) -> Option<Vec<BTreeSet<u64>>> {
     let may_vote =
         world.nodes().filter(|node| world.plan.roles[node.number as usize - 1].0.votes());
@@ -57,7 +58,8 @@ pub fn repaired_voters(world: &World) -> Option<Vec<BTreeSet<u64>>> {
     (views.all(|view| view == first) && first.iter().all(is_best)).then_some(first)
 }
 
-/// Repair never lowers the number of voters, even for one change. `status` is a leader's.
+/// Reports a violation if the journal has too few voters. Repair must never lower their number,
+/// even for a single membership change. `status` must come from the journal's leader.
 pub fn check_voters(world: &World, journal: JournalId, status: &GroupStatus) {
     let (voters, least) = (voters(status), world.least_voters);
     if voters.len() < least {

@@ -44,7 +44,8 @@ pub enum Request {
 /// A node's response.
 #[derive(Serialize, Deserialize, Debug)]
 pub enum Response {
-    /// `last` is at or after the snapshot's last commit.
+    /// The transaction has begun with the snapshot `tau`. `last` is an upper bound on the timestamp
+    /// of the last commit in that snapshot.
     Began {
         tau: Timestamp,
         last: Timestamp,
@@ -116,8 +117,8 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> R
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Response, String> {
     let storage = node.member.storage();
     node.member.pusher().renew_if_expiring(storage.watermark());
-    // The initial rows bypass the adjudicators, and a clock outside its bound may be earlier than
-    // their timestamp.
+    // The snapshot must be at least `INITIAL_COMMIT`. The initial rows bypass the adjudicators, so
+    // a clock that exceeds its error bound may be earlier than their timestamp.
     let least = node
         .member
         .clock()

@@ -6,10 +6,12 @@ use crate::operator::statuses;
 use crate::world::World;
 
 const STEP_DOWN_LIMIT: u64 = 5 * SECOND;
-/// Longer than the step-down limit plus the regrouping delay.
+/// How long the leader's disk stays full. It is longer than `STEP_DOWN_LIMIT` plus the delay after
+/// which leaders move back to one node.
 const SICKNESS: u64 = 9 * SECOND;
 
-/// Returns `false` if the first journal has no leader.
+/// Makes the disk of the first journal's leader report that it is full. Returns `false` if that
+/// journal has no leader.
 pub fn begin(world: &World) -> bool {
     let leader = world.nodes().find(|node| statuses(node)[0].leader == Some(node.id()));
     let Some(leader) = leader else { return false };

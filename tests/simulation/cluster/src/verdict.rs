@@ -106,7 +106,8 @@ fn compare_replicas(world: &World) {
             }
         }
     }
-    // Each replica must hold exactly those rows of the union that are in its storage shard.
+    // Take the union of all replicas' rows. Each replica must hold exactly the part of it that is
+    // in its storage shard.
     let union: BTreeMap<u64, u64> =
         replicas.iter().flat_map(|(_, _, rows)| rows).copied().collect();
     for (node, share, rows) in replicas {

@@ -48,7 +48,7 @@ use crate::trace::Trace;
 /// The time step before the clients start and after they finish.
 const IDLE_TICK: u64 = 10 * MILLI;
 const OPERATOR_POLL: u64 = 50 * MILLI;
-/// An idle cluster must trim its logs within this.
+/// An idle cluster must trim its logs within this time.
 const TRIM_TIMEOUT: u64 = 10 * SECOND;
 /// The interval at which the leaders are checked.
 const LEADER_CHECK: u64 = 10 * MILLI;
@@ -77,11 +77,12 @@ pub(crate) struct Machine {
     pub files: SimulatedFiles,
     pub directory: Arc<Mutex<DataDirectory>>,
     pub provision: Provision,
-    /// The operator has asked to decommission it.
+    /// Whether the operator has asked to decommission the node.
     pub may_leave: bool,
-    /// It was destroyed and not decommissioned, so it is still a member.
+    /// Whether the machine was destroyed without being decommissioned, so that its node is still a
+    /// member.
     pub is_absent: bool,
-    /// The highest position to which it has trimmed each journal.
+    /// The highest position to which the node has trimmed each journal.
     pub trimmed: Arc<Mutex<Positions>>,
     pub skew: Arc<Skew>,
     /// The current maximum latency of a WAL write.
@@ -127,7 +128,7 @@ pub struct World {
     /// The scheduled actions, by time.
     pub(crate) due: BTreeMap<u64, Vec<Action>>,
     pub(crate) delivered: Delivered,
-    /// No journal may have fewer voters.
+    /// The minimum number of voters that every journal must keep.
     pub(crate) least_voters: usize,
     tick: u64,
     clients: Running,
@@ -277,7 +278,8 @@ impl World {
         if plan.relies_on_repair() {
             self.least_voters = crate::operator::voter_count(self);
         }
-        // The first node leads every journal so far, but commits should span nodes.
+        // So far the first node leads every journal. Move the leaders, so that commits involve
+        // several nodes.
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
         let is_finishing = self.start_clients();
         self.tick = plan.tick;
@@ -344,14 +346,16 @@ impl World {
 
     /// Requires every node to trim its log up to `committed` and to catch up with the others.
     fn check_replicas(&mut self, committed: &Positions) {
-        // Nodes that have read keep receiving closed timestamps for a while.
+        // This counts as a read on every node, so each keeps receiving closed timestamps during the
+        // ticks below.
         self.catch_up_replicas();
         self.tick_while(3 * SECOND, |world| world.plan.script.is_empty());
         self.require(
             TRIM_TIMEOUT,
             "Trimming: a log keeps entries that every node has applied",
             |world| {
-                // Logs are kept for an absent member.
+                // Trimming is not required while a destroyed node is still a member, because the
+                // logs are kept for it.
                 world.machines.iter().any(|machine| machine.is_absent)
                     || world.in_service().all(|machine| {
                         let trimmed = machine.trimmed.lock();
@@ -393,7 +397,7 @@ impl World {
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);
         for (runtime, storage) in running {
             runtime.spawn(async move {
-                // The caller checks the watermarks.
+                // The result is ignored, because the caller checks the watermarks itself.
                 let _ = storage.wait_for(furthest).await;
             });
         }
@@ -424,7 +428,8 @@ impl World {
             Provision::InService => self.start(index),
             Provision::Off => {
                 self.lose_power(index);
-                // Clients would only wait for their timeouts, which makes the run long.
+                // Reset the clients' connections. Otherwise the clients would wait for their
+                // timeouts, which only makes the run longer.
                 for client in 0..self.plan.clients as u64 {
                     self.net.reset(self.machines[index].node, client::CLIENTS + client);
                 }

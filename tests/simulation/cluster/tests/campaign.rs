@@ -29,7 +29,7 @@ fn assert_passes(options: &CampaignOptions) -> Campaign {
 }
 
 fn mutant(name: &str) -> Option<usize> {
-    Some(MUTANTS.iter().position(|(_, known, _)| *known == name).expect("in the table"))
+    Some(MUTANTS.iter().position(|(known, _)| *known == name).expect("in the table"))
 }
 
 /// Checks: I1, I2, L1, D1, D2, F1, A1
@@ -52,7 +52,7 @@ fn cluster_upholds_properties_under_every_fault_mix() {
 }
 
 #[test]
-fn witness_that_pins_the_log_is_detected() {
+fn witness_that_blocks_log_trimming_is_detected() {
     let correct = CampaignOptions { plan: Some("witness".to_owned()), ..options(2) };
     assert_passes(&correct);
     let broken = CampaignOptions {
@@ -137,15 +137,17 @@ fn regression_seeds_pass() {
         // while not leading, later became leader and trusted that outcome, although the previous
         // leader had committed the original.
         31,
-        // An injected fsync failure took effect after a restart; replicas were compared below
-        // another's horizon.
-        101, 154, 257, // A node's clock was earlier than the initial rows.
+        // An injected fsync failure took effect only after a restart. Also, the replicas were
+        // compared at a timestamp below one replica's horizon.
+        101, 154, 257,
+        // A node's clock was earlier than the commit timestamp of the initial rows, so its
+        // snapshots did not include them.
         22,
         // An in-doubt commit was resolved and acknowledged without its commit wait, so the next
         // reader missed it. Either its adjudicator or the connection had failed.
         259, 1169,
-        // The most advanced replica stopped catching up, and the others collected the versions at
-        // its watermark.
+        // The most advanced replica stopped catching up, and the other replicas garbage collected
+        // the versions that a read at its watermark needed.
         51, 335, 536,
         // A disk was slow for longer than the retention period, so the replicas could not be
         // compared.

@@ -333,8 +333,8 @@ impl World {
             Outcome::Refused(refusal) => {
                 let node = one.node;
                 if let (Refusal::TooOld { floor }, Rule::Watermark) = (&refusal, self.plan.rule) {
-                    // A new leader has raised the floor, so new transactions wait for a snapshot
-                    // above it.
+                    // A new leader has raised the floor, the oldest snapshot that it accepts. New
+                    // transactions wait until the watermark reaches it.
                     let serve_from = &mut self.nodes[node].serve_from;
                     *serve_from = (*serve_from).max(*floor);
                 }
@@ -348,9 +348,11 @@ impl World {
                     Refusal::Unavailable { .. } | Refusal::DiskFull => "refused: unavailable",
                     Refusal::Schema { .. } => "refused: definition",
                 });
-                // These refusals apply to one copy of the request only. The coordinator accounts
-                // for the copies that it sent. A duplicate by the network is outside the
-                // transport's contract, so A1 does not cover it.
+                // These refusals say nothing about other copies of the request. The coordinator
+                // accounts for the copies that it sent, but not for a duplicate made by the
+                // network. Such a duplicate violates the transport's contract, so property A1 (a
+                // refused transaction has not committed) does not apply, and the outcome counts as
+                // unknown.
                 let applies_to_this_copy = matches!(
                     refusal,
                     Refusal::Unavailable { .. } | Refusal::DiskFull | Refusal::TooOld { .. }

@@ -26,21 +26,21 @@ pub enum Rule {
 pub enum Mutant {
     /// A rule of the adjudicator is disabled.
     Adjudicator(Mutation),
-    /// M1, M7: an append is reported as durable before it is.
+    /// An append is reported as durable before it is.
     AcknowledgeBeforeQuorum,
-    /// M6: a replica does not wait for the last journal.
+    /// A replica does not wait for the last journal.
     IgnoreOneJournal,
-    /// M8, M15, M19: each request omits a part.
+    /// Each commit request omits the given part.
     Request(Omission),
-    /// M10: the journal accepts appends from a deposed leader.
+    /// The journal accepts appends from a deposed leader.
     FencedLeaderAppends,
-    /// M14: a commit whose outcome is unknown is sent again as a new transaction.
+    /// A commit whose outcome is unknown is sent again as a new transaction.
     RetryUnknown,
-    /// M16: a replica skips an entry after a restart.
+    /// A replica skips an entry after a restart.
     SkipAfterRestart,
-    /// M17: read-only transactions use an old `tau_start`.
+    /// Read-only transactions use an old `tau_start`.
     CachedSnapshot,
-    /// M18: transactions are applied as they arrive.
+    /// Transactions are applied in arrival order instead of timestamp order.
     MergeByArrival,
     /// Applied rows survive a crash but the watermark does not, so deltas are applied twice.
     ApplyAgain,
@@ -75,7 +75,8 @@ pub struct Plan {
     pub cuts: u64,
     pub clock_steps: u64,
     pub clock_bound: u64,
-    /// The largest timestamp lead; zero also disables pushed closed timestamps.
+    /// How far commit timestamps may run ahead of the clock. Zero also stops leaders from pushing
+    /// closed timestamps.
     pub lead: u64,
     /// Whether clocks exceed their error bound.
     pub clocks_beyond: bool,

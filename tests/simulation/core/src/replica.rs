@@ -68,8 +68,8 @@ impl Replica {
         self.durable_positions = self.positions.clone();
     }
 
-    /// Reverts to the last flush. With `keeps_rows`, a mutant, only the watermark and the positions
-    /// revert.
+    /// Reverts to the last flush. `keeps_rows` injects a bug: only the watermark and the positions
+    /// revert, and the rows stay.
     pub fn crash(&mut self, keeps_rows: bool) {
         self.watermark = self.durable_watermark;
         self.positions = self.durable_positions.clone();

@@ -9,11 +9,11 @@ use crate::work::{COUNTERS, Intents, NAMES, encode_key};
 /// A part of a request that a mutant omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
-    /// M19: keys that are only checked.
+    /// Keys that are checked for conflicts but not written are left out.
     Checks,
-    /// M8: unique keys are written without a conflict check.
+    /// Unique keys are written without a conflict check.
     UniqueKeys,
-    /// M15: schema dependencies.
+    /// Schema dependencies are left out.
     Definitions,
     /// A plain write of a counter is sent with the delta conflict class.
     Sets,

@@ -21,8 +21,8 @@ impl World {
         }
         if self.injects_faults && self.random.per_mille(self.plan.duplication) {
             self.mark("message duplicated");
-            // The duplicate goes to the current leader. A1 is weaker for a duplicated request, so
-            // note that.
+            // The duplicate goes to the current leader. Mark the transaction as duplicated, because
+            // one copy of its request may then be refused although the other commits.
             match message.as_ref() {
                 ShardMessage::Commit(request) => self.duplicated(request.id),
                 ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => {

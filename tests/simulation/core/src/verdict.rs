@@ -189,8 +189,9 @@ impl Evidence<'_> {
             let report = checkers::check(&history, level);
             add_counters(counters, &report.counters);
             for finding in &report.findings {
-                // A register value written with an unknown outcome may be in no client's history.
-                // The oracle checks those reads.
+                // Ignore register reads of values that no client wrote. A value that was written
+                // with an unknown outcome may be missing from the client histories, and the oracle
+                // checks such reads.
                 if !(checker == Checker::Registers && finding.class == Class::GarbageRead) {
                     add(checker, finding.to_string());
                 }
@@ -310,7 +311,8 @@ impl Evidence<'_> {
                     }
                 }
                 let accesses = steps.iter().filter_map(|step| match step {
-                    // Only the last write of a key is a version; a read of an earlier own one shows nothing.
+                    // Only a transaction's last write of a key creates a version. Reads of its own
+                    // writes are left out, because they say nothing about isolation.
                     Step::Write { key, value } if last.get(key) == Some(value) => {
                         own.insert(*key, *value);
                         Some(Access::Write { key: *key, value: *value })

@@ -64,7 +64,8 @@ pub enum Kind {
         key: u64,
         amount: i64,
     },
-    /// Changes the table's definition. With `by_rows`, the change depends on the existing names.
+    /// Changes the table's definition. With `by_rows`, the change also depends on the table's rows,
+    /// as when a constraint is validated.
     Define {
         value: u64,
         by_rows: bool,

@@ -554,8 +554,8 @@ impl World {
     }
 }
 
-/// A random clock offset and drift. Together they stay within the error bound for the whole run,
-/// unless the plan exceeds it.
+/// A random clock offset and drift. Together they stay within the clock's error bound for the whole
+/// run, unless `plan.clocks_beyond` is set.
 fn clock(plan: &Plan, random: &mut Random) -> (i64, i64) {
     let max_offset =
         if plan.clocks_beyond { (plan.clock_bound * 50).min(SECOND) } else { plan.clock_bound / 2 };

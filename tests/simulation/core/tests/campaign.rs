@@ -43,7 +43,7 @@ fn core_simulation_is_deterministic_per_seed() {
 fn every_core_mutant_is_detected() {
     let missed: Vec<&str> = mutants::ALL
         .iter()
-        .map(|(plan, what, mutant)| mutants::line(plan, what, *mutant, 10_000, 1, threads()))
+        .map(|(what, mutant)| mutants::line(what, *mutant, 10_000, 1, threads()))
         .filter(|line| line.first.is_none())
         .map(|line| line.what)
         .collect();
@@ -52,8 +52,7 @@ fn every_core_mutant_is_detected() {
 
 #[test]
 fn omitted_checks_are_detected_by_the_commit_and_duty_checkers() {
-    let line =
-        mutants::line("M19", "checks", Mutant::Request(Omission::Checks), 2_000, 5, threads());
+    let line = mutants::line("checks", Mutant::Request(Omission::Checks), 2_000, 5, threads());
     let names: Vec<String> = line.checkers.into_iter().map(|(name, _)| name).collect();
     let expected = [Checker::Commits, Checker::Duty].map(|checker| format!("{checker:?}"));
     assert!(!names.is_empty() && names.iter().all(|name| expected.contains(name)), "{names:?}");

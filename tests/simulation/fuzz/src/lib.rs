@@ -8,7 +8,7 @@
 //! ```text
 //! cargo test -p fuzz                                  a fixed number of inputs for each target
 //! FUZZ_SECONDS=1800 cargo test -p fuzz -- --nocapture half an hour for each
-//! FUZZ_SEED=17 cargo test -p fuzz rows                one input again
+//! FUZZ_SEED=17 cargo test -p fuzz row_decoder         one input again
 //! ```
 //!
 //! The short run always uses the same seeds, so its result depends only on the code. A run with
@@ -28,6 +28,7 @@ use rand::{Rng, SeedableRng};
 const INPUT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Runs a target on `inputs` inputs, for `FUZZ_SECONDS`, or once with the seed of `FUZZ_SEED`.
+/// `name` must be the test's name, because a failure prints it as the filter for a replay.
 pub fn campaign(name: &str, inputs: u64, mut target: impl FnMut(&mut StdRng)) {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     if let Some(seed) = number("FUZZ_SEED") {
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn inputs_are_deterministic() {
+    fn fuzz_inputs_are_deterministic() {
         let input = || mutated_text(&["select 1", "[1, 2]"], &mut StdRng::seed_from_u64(5));
         assert_eq!(input(), input());
     }

@@ -74,7 +74,7 @@ enum Phase {
 enum Collector {
     #[default]
     Idle,
-    /// The collector saw at this time that no descriptor refers to the table.
+    /// At this time, the garbage collector saw that the catalog has no descriptor for the table.
     Found(Time),
     Reclaimed(Time),
 }
@@ -275,7 +275,8 @@ impl Model {
             Phase::Committed(_) => {
                 (world.stored(world.now()) != expected(world.step)).then_some(Violation::WrongTable)
             }
-            // A transaction whose rows were deleted may miss them, but must not commit.
+            // Reads are checked only until the collector deletes the rows. After that the
+            // transaction may miss them, but it must not commit.
             Phase::Open if !world.is_reclaimed_since(0) => {
                 let mut views = world.cursor.into_iter().chain([world.step, world.step + 1]);
                 let written = world.expected.0[usize::from(world.step)];

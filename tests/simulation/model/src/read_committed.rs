@@ -10,7 +10,8 @@ const COMMITS: u32 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRule {
     Versions,
-    /// For a node that cannot read versions.
+    /// Compares the key's value each time the transaction locked or wrote it with the final value.
+    /// A node that cannot read versions uses this rule.
     ValuesAtEachClaim,
     /// A mutation: compares only the value at the time of the lock.
     ValuesAtFirstClaim,
@@ -25,7 +26,8 @@ pub struct LostUpdate {
     pub written: usize,
 }
 
-/// Each commit adds -1, 0 or 1. Returns the number of runs that commit.
+/// Checks `rule` against every history of a counter. Each optimistic commit adds -1, 0 or 1.
+/// Returns the number of runs in which the transaction commits.
 pub fn check_counter(rule: KeyRule) -> Result<usize, LostUpdate> {
     let mut commits = 0;
     for history in 0..3_i32.pow(COMMITS) {
@@ -76,7 +78,9 @@ fn tables(first: u8) -> Vec<Vec<Booking>> {
     all
 }
 
-/// Validates the gap from `start` up to `new`'s end, and returns its next start. `None` is the floor.
+/// Checks that no booking was added between `start` and the end of `new` when the table changed
+/// from `before` to `after`. Returns `None` if one was, and otherwise the `start` for the next
+/// validation. A `start` of `None` means that the gap has no lower bound.
 fn validate_gap(
     (before, after): (&[Booking], &[Booking]),
     (start, new): (Option<Booking>, Booking),
@@ -92,9 +96,10 @@ fn validate_gap(
     inside.all(|other| before.contains(other)).then_some(start)
 }
 
-/// A transaction adds a booking, and its gap is validated twice while others change the table
-/// arbitrarily. `grows: false` is a mutation that keeps the gap unchanged when its neighbour is
-/// deleted. Returns the number of runs that commit.
+/// A transaction adds a booking. The gap between the booking and its lower neighbour is validated
+/// twice, while other transactions change the table arbitrarily. If the neighbour is deleted, the
+/// gap must extend to the next lower booking; `grows: false` disables that rule. Returns the number
+/// of runs that commit.
 pub fn check_exclusion(grows: bool) -> Result<usize, Overlap> {
     let (tables, mut commits) = (tables(0), 0);
     let bookings = (0..SLOTS).flat_map(|start| (start + 1..=SLOTS).map(move |end| (start, end)));

@@ -163,7 +163,8 @@ impl Model {
         self.in_phase(database, Phase::Prepared, conflicts) != 0
     }
 
-    /// Whether a transaction that is published in the snapshot still has a block with one of `keys`.
+    /// Whether a large transaction that is published in the snapshot of `own` still has an
+    /// unresolved block that writes one of `keys`.
     fn must_resolve(&self, world: &World, own: usize, keys: Set) -> bool {
         let is_left =
             |other: usize| world.database.blocks[other] & self.plans[other].writes & keys != 0;
@@ -295,7 +296,8 @@ impl Model {
                     world.database.table[key] = Some(large);
                 }
                 world.database.blocks[large] &= !(1 << key);
-                // Another copy of the commit may follow.
+                // The resolving commit stays in flight after its first arrival, to model a
+                // duplicate that arrives later.
                 world.resolving[large] &= if exists { Set::MAX } else { !(1 << key) };
             }
             Action::RemoveBlock(large, key)

@@ -88,7 +88,8 @@ pub enum Action {
     TransferFails {
         shard: usize,
     },
-    /// The node that holds the handover is elected, whatever has happened since.
+    /// The node that received the old leader's handover (its conflict history) is elected, even if
+    /// other events have happened since the handover.
     ElectSuccessor {
         shard: usize,
     },
@@ -163,7 +164,8 @@ pub struct Shard {
 pub struct HeldClosedTimestamp {
     pub term: u64,
     pub closed: ClosedTimestamp,
-    /// The journal must also hold the commits up to this before the closed timestamp applies.
+    /// Commits up to this timestamp were still in flight, so they may reach the journal after the
+    /// timestamp was closed.
     pub in_flight_up_to: Timestamp,
 }
 

@@ -114,7 +114,8 @@ async fn leader_steps_down_while_its_wal_sync_is_slow() {
     steps_down_and_returns("journal", 1_500).await;
 }
 
-/// Prints the pause. The lease is long, so that its expiry cannot be what frees the row.
+/// The lock lease is longer than the test allows, so the row cannot be freed by its expiry. The
+/// test prints how long writes to the row were blocked.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     let syncs = DelayedSyncs::new();
@@ -149,7 +150,8 @@ mod needs_setup {
         let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
         let (servers, client) = cluster(options.with(&["--disk-reserve", "128MiB"])).await;
         let filler = disk.fill(0);
-        // The node's output log is on the same disk; this fills the rest of its last block.
+        // The node's log file is on the same disk. Fill the rest of its last block, so that logging
+        // fails too.
         let log = servers[0].data_directory().with_file_name("log");
         let mut log = std::fs::File::options().append(true).open(log).expect("the log exists");
         while log.write_all(&[b'\n'; 4096]).is_ok() {}

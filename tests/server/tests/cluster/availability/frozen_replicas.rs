@@ -23,7 +23,8 @@ async fn gateway_hedges_reads_when_the_nearest_replica_is_frozen() {
     for (sql, expected) in
         [("select id from t where id = 7", "7"), ("select sum(id) from t", "5050")]
     {
-        // Repeated if a heartbeat notices the freeze before the read does.
+        // The attempt is repeated if a heartbeat detects the frozen replica first, because the read
+        // then needs no hedging.
         let attempt = || async {
             let served = count(replica, "quorate_replica_reads_total");
             assert_eq!(rows(&client, sql).await, [expected]);

@@ -32,7 +32,7 @@ const STATE: &str = "select concat_ws(' ', count(*), sum(v), pg_typeof(min(v)),
     (select count(*) from pg_index where indrelid = '@'::regclass and indisvalid)) from @";
 const UNCHANGED: &str = "30 465 integer 1";
 const SWAP: &str = "lock table @; drop table @; alter table @_next rename to @";
-/// In locking mode, any statement moves the snapshot.
+/// A statement that advances the transaction's snapshot, as any statement does in locking mode.
 const READ: &str = "select count(*) from ticks";
 
 /// The statements of each change, and the state that it leaves.
@@ -104,7 +104,8 @@ impl Change {
             let code = sqlstate(&error);
             let is_expected = ["08", "40", "55", "57", "72"].contains(&&code[..2]);
             assert!(is_expected || error.is_closed(), "{sql}: {error:?}");
-            // Another node may complete the job of a single statement.
+            // If the change is a single statement, even 40001 leaves its outcome unknown, because
+            // another node may complete its background job.
             let is_refused = !is_last || code == "40001" && self.statements.len() > 1;
             self.outcome = if is_refused { Outcome::Refused } else { Outcome::Unknown };
             // Fails only if the session has ended, which also releases its locks.
@@ -150,7 +151,7 @@ async fn prepare(node: &Server, round: u64) -> Vec<Change> {
     changes
 }
 
-/// A new session, once the node can commit.
+/// Waits until the node can commit again, and returns a new session on it.
 async fn recovered(node: &Server) -> Client {
     let attempt = || async {
         let client = try_connect(node).await.ok()?;
@@ -164,7 +165,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
     let restarted = (paused + random.random_range(1..nodes.len())) % nodes.len();
     let mut changes = prepare(&nodes[paused], round).await;
 
-    // A change runs up to `begun` before the pause, and the pause interrupts its statements up to `interrupted`.
+    // Each change runs its first `begun` statements before the pause. `interrupted` holds the
+    // position up to which it then runs while the node is paused.
     let mut interrupted = Vec::new();
     for change in &mut changes {
         let count = change.statements.len();
@@ -174,8 +176,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
         interrupted.push(if is_idle { begun } else { begun + 1 });
     }
 
-    // This read makes the node apply the rows committed ahead. After a clean stop it finds them at
-    // startup and treats them as orphaned.
+    // A transaction on this node makes it apply the rows that the changes have committed ahead.
+    // After a clean stop, the node finds these rows at startup and treats them as orphaned.
     drop(recovered(&nodes[restarted]).await);
     let is_orderly = round == 0 || random.random();
     if is_orderly {

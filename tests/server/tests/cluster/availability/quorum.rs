@@ -10,7 +10,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::{retry, until};
 
-/// The error of a statement that is cancelled until it ends.
+/// Runs `sql`, sends cancel requests until it ends, and returns its error.
 async fn cancelled(client: &Client, sql: &str) -> String {
     let mut running = std::pin::pin!(error_of(client, sql));
     loop {

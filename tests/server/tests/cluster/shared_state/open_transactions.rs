@@ -17,7 +17,8 @@ const SETUP: &str = "
     grant all on hr.pay, hr.ids to staff; grant select on hr.v to visitor; grant staff to visitor;
     alter role visitor createrole";
 
-/// Each way to open a transaction that has a snapshot. The last two have changed their own catalog.
+/// Each way to open a transaction that has a snapshot. The last two also make an uncommitted
+/// catalog change.
 const TRANSACTION_STARTS: [&str; 6] = [
     "begin; select 1",
     "begin isolation level serializable; select 1",

@@ -94,7 +94,8 @@ const TIGHTEN_VIEW: &str =
 const TIGHTEN_FUNCTION: &str =
     "create or replace function is_listed(bool) returns bool language sql as 'select $1'";
 
-/// A query over [`LAYERS`], and a change after which it shows only `open`.
+/// Each entry is a query over [`LAYERS`], and a DDL change after which that query returns only the
+/// row `open`.
 pub(super) const TIGHTENED: [(&str, &str); 8] = [
     ("select name from hr.directory", TIGHTEN_VIEW),
     ("select hr.names()", TIGHTEN_VIEW),

@@ -43,7 +43,7 @@ async fn failover_keeps_a_prefix_of_commits_and_exports_the_rest() {
     new.restart();
 
     assert_eq!(command::run(&new.data_directory(), &["cluster", "failover"]).code, Some(2));
-    // The command does not wait long for the other standby's answer.
+    // Poll, because the dry run waits only briefly for the other standby to report its position.
     let plan = || global::run(&new, &["failover", "--dry-run"]).1;
     let names_other = |planned: &Value| planned["message"].to_string().contains("has more");
     let planned = poll(global::LIMIT, || Some(plan()).filter(names_other));
@@ -89,7 +89,8 @@ async fn failover_keeps_a_prefix_of_commits_and_exports_the_rest() {
         assert_eq!(failure(&connect(standby).await, "delete from log").await, "25006");
     }
     ahead.kill();
-    // The sequence values and OIDs that the old primary had reserved were given out again.
+    // The new primary has reused the sequence values and OIDs that the old primary had reserved.
+    // After switching back, the old primary must not use its stale reservations.
     global::switchover(&old);
     run(&old, "insert into log select generate_series(2000, 2200); create table third (c int)")
         .await;
@@ -149,7 +150,7 @@ async fn failover_skip_sequences_advances_past_lost_values() {
     for outcome in ["done", "unchanged"] {
         assert_eq!(global::run(&new, &failover).1["outcome"], outcome);
     }
-    // The first block of `up` had 32 values.
+    // The old primary had reserved the first 32 values of `up`, so skipping 1,000 gives 1,032.
     let last = "select up.last_value, down.last_value from up, down";
     assert_eq!(converge(&new, &other, last).await, ["1032|-1999"]);
     let next = "select nextval('up'), nextval('down')";

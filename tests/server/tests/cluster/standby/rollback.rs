@@ -19,7 +19,7 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
     standby.kill();
     roll_back(&mut primary, &saved);
     primary.restart();
-    // The journals grow past the standby's checkpoint before it returns.
+    // Grow the primary's journals past the standby's checkpoint while the standby is down.
     for _ in 0..60 {
         run(&primary, "insert into ticks default values").await;
     }
@@ -29,12 +29,13 @@ async fn standby_skips_no_commits_after_a_primary_disk_rollback() {
         if status["error"].to_string().contains("the timelines have diverged") {
             return status["lag_seconds"].is_null().then_some(true);
         }
-        // A slow start may raise the ceiling so often that the checkpoint is on the new history too.
+        // The standby does not always diverge. A slow start may append so many ceiling entries that
+        // its checkpoint is on the primary's new history too. It must then have all rows.
         (try_rows(&standby, COUNT).await? == ["61"]).then_some(false)
     });
     if has_diverged.await.unwrap_or_else(|| panic!("{:#}", global::status(&standby))) {
-        // The divergence is durable: the standby still reports no lag after a restart without the
-        // primary.
+        // The standby remembers the divergence: after a restart without the primary, its lag is
+        // still reported as null.
         primary.kill();
         standby.kill();
         standby.restart();

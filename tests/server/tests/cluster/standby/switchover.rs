@@ -120,7 +120,8 @@ async fn switchover_of_multi_node_clusters_under_load_loses_nothing() {
             );
             writers.push(tokio::spawn(writing));
         }
-        // The third cluster misses the end of the first timeline.
+        // The third cluster is down during the switchover, so it misses the old primary's last
+        // commits.
         third.kill();
         let wanted = answered.load(Ordering::Relaxed) + 15;
         let reader = connect(to).await;

@@ -57,7 +57,8 @@ async fn check_finds_and_repairs_damage_from_the_first_release() {
     assert_eq!(rows(&client, query).await, ["kept"]);
 }
 
-/// Replacing an IMMUTABLE function invalidates all that was computed with it, as in PostgreSQL. Here f(2) becomes 1.
+/// Corrupts indexes and constraints by replacing an IMMUTABLE function that they use, which is
+/// possible in PostgreSQL too. Afterwards f(2) returns 1.
 const DAMAGE: [&str; 2] = [
     r#"create extension vector;
     create function f(int) returns int immutable language plpgsql as 'begin return $1; end';

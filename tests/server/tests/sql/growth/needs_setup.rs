@@ -16,13 +16,14 @@ use super::{SIZES, grows, loaded};
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
-/// More than twice the five runs after which a prepared statement may get a generic plan.
+/// The executions per timed query. A prepared statement may switch to a generic plan after five, so
+/// the median reflects the plan that it settles on.
 const TIMED_RUNS: usize = 15;
 
 struct Postgres {
     programs: PathBuf,
     folder: TempDir,
-    /// Never started: it only holds the address.
+    /// Holds PostgreSQL's address for the connection code. This `Server` never starts a node.
     server: Server,
 }
 
@@ -72,7 +73,8 @@ fn answers_and_growth_marks_agree_with_postgresql() {
     if let Ok(rows) = std::env::var("GROWTH_TIME_ROWS") {
         return compare_times(&node, &queries, rows.parse().expect("a number of rows"));
     }
-    // The reads of parallel workers would not count for the session.
+    // Parallel workers are disabled, because the session's statistics would not include their
+    // reads.
     let postgres = Postgres::start("-c max_parallel_workers_per_gather=0");
     let (mut ours, mut theirs) = (Session::start(&node), loaded(&postgres.server));
     ours.load(&SIZES[1..]);

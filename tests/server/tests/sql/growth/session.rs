@@ -9,10 +9,11 @@ use super::queries::{self, Query};
 
 /// Loading a million rows takes minutes.
 const READ_LIMIT: Duration = Duration::from_secs(3_600);
-/// EXPLAIN ANALYZE would run a cursor to its end. Nothing else reads these tables meanwhile.
+/// Counts the rows that a cursor has read, because EXPLAIN ANALYZE would run the cursor to its end.
+/// The table statistics are exact, since nothing else reads these tables meanwhile.
 const CURSOR_COUNT: &str = "SELECT sum(seq_tup_read + coalesce(idx_tup_fetch, 0))
     FROM pg_stat_user_tables WHERE schemaname = current_schema()";
-/// Rows of sequential scans and entries of indexes.
+/// Counts the rows and index entries that PostgreSQL has read in the current transaction.
 const POSTGRES_COUNT: &str = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))
     FROM pg_class WHERE relnamespace = current_schema()::regnamespace";
 

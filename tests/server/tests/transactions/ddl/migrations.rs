@@ -20,7 +20,8 @@ const MIGRATIONS: &[&str] = &[
     "begin| lock table t| create temp table kept on commit drop as select * from t| truncate t
      | insert into t select * from kept| commit",
     "do 'begin alter table t alter n type bigint; update t set n = n + 0; end'",
-    // This migration reads before it locks, so only its retry can succeed.
+    // This migration reads the table before it locks it, so its first attempt conflicts with the
+    // writers and only a retry can succeed.
     "begin| update t set n = n + 0| alter table t alter n set not null| commit",
     "alter table t alter n type int",
     "create index on t (n)| reindex table t",

@@ -19,7 +19,8 @@ use super::operations::{DDL, SETUP, TEARDOWN, WRITES};
 use super::run;
 
 const SAMPLE: usize = 40;
-/// A step that takes longer is taken to wait for the other transaction. A wrong guess only changes the interleaving.
+/// A step that runs longer than this is assumed to be blocked by the other transaction. A wrong
+/// guess only changes the interleaving.
 const BLOCKED: Duration = Duration::from_millis(60);
 
 /// Everything that the operations can change, without OIDs.
@@ -52,7 +53,7 @@ struct Race {
 enum Order {
     First,
     Second,
-    /// The second runs without BEGIN while the first is open.
+    /// The second transaction runs in autocommit mode while the first is open.
     Autocommit,
 }
 
@@ -92,7 +93,7 @@ async fn succeeds(client: &Client, sql: &str) -> bool {
     false
 }
 
-/// Runs the race; the transactions that committed.
+/// Runs the race, and returns the SQL of the transactions that committed.
 async fn play(race: Race, one: &Client, two: &Client) -> Vec<&'static str> {
     run(one, &format!("begin; {}", race.first)).await;
     let (second_is_ready, ready) = oneshot::channel::<()>();
@@ -162,7 +163,8 @@ async fn run_races() {
         let mut order = play(race, &one, &two).await;
         outcomes[order.len()] += 1;
         let found = state(&two).await;
-        // Only two committed DDL transactions can leave a catalog that neither leaves alone.
+        // pg_dump runs only if two DDL transactions committed. Only then can the catalog be in a
+        // state that no single transaction produces.
         if order.iter().filter(|sql| DDL.contains(sql)).count() == 2 && race.order == Order::Second
         {
             assert_dump_works(&pg_dump, &servers[0]);

@@ -12,7 +12,8 @@ use super::{TIMEOUT, run, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_node_cannot_commit_after_lock_expiry_or_an_aborted_status() {
-    // The founder leads throughout, so that no change of leader refuses the old snapshots anyway.
+    // Prevent elections. A new leader would reject the old snapshots by itself, and the test would
+    // pass without any fencing.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
     let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
     let servers = forming::nodes_of(vec![options.clone(), short_lease, options], None);

@@ -57,7 +57,7 @@ async fn spilled_claims_are_validated_from_their_own_timestamps() {
         insert into parent values (1, 0), (2, 0); set quorate.concurrency = optimistic",
     )
     .await;
-    // More than 8 MiB of keys.
+    // This statement writes more than 8 MiB of keys, so the transaction spills.
     const FILL: &str = "insert into filler (id) select generate_series(1, 3400)";
 
     run(&large, &format!("begin; {FILL}")).await;

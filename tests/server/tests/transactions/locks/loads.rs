@@ -11,8 +11,9 @@ use super::{TIMEOUT, locking, run, stable_cluster, value};
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 4;
 
-/// The statements of one transaction, and a query with its result after all have run. `$n` is the value that the last query
-/// returned, and `$r` the round.
+/// Each entry has the statements of one transaction, a query to run after all clients have
+/// finished, and that query's expected result. In the statements, `$n` is the value that the
+/// previous query returned, and `$r` is the round.
 const PATTERNS: [(&str, &str, usize); 16] = [
     (
         "select n from c where id = 1 for update; update c set n = $n + 1 where id = 1",
@@ -152,7 +153,8 @@ async fn commit_survives_leader_elections_on_all_shards() {
     run(&client, "create table t (id int primary key)").await;
     run(&client, "begin; insert into t select generate_series(1, 500000, 5000)").await;
     servers[leader].kill();
-    // A request that is sent before the node notices would have an unknown outcome.
+    // Wait until the client's node sees a new leader. A COMMIT that it sent to the dead leader
+    // would have an unknown outcome.
     let has_noticed = || {
         forming::leaders(&servers[(leader + 1) % 3]).iter().any(|node| *node as usize != leader + 1)
     };

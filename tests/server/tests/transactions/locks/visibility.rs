@@ -22,7 +22,7 @@ const SETUP: &str = "create table seat (n int); create table request (n int);
     create function on_request() returns trigger language plpgsql as $$ begin perform book(new.n); return new; end $$;
     create trigger books before insert on request for each row execute function on_request()";
 
-/// Each books seat 7 under lock 1, unless it is booked.
+/// Each statement takes advisory lock 1, and books seat 7 unless it is already booked.
 const BOOKINGS: [&str; 7] = [
     "select book(7)",
     "select book_sql(7)",

@@ -94,7 +94,8 @@ async fn truncate_frees_disk_space_on_primary_and_standby() {
     run(&client, "truncate t; insert into t values (1, 'new')").await;
     primary.kill();
     primary.restart();
-    // Recovery may apply the load again from the journal, which is not the cleanup's cost.
+    // Recovery may apply the load again from the journal. Wait for that, so that its writes are not
+    // counted as the cost of TRUNCATE.
     assert_eq!(value(&connect(&primary).await, "select count(*) from t").await, "1");
     let written_by_recovery =
         metric(&primary, "quorate_storage_written_bytes_total").unwrap_or(0.0);
@@ -106,7 +107,8 @@ async fn truncate_frees_disk_space_on_primary_and_standby() {
             "100|100"
         );
     }
-    // Deleting the rows one by one would have copied each of them.
+    // TRUNCATE must write little. Deleting the rows one by one would have copied each of them to
+    // the version history.
     let total = metric(&primary, "quorate_storage_written_bytes_total").expect("a counter");
     assert!(total - written_by_recovery < 1_000_000.0, "{written_by_recovery}, then {total}");
 }

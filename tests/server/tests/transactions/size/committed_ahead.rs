@@ -15,7 +15,7 @@ const RECLAIMED: &str = "quorate_reclaimed_ranges_total";
 const SPILLS: &str = "quorate_txn_spills_total";
 const MODES: [&str; 2] = ["optimistic", "locking"];
 const CREATE: &str = "create table t (id int primary key, v int, pad text)";
-/// A batch is full after 84 of these rows.
+/// 100 wide rows. The first 84 fill a batch, which is committed ahead of the transaction.
 const ROWS: &str = "select g, 0, repeat('x', 100000) from generate_series(1, 100) g";
 
 async fn session(server: &Server, mode: &str) -> Client {
@@ -26,7 +26,7 @@ async fn session(server: &Server, mode: &str) -> Client {
 
 #[tokio::test]
 async fn rows_committed_ahead_are_hidden_from_their_statement_and_older_cursors() {
-    // A load that is not committed ahead would spill.
+    // With this memory limit, the load would spill if its rows were not committed ahead.
     let server = Server::start(Options::default().with(&["--transaction-memory", "15MiB"]));
     for mode in MODES {
         let client = session(&server, mode).await;
@@ -55,7 +55,8 @@ async fn statement_changes_a_row_of_a_fresh_table_only_once() {
         let client = session(&server, mode).await;
         let load = format!("begin; {CREATE}; create index on t (v); insert into t {ROWS}");
         run(&client, &load).await;
-        // The first match keeps the row's value.
+        // Each row matches two source rows. The first match leaves `v` unchanged, and must still
+        // count as the row's one update.
         let update = format!(
             "with changed as (update t set v = source.v from {source} where source.id = t.id returning 1)
              select count(*) from changed"

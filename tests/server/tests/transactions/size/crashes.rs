@@ -17,7 +17,8 @@ const DEFAULT_ROWS: u64 = 1_000;
 /// Space allowed for transaction outcomes, the catalog, the rows' padding, and garbage too small to
 /// trigger a compaction.
 const SLACK_BYTES: u64 = 16 << 20;
-/// A row and its index entry compress to three quarters of this. One more version of each row exceeds it.
+/// The disk space allowed per row. A row and its index entry compress to three quarters of this, so
+/// one uncollected old version of each row would exceed the limit.
 const BYTES_PER_ROW: u64 = 30;
 
 fn setting(name: &str, default: u64) -> u64 {

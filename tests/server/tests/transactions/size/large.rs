@@ -150,7 +150,8 @@ async fn large_commit_is_atomic_on_other_nodes_and_loses_no_update() {
         }
         is_done.store(true, Ordering::Relaxed);
     };
-    // Each round is overwritten as soon as it is visible, which is before its last block is resolved.
+    // As soon as a large update is visible, this task writes to one of its rows. That happens
+    // before the update's last staged block is resolved.
     let following = async {
         let (mut commits, mut seen) = (0, "0".to_owned());
         while !is_done.load(Ordering::Relaxed) {

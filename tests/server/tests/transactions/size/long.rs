@@ -52,8 +52,8 @@ async fn imported_snapshot_survives_exporter_commit_recycling_and_drop() {
         run(&importer, "rollback").await;
     }
     run(&importer, &format!("{SNAPSHOT}; set transaction snapshot '{name}'")).await;
-    // The wait lets heartbeats carry the imported snapshot's pin to the other node. It spans
-    // several recycles, because the first could come at once.
+    // Wait for heartbeats to report the imported snapshot's pin to the other node. The wait spans
+    // three query processor recycles, because the first could happen immediately.
     wait_for_increase(&nodes[1], "quorate_query_processor_starts_total", 3);
     run(&exporter, "commit").await;
     outlast_retention(&writer).await;

@@ -47,7 +47,8 @@ async fn concurrent_nextval_does_not_abort_sequence_ddl() {
     assert_eq!(value(&other, "select nextval('restarted')").await, "1000");
 }
 
-/// The second DROP's barrier validates the first DROP, and only one shard rejects it as too old.
+/// The second DROP commits a barrier, which validates the first DROP. Only one adjudicator shard
+/// rejects the barrier as too old, and the transaction must still commit.
 #[tokio::test]
 async fn barrier_rejected_as_too_old_does_not_abort_ddl() {
     let (server, migration, other) = server_with_short_history().await;

@@ -84,7 +84,7 @@ async fn storage_replicas_filter_rows_for_a_gateway() {
     ] {
         let (sql, before) = (format!("select count(*) from t where {condition}"), requests());
         assert_eq!(value(&remote, &sql).await, count.to_string(), "{condition}");
-        // The whole table takes twelve pages.
+        // Without filter pushdown, fetching the whole table would take twelve requests.
         assert!(requests() - before <= 3.0, "{} requests for {condition}", requests() - before);
     }
     let own = "begin; update t set n = 7 where id = 1; update t set n = 8 where id = 7";

@@ -9,9 +9,11 @@ use tokio::time::timeout;
 
 use super::list;
 
-/// Uninterrupted, the statements here run for much longer, or end without an error.
+/// The time allowed for an interrupted statement to end. Without the interrupt, each statement here
+/// would run much longer or end without an error.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// An interrupt takes under a second; the rest allows for a busy machine.
+/// The time allowed for an interrupt to take effect. It takes under a second, and the margin is for
+/// a busy machine.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(3);
 const SLOW_MATCH: &str = "select repeat('a', 5000000) like '%' || repeat('a', 500000) || 'b'";
 

@@ -37,7 +37,7 @@ async fn oversized_keys_are_refused_and_can_be_searched_for() {
         .batch_execute("set enable_seqscan = off; set enable_sort = off")
         .await
         .expect("a setting");
-    // Strings sort before numbers.
+    // In jsonb order, strings sort before numbers, so the stored number is the greater value.
     for (test, count) in [("k =", "0"), ("k >", "1"), ("d =", "0"), ("d <=", "0"), ("d >=", "1")] {
         let sql = format!("select count(*) from t where {test} {OVERSIZED}");
         assert_eq!(rows(&client, &sql).await, [count], "{sql}");

@@ -65,7 +65,8 @@ async fn sessions_share_the_budget_of_the_node() {
         let options = Options::default().with(&["--max-memory", "400MiB"]).with(isolation);
         let server = Server::start(options);
         let (holder, other) = (connect(&server).await, connect(&server).await);
-        // The plans hold the folded constants.
+        // Each prepared plan keeps its constant-folded 40 MB string, which uses up the node's
+        // memory budget.
         for number in 0..6 {
             let sql = format!("prepare p{number} as select repeat('x', 40000000)");
             holder.batch_execute(&sql).await.expect("within the budget");

@@ -6,7 +6,7 @@ use tests::{Options, Server};
 use super::{list, nested};
 
 #[tokio::test]
-async fn nesting_beyond_the_limits_is_54001() {
+async fn nesting_beyond_the_limits_fails_with_54001() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     let setup = "create table t (a int[], d jsonb);

@@ -77,7 +77,8 @@ impl Run<'_> {
     fn storm(&mut self) {
         self.world.trace.set_fault_phase(true);
         let end = self.world.now + self.world.plan.storm;
-        // Idle times matter most: they move journal positions without a commit.
+        // Leave many steps without a write. Idle periods are the hardest case, because journal
+        // positions then advance without a commit.
         let write_chance = self.world.random.pick(&[100, 300, 700]);
         while self.world.now < end && self.world.trace.faults().is_empty() {
             if self.world.random.per_mille(write_chance) {
@@ -94,7 +95,8 @@ impl Run<'_> {
         let is_primary =
             |at: &usize| self.status(*at).is_some_and(|one| one.role == ClusterRole::Primary);
         let primary = (0..self.sites.len()).find(is_primary).unwrap_or(at);
-        // A primary's directory has consumers, so it is chosen more often.
+        // Choose the primary more often than the others, because standbys depend on its data
+        // directory.
         let target = self.world.random.pick(&[at, primary]);
         match self.world.random.below(300) {
             0..8 => self.execute(at, Command::new(Operation::Switchover), "standbys: switchover"),
@@ -236,7 +238,7 @@ impl Run<'_> {
         source.is_some_and(|source| self.chain(source) == self.chain(at))
     }
 
-    /// Attempts a write on every cluster. The gate of a cluster that is not the primary rejects it.
+    /// Attempts a write on every cluster. Clusters other than the primary reject it.
     fn write(&self) {
         for at in (0..self.sites.len()).filter(|at| self.service(*at).is_some()) {
             let id = self.last_write.fetch_add(1, Ordering::SeqCst) + 1;
@@ -266,7 +268,8 @@ fn has_diverged(status: &Status) -> bool {
     status.error == Some(Error::Diverged.to_string())
 }
 
-/// The simulator cannot export, which needs SQL, so a fenced cluster needs `rejoin` like a diverged one.
+/// Whether the cluster needs `rejoin` to follow the primary again. That includes a fenced former
+/// primary, because exporting its lost commits needs SQL, which the simulator lacks.
 fn needs_rejoin(status: &Status) -> bool {
     let is_removed = status.error == Some(Error::Removed.to_string());
     has_diverged(status) || status.role == ClusterRole::Fenced && !is_removed

@@ -63,8 +63,8 @@ fn values(random: &mut StdRng) -> (Vec<Datum>, Vec<Oid>) {
 }
 
 #[test]
-fn rows() {
-    campaign("rows", 150_000, |random| {
+fn row_decoder_never_panics() {
+    campaign("row_decoder_never_panics", 150_000, |random| {
         let (values, types) = values(random);
         let mut bytes = Vec::new();
         if encode_row(&values, &types, &mut bytes).is_err() {
@@ -90,8 +90,8 @@ fn rows() {
 }
 
 #[test]
-fn keys() {
-    campaign("keys", 50_000, |random| {
+fn key_decoder_never_panics() {
+    campaign("key_decoder_never_panics", 50_000, |random| {
         let (values, types) = values(random);
         let columns: Vec<KeyColumn> = types
             .iter()
@@ -111,8 +111,8 @@ fn keys() {
 }
 
 #[test]
-fn spilled_values() {
-    campaign("spilled_values", 100_000, |random| {
+fn spilled_value_decoder_never_panics() {
+    campaign("spilled_value_decoder_never_panics", 100_000, |random| {
         let (values, _) = values(random);
         let mut bytes = Vec::new();
         for value in &values {
@@ -125,9 +125,9 @@ fn spilled_values() {
 }
 
 #[test]
-fn frames() {
+fn frame_and_handshake_decoders_never_panic() {
     const MOST: usize = 1 << 16;
-    campaign("frames", 100_000, |random| {
+    campaign("frame_and_handshake_decoders_never_panic", 100_000, |random| {
         let body = Bytes::from(noise(60, random));
         let (id, service) = (random.random(), random.random());
         let mut bytes = BytesMut::new();
@@ -177,8 +177,8 @@ fn payload(index: u64) -> Bytes {
 
 /// A damaged WAL either fails to open or returns a prefix of the entries that were written.
 #[test]
-fn logs() {
-    campaign("logs", 200, |random| {
+fn damaged_wal_is_rejected_or_yields_a_prefix() {
+    campaign("damaged_wal_is_rejected_or_yields_a_prefix", 200, |random| {
         let files = SimulatedFiles::new();
         let log = open(&files).expect("a new log");
         // Each Raft group has its own indexes, and appends in order.

@@ -101,8 +101,8 @@ fn any_type(random: &mut StdRng) -> Oid {
 
 /// The text output of an accepted value round-trips.
 #[test]
-fn text_forms() {
-    campaign("text_forms", 150_000, |random| {
+fn text_output_round_trips() {
+    campaign("text_output_round_trips", 150_000, |random| {
         let type_oid = any_type(random);
         let text = mutated_text(TEXTS, random);
         let Some(datum) = read(type_oid, &text) else { return };
@@ -117,8 +117,8 @@ fn text_forms() {
 
 /// The binary output of an accepted value round-trips.
 #[test]
-fn binary_forms() {
-    campaign("binary_forms", 100_000, |random| {
+fn binary_output_round_trips() {
+    campaign("binary_output_round_trips", 100_000, |random| {
         let type_oid = any_type(random);
         let mut bytes = BytesMut::new();
         if let Some(datum) = read(type_oid, TEXTS[random.random_range(0..TEXTS.len())]) {
@@ -139,13 +139,13 @@ fn binary_forms() {
 }
 
 #[test]
-fn json_text() {
+fn json_output_round_trips() {
     let samples = [
         "{\"a\": [1, 2.50e-3, null, true], \"b\": {\"c\": \"\\u00e9\\n\"}}",
         "[[[[[]]]], -0, 1E400, \"\\ud83d\\ude00\"]",
         "\"x\"",
     ];
-    campaign("json_text", 50_000, |random| {
+    campaign("json_output_round_trips", 50_000, |random| {
         let text = if random.random_bool(0.02) {
             "[{\"a\":".repeat(random.random_range(1..20_000))
         } else {
@@ -178,10 +178,10 @@ const STATEMENTS: &[&str] = &[
 
 /// No text makes the parser panic, overflow its stack or take long.
 #[test]
-fn statements() {
+fn sql_parser_never_panics_or_hangs() {
     let deep =
         ["(", "not ", "- ", "array[", "case when ", "select (", "a.", "[", "select 1 union "];
-    campaign("statements", 1_000, |random| {
+    campaign("sql_parser_never_panics_or_hangs", 1_000, |random| {
         let text = if random.random_bool(0.02) {
             let piece = deep[random.random_range(0..deep.len())];
             format!("select {}", piece.repeat(random.random_range(1..20_000)))
@@ -201,7 +201,7 @@ fn statements() {
 }
 
 #[test]
-fn samples_are_valid_inputs() {
+fn fuzz_samples_are_valid_inputs() {
     for text in STATEMENTS {
         assert!(syntax::parse(text).is_ok(), "{text}");
     }

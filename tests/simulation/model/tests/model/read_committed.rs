@@ -4,7 +4,7 @@ use model::read_committed::{KeyRule, check_counter, check_exclusion};
 
 /// Checks: I1
 #[test]
-fn comparing_only_the_first_value_loses_an_update() {
+fn validating_only_the_value_at_lock_time_loses_an_update() {
     for rule in [KeyRule::Versions, KeyRule::ValuesAtEachClaim] {
         assert!(check_counter(rule).expect("no lost update") > 500);
     }

@@ -90,7 +90,8 @@ impl World {
         self.schedule(after, Action::Start(index));
     }
 
-    /// Leaves the stopped machine with the directory of a new cluster, and returns its id.
+    /// Stops the machine and replaces its data directory with that of a new cluster. Returns the
+    /// new cluster's id.
     pub(super) fn wipe(&mut self, index: usize, standby_of: Option<Uuid>) -> Uuid {
         self.lose_power(index);
         let cluster_id = Uuid::from_u64_pair(self.random.word(), self.random.word());
